@@ -3,6 +3,7 @@
 from mesh.agent.agent import Agent, Skill
 from mesh.agent.combining import Answer, Best, Deliberate, Vote
 from mesh.agent.context import ChildHandle, Context
+from mesh.agent.current import current_context
 from mesh.agent.outcome import (
     Cancelled,
     Missing,
@@ -48,4 +49,5 @@ __all__ = [
     "Unanswered",
     "Vote",
     "WorkflowChanged",
+    "current_context",
 ]

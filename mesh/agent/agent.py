@@ -3,8 +3,9 @@
 import inspect
 import json
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
+from importlib import import_module
 from typing import Any, Literal, TypeVar, overload
 
 from mesh.agent.adapting import description_of, handler_of, name_of
@@ -359,6 +360,20 @@ class Agent:
         if description is None:
             description = description_of(thing)
         return self.skill(name=called, description=description, **limits)(handler)
+
+    def add_mcp(self, server: str | Sequence[str], /, **how: Any) -> list[Any]:
+        """Makes a skill of each tool of an MCP server; needs the extra ``mcp``.
+
+        Args:
+            server: the command that starts it, or its URL.
+            **how: see `mesh.integrations.mcp.tools.add_tools`.
+
+        Returns:
+            The handlers, by which callers may name the skills.
+        """
+        # By name: integrations stand on agents, and are installed apart from them.
+        tools = import_module("mesh.integrations.mcp.tools")
+        return list(tools.add_tools(self, server, **how))
 
     @overload
     def bid(self, function: F, /) -> F: ...

@@ -6,6 +6,7 @@ from functools import partial
 
 from mesh.agent.agent import Skill
 from mesh.agent.context import Context
+from mesh.agent.current import CURRENT
 from mesh.agent.execution import (
     clock_ns,
     end_away,
@@ -93,10 +94,11 @@ class CoroutineRunner:
             return
         self._started.add(job.job)
         JOB.set(job.job)
+        CURRENT.set(partial(self._context, job))
         try:
             inputs = skill.signature.read_input(job.input)
             if skill.signature.takes_context:
-                context = self._contexts[job.job] = self._make_context(job)
+                context = self._context(job)
                 if skill.is_workflow:
                     leave = partial(self._put_away, job.job)
                     value = await context.follow(
@@ -116,6 +118,12 @@ class CoroutineRunner:
             if job.job not in self._stops:
                 end = end_with_error(job.job, started_ns, error, skill.backoff)
         self._finish(job, started_ns, end)
+
+    def _context(self, job: LocalJob) -> Context:
+        context = self._contexts.get(job.job) or self._make_context(job)
+        if job.job in self._started:  # else it is for what the handler left running
+            self._contexts[job.job] = context
+        return context
 
     def _put_away(self, job: int) -> None:
         """A workflow's handler waits for steps alone, and need not stay in memory."""

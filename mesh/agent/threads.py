@@ -8,9 +8,11 @@ slots; a thread that finds too many at work ends.
 import threading
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 
 from mesh.agent.agent import Skill
 from mesh.agent.context import Context
+from mesh.agent.current import CURRENT
 from mesh.agent.execution import (
     clock_ns,
     end_returned,
@@ -129,16 +131,21 @@ class ThreadRunner:
                 self._stops.pop(job.job, None)
                 self._contexts.pop(job.job, None)
 
+    def _context(self, job: LocalJob) -> Context:
+        with self._lock:
+            if job.job not in self._contexts:
+                self._contexts[job.job] = self._make_context(job)
+            return self._contexts[job.job]
+
     def _run(self, job: LocalJob, takes_context: bool) -> None:
         started_ns = clock_ns()
         context: Context | None = None
         JOB.set(job.job)
+        CURRENT.set(partial(self._context, job))
         try:
             inputs = self._skill.signature.read_input(job.input)
             if takes_context:
-                context = self._make_context(job)
-                with self._lock:
-                    self._contexts[job.job] = context
+                context = self._context(job)
                 value = self._skill.function(context, **inputs)
             else:
                 value = self._skill.function(**inputs)

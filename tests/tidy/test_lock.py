@@ -12,11 +12,16 @@ import pytest
 from tests.tidy.tree import PACKAGES, ROOT, modules, parsed
 
 NEEDS = {
+    "mesh/integrations/langgraph": "langgraph",
+    "mesh/integrations/mcp": "mcp",
+    "mesh/integrations/openai_agents": "openai-agents",
+    "mesh/integrations/pydantic_ai": "pydantic-ai",
+    "mesh/models/": "local-models",
     "mesh/telemetry/otel.py": "telemetry",
     "mesh/telemetry/prometheus.py": "telemetry",
     "mesh/runtime/local_server/vectors.py": "vectors",
 }
-"""Modules that import what an extra brings, only where it is asked for."""
+"""How the paths of modules begin that import what an extra brings, only where it is asked for."""
 ENTRY = re.compile(r"^([A-Za-z0-9_.-]+)==(\S+)( ;[^\\]*)? \\$")
 
 
@@ -68,7 +73,7 @@ def test_what_is_imported_is_a_declared_dependency() -> None:
         f"{file}: {name}"
         for file, text in modules(*PACKAGES)
         for name in imported(text) - set(sys.stdlib_module_names) - set(PACKAGES)
-        if not (wanted | names(extras[NEEDS[file]] if file in NEEDS else ()))
+        if not wanted.union(*(names(extras[NEEDS[at]]) for at in NEEDS if file.startswith(at)))
         & {canonical(owner) for owner in owners.get(name, [])}
     )
     assert found == []

@@ -1,0 +1,1 @@
+"""Frameworks and protocols of others, on workflows, questions and budgets; each is an extra."""
