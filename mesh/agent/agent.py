@@ -6,14 +6,14 @@ import os
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
 from importlib import import_module
-from typing import Any, Literal, TypeVar, overload
+from typing import Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 from mesh.agent.adapting import description_of, handler_of, name_of
 from mesh.agent.context import Context
 from mesh.agent.pricing import EVERY_S, HEALTH_TIMEOUT_S, TIMEOUT_S, Handler, asked
 from mesh.agent.signature import Signature, compile_signature
 from mesh.local.messages import SkillDeclaration
-from mesh.local.options import Backoff, backoff_of, milliseconds, typed
+from mesh.local.options import Backoff, backoff_of, checked_seconds, milliseconds, typed
 from mesh.local.options import labels as checked_labels
 from mesh.local.sizes import worker_limit
 
@@ -22,6 +22,12 @@ F = TypeVar("F", bound=Callable[..., Any])
 Loop = Literal["asyncio", "trio"]
 
 WORKFLOW_SLOTS = 16
+
+
+class Bounds(TypedDict, total=False):
+    """What skills and workflows may be held to; see `Agent.skill`."""
+
+    target: float | None
 
 
 class Skill:
@@ -36,6 +42,7 @@ class Skill:
         inline: whether it runs in the peer's own loop.
         backoff: how long a failed attempt is followed by nothing; None for the mesh's own.
         is_workflow: whether its steps are kept.
+        target: seconds within which a task should end; None for no such wish.
     """
 
     def __init__(
@@ -52,6 +59,7 @@ class Skill:
         requires: tuple[str, ...] = (),
         backoff: Backoff | float | None = None,
         is_workflow: bool = False,
+        target: float | None = None,
     ) -> None:
         try:
             name, version = typed("name", name, str), typed("version", version, str)
@@ -59,6 +67,7 @@ class Skill:
             timeout = None if timeout is None else typed("timeout", timeout, float)
             description = typed("description", description, str)
             self.backoff = None if backoff is None else backoff_of(backoff)
+            self.target = _duration("target", target)
         except (TypeError, ValueError) as error:
             raise type(error)(f"skill {name}: {error}") from None
         if not name or "@" in name:
@@ -116,6 +125,8 @@ class Skill:
             known["workflow"] = True
         if self.backoff is not None:
             known["backoff"] = self.backoff.numbers()
+        if self.target:
+            known["target_ms"] = milliseconds(self.target)
         schema = self.signature.input_schema
         if not known:
             return schema
@@ -178,6 +189,7 @@ class Agent:
         description: str | None = None,
         requires: str | Iterable[str] = (),
         backoff: Backoff | float | None = None,
+        **bounds: Unpack[Bounds],
     ) -> Callable[[F], F]: ...
 
     def skill(
@@ -194,6 +206,7 @@ class Agent:
         description: str | None = None,
         requires: str | Iterable[str] = (),
         backoff: Backoff | float | None = None,
+        **bounds: Unpack[Bounds],
     ) -> Any:
         """Makes a function a skill; the function itself stays as it is.
 
@@ -209,6 +222,7 @@ class Agent:
             requires: labels that a peer must have to run it, such as ``"gpu"``.
             backoff: how long to wait before another attempt, and after which errors there is one:
                 a `Backoff`, or seconds.
+            **bounds: ``target``, the seconds within which a task should end.
 
         Raises:
             ValueError: a name that is taken, or limits that make no sense.
@@ -224,6 +238,7 @@ class Agent:
             description=description,
             requires=requires,
             backoff=backoff,
+            **bounds,
         )
 
     @overload
@@ -242,6 +257,7 @@ class Agent:
         description: str | None = None,
         requires: str | Iterable[str] = (),
         backoff: Backoff | float | None = None,
+        **bounds: Unpack[Bounds],
     ) -> Callable[[F], F]: ...
 
     def workflow(
@@ -257,6 +273,7 @@ class Agent:
         description: str | None = None,
         requires: str | Iterable[str] = (),
         backoff: Backoff | float | None = None,
+        **bounds: Unpack[Bounds],
     ) -> Any:
         """Makes a coroutine function a skill whose steps are kept: a workflow.
 
@@ -274,6 +291,7 @@ class Agent:
             description: the docstring's first paragraph by default.
             requires: labels that a peer must have to run it, such as ``"gpu"``.
             backoff: as for `skill`.
+            **bounds: as for `skill`.
 
         Raises:
             TypeError: it is no coroutine function.
@@ -291,6 +309,7 @@ class Agent:
             requires=requires,
             backoff=backoff,
             is_workflow=True,
+            **bounds,
         )
 
     def _declared(
@@ -330,6 +349,7 @@ class Agent:
         method: str = "",
         argument: str = "",
         description: str | None = None,
+        workflow: bool = False,
         **limits: Any,
     ) -> Any:
         """Makes a skill of what another framework built, or of any callable.
@@ -344,6 +364,7 @@ class Agent:
             argument: the name of the skill's one input, which is handed over itself: for
                 objects that take a text and not a dict.
             description: what the thing says of itself, otherwise.
+            workflow: whether its steps are kept; integrations say so by themselves.
             **limits: as for `skill`: ``version``, ``timeout``, ``retries``, ``slots`` and so on.
 
         Returns:
@@ -359,7 +380,9 @@ class Agent:
         handler = handler_of(thing, called, loop=self.loop, method=method, argument=argument)
         if description is None:
             description = description_of(thing)
-        return self.skill(name=called, description=description, **limits)(handler)
+        is_workflow = workflow or getattr(handler, "__mesh_workflow__", False)
+        declare = self.workflow if is_workflow else self.skill
+        return declare(name=called, description=description, **limits)(handler)
 
     def add_mcp(self, server: str | Sequence[str], /, **how: Any) -> list[Any]:
         """Makes a skill of each tool of an MCP server; needs the extra ``mcp``.
@@ -445,6 +468,15 @@ class Agent:
             return handler
 
         return declare if function is None else declare(function)
+
+
+def _duration(name: str, seconds: float | None) -> float | None:
+    if seconds is None:
+        return None
+    seconds = checked_seconds(name, typed(name, seconds, float))
+    if not seconds:
+        raise ValueError(f"{name} is a number of seconds above zero, or None")
+    return seconds
 
 
 def _refuse_method(skill: str, function: Any) -> None:
