@@ -1,0 +1,1 @@
+"""Language models: any OpenAI-compatible endpoint, or a small one on this host."""
