@@ -17,6 +17,7 @@ from mesh.cli.electors import replace as replace_elector
 from mesh.cli.hosts import connect, init, invite, join, serve
 from mesh.cli.local import down, kill, pause, peers, resume, up
 from mesh.cli.logs import logs
+from mesh.cli.mcp import mcp
 from mesh.cli.metrics import metrics, spans
 from mesh.cli.options import TakesNumbers
 from mesh.cli.questions import answer, questions
@@ -103,6 +104,7 @@ app.command("workflows", rich_help_panel=WORK)(workflows)
 app.command("send", rich_help_panel=WORK, cls=TakesNumbers)(send)
 app.command("questions", rich_help_panel=PEOPLE)(questions)
 app.command("answer", rich_help_panel=PEOPLE, cls=TakesNumbers)(answer)
+app.command("mcp", rich_help_panel=PEOPLE)(mcp)
 app.command("decide", rich_help_panel=DECISIONS)(decide)
 app.command("verify", rich_help_panel=DECISIONS)(verify)
 app.command("top", rich_help_panel=SEEING)(top)

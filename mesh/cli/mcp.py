@@ -1,0 +1,134 @@
+"""The verb that offers a mesh's skills to editors and assistants: mcp."""
+
+import os
+import re
+import signal
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from mesh.cli.metrics import LOOPBACK
+from mesh.cli.options import DirOption, JsonOption, duration_option
+from mesh.cli.output import USAGE, fail, print_json, say
+
+if TYPE_CHECKING:
+    from mesh.integrations.mcp.server import MeshServer
+
+Transport = Callable[["MeshServer"], Awaitable[None]]
+
+PORT = 7480
+WAIT_S = 25.0
+VARIABLE = "MESH_MCP_TOKEN"
+TOKEN_LEAST = 16
+
+
+def mcp(
+    skills: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--skill", metavar="PATTERN", help="Offer only these, such as 'search_*'; may repeat."
+        ),
+    ] = None,
+    long: Annotated[
+        list[str] | None,
+        typer.Option("--long", metavar="PATTERN", help="Treat these as long, too; may repeat."),
+    ] = None,
+    wait: Annotated[
+        float, duration_option("--wait", "How long a call waits before it answers with its run.")
+    ] = WAIT_S,
+    no_answers: Annotated[
+        bool, typer.Option("--no-answers", help="Clients see questions and cannot answer them.")
+    ] = False,
+    http: Annotated[bool, typer.Option("--http", help="Serve streamable HTTP, not stdio.")] = False,
+    port: Annotated[
+        int | None, typer.Option("--port", min=0, max=65535, help=f"Else {PORT}; 0 picks one.")
+    ] = None,
+    host: Annotated[str, typer.Option("--host", help=f"Else {LOOPBACK}.")] = "",
+    no_token: Annotated[
+        bool, typer.Option("--no-token", help="Let in whoever reaches the port.")
+    ] = False,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Offer the mesh's skills to editors and assistants, as an MCP server.
+
+    A short skill is a tool. A workflow, or another long skill, is started by
+    start_SKILL, and followed by status, answer and cancel. Over HTTP clients
+    need a token: $MESH_MCP_TOKEN, or else a new one, which is printed.
+    """
+    import anyio
+
+    from mesh.client import AsyncClient, Client
+
+    if not http and (port is not None or host or no_token):
+        fail("--port, --host and --no-token are for HTTP: add --http", USAGE)
+    Client(dir=folder).close()  # that no peer runs is told before the SDK's slow import
+    try:
+        from mesh.integrations.mcp.offer import Offer, hosted, matches
+        from mesh.integrations.mcp.server import MeshServer
+    except ModuleNotFoundError as error:
+        fail(str(error), USAGE)
+    offer = Offer(skills or (), long or ())
+    transport: Transport = _over_stdio
+    if http:
+        transport = _over_http(host or LOOPBACK, PORT if port is None else port, no_token, as_json)
+
+    async def serve() -> None:
+        async with AsyncClient(dir=folder) as client:
+            names = await hosted(client)
+            for pattern in (*offer.skills, *offer.long):
+                if not any(matches(name, [pattern]) for name in names):
+                    say(f"mesh: no skill fits {pattern!r} yet; there are {', '.join(names)}")
+            say(f"offering {', '.join(filter(offer.includes, names)) or 'no skill yet'}")
+            server = MeshServer(client, offer, wait_s=wait, answers=not no_answers)
+            async with anyio.create_task_group() as group:
+                group.start_soon(server.watch)
+                await transport(server)
+                group.cancel_scope.cancel()
+
+    anyio.run(serve)
+
+
+async def _over_stdio(server: "MeshServer") -> None:
+    # A thread reads stdin, and an orderly end would wait for its next line.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    if os.isatty(0):
+        say("this speaks MCP on stdin and stdout: have your editor start it, or add --http")
+    await server.serve_stdio()
+
+
+def _over_http(host: str, port: int, no_token: bool, as_json: bool) -> Transport:
+    import secrets
+
+    from mesh.integrations.mcp.http import is_loopback, listen, serve_http
+
+    given = "" if no_token else os.environ.get(VARIABLE, "")
+    if given and not re.fullmatch(rf"[!-~]{{{TOKEN_LEAST},}}", given):
+        fail(f"{VARIABLE} needs {TOKEN_LEAST} or more ASCII characters, and no blanks", USAGE)
+    drawn = "" if no_token or given else secrets.token_urlsafe()
+    try:
+        listener = listen(host, port)
+    except OSError as error:
+        fail(
+            f"cannot serve at {host}:{port}: {error.strerror}; try another --port or --host", USAGE
+        )
+    if not is_loopback(listener):
+        risk = "whoever reaches it can run skills" if no_token else "the token can be overheard"
+        say(f"mesh: {host} is open to other hosts without TLS: {risk}")
+
+    def serving(url: str) -> None:
+        url += f"?token={drawn}" if drawn else ""
+        if as_json:
+            print_json({"url": url, "token": drawn or None})
+        else:
+            print(url, flush=True)
+            say("Ctrl-C ends it; runs that were started go on")
+
+    async def transport(server: "MeshServer") -> None:
+        # Uvicorn takes both while it serves, and raises them again when it has ended in order.
+        for number in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, signal.SIG_IGN)
+        await serve_http(server, listener, given or drawn, serving)
+
+    return transport

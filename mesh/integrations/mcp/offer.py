@@ -1,0 +1,120 @@
+"""Which skills of a mesh are offered as tools, and under which names."""
+
+import hashlib
+import re
+from collections.abc import Container, Sequence
+from fnmatch import fnmatchcase
+from typing import Any, NamedTuple
+
+import msgspec
+from mcp.types import Tool
+
+from mesh.client import AsyncClient
+
+BUILT_IN = "mesh."
+"""Skills of the mesh itself begin so; they are offered only by their full names."""
+RUN_TOOLS = ("status", "answer", "cancel")
+LONG_MS = 60_000
+"""A skill whose target, or else timeout, is above this is long. Clients often wait no longer."""
+NAME_LIMIT = 64
+"""Characters of a tool's name that the providers of models accept."""
+DIGEST_DIGITS = 8
+STARTS = "Starts a run and returns its id at once; call `status` for its questions and its result."
+
+
+class _Outline(msgspec.Struct):
+    """What the protocol demands of an input schema."""
+
+    properties: dict[str, dict[str, Any] | bool] = {}
+    required: list[str] = []
+    dialect: str = msgspec.field(default="", name="$schema")
+
+
+class Offered(NamedTuple):
+    """A skill, as ``name@version``, and its tool."""
+
+    skill: str
+    is_long: bool
+    tool: Tool
+
+
+class Offer(NamedTuple):
+    """What to offer; patterns are a shell's, such as ``search_*``.
+
+    Attributes:
+        skills: patterns of the skills' names; none for all that agents host.
+        long: patterns of those that are long, whatever they declare.
+    """
+
+    skills: Sequence[str] = ()
+    long: Sequence[str] = ()
+
+    def includes(self, skill: str) -> bool:
+        """Whether a skill is offered, in whatever version."""
+        name = skill.partition("@")[0]
+        if name.startswith(BUILT_IN):
+            return name in self.skills
+        return not self.skills or matches(name, self.skills)
+
+    async def tools(self, client: AsyncClient) -> dict[str, Offered]:
+        """The highest version of each offered skill that is hosted now, by its tool's name."""
+        tools: dict[str, Offered] = {}
+        # A skill whose name needs no change has the first claim to it.
+        for name in sorted(await hosted(client), key=lambda name: _plain(name) != name):
+            if not self.includes(name):
+                continue
+            told = await client.ask("skill", {"skill": name})
+            schema = {} if told["input_schema"] is True else told["input_schema"]
+            if not _is_usable(schema):
+                continue
+            is_long = _is_long(schema.pop("x-mesh", None), told) or matches(name, self.long)
+            # A peer of an earlier release tells no description.
+            description = told.get("description") or f"The skill {name}."
+            tool = Tool(
+                name=tool_name(f"start_{name}" if is_long else name, tools),
+                description=f"{description}\n\n{STARTS}" if is_long else description,
+                input_schema={"properties": {}, **schema, "type": "object"},
+            )
+            tools[tool.name] = Offered(f"{name}@{told['version']}", is_long, tool)
+        return tools
+
+
+async def hosted(client: AsyncClient) -> list[str]:
+    """The names of the skills that live peers host."""
+    return sorted({row["skill"].partition("@")[0] for row in await client.ask("skills")})
+
+
+def matches(name: str, patterns: Sequence[str]) -> bool:
+    """Whether a name fits any of the patterns."""
+    return any(fnmatchcase(name, pattern) for pattern in patterns)
+
+
+def tool_name(wanted: str, taken: Container[str]) -> str:
+    """A name that every client accepts and no other tool has."""
+    name = f"call_{wanted}" if wanted in RUN_TOOLS else _plain(wanted)
+    while name in taken or len(name) > NAME_LIMIT:
+        digest = hashlib.sha256(f"{wanted} {name}".encode()).hexdigest()[:DIGEST_DIGITS]
+        name = f"{name[: NAME_LIMIT - DIGEST_DIGITS - 1]}_{digest}"
+    return name
+
+
+def _plain(name: str) -> str:
+    return re.sub(r"[^A-Za-z0-9_-]", "_", name)
+
+
+def _is_usable(schema: Any) -> bool:
+    """Whether a schema has arrived, and is one: clients refuse a whole list for one bad tool."""
+    try:
+        msgspec.convert(schema, _Outline)
+    except msgspec.ValidationError:
+        return False
+    return True
+
+
+def _is_long(kind: Any, told: dict[str, Any]) -> bool:
+    match kind:
+        case {"workflow": True}:
+            return True
+        case {"target_ms": int(target_ms)}:
+            return target_ms > LONG_MS
+    return bool(told.get("timeout_ms", 0) > LONG_MS)

@@ -1,0 +1,150 @@
+"""Runs of offered skills, as an MCP client starts, watches, answers and cancels them.
+
+Nothing of a run is kept here. Its id is its task's, so it can be asked for at any `mesh mcp`
+of the mesh that offers its skill, also after a restart.
+"""
+
+import contextlib
+import re
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import anyio
+
+from mesh.client import AsyncClient
+from mesh.integrations.mcp.offer import Offer
+from mesh.local.errors import MeshError, Refused
+
+Status = dict[str, Any]
+Report = Callable[[Status], Awaitable[None]]
+
+OPEN = ("accepted", "running", "waiting")
+LOOK_S = 0.25
+"""Between two looks at a run that is waited for."""
+CANCEL_S = 5.0
+"""How long it may take to stop the task of a call that was given up."""
+REASON = "cancelled by an MCP client"
+QUESTIONS_LIMIT = 20
+"""Open questions in one status, the oldest first."""
+_TRACEBACK = re.compile(r'\n(?:Traceback \(|  \+ Exception Group Traceback|  File ")')
+_OF_A_TASK = ("progress", "waits_for", "incomplete", "spent")
+_OF_A_QUESTION = ("id", "question", "options", "schema", "about", "default", "until", "who")
+
+
+class Runs:
+    """Reaches the runs of offered skills, and no others."""
+
+    def __init__(self, client: AsyncClient, offer: Offer) -> None:
+        self._client = client
+        self._offer = offer
+
+    async def start(self, skill: str, inputs: dict[str, Any]) -> Status:
+        """Starts a run, and returns once the mesh has accepted it."""
+        handle = await self._client.submit(skill, **inputs)
+        return {"run": handle.id, "skill": skill, "state": "accepted", "questions": []}
+
+    async def call(
+        self, skill: str, inputs: dict[str, Any], wait_s: float, report: Report
+    ) -> Status:
+        """Starts a run and waits as `status` does; being cancelled stops the run."""
+        until = anyio.current_time() + wait_s
+        handle = await self._client.submit(skill, **inputs)
+        status = {"run": handle.id, "skill": skill, "state": "accepted", "questions": []}
+        try:
+            while True:
+                with contextlib.suppress(TimeoutError):
+                    await handle.outcome(LOOK_S)
+                # The peer's view and not the outcome: there sensitive values are masked.
+                status = await self._again({**status, "run": handle.id})
+                if _is_due(status, until):
+                    return status
+                await report(status)
+                if handle.state not in OPEN:
+                    await anyio.sleep(LOOK_S)
+        except anyio.get_cancelled_exc_class():
+            with anyio.move_on_after(CANCEL_S, shield=True), contextlib.suppress(MeshError):
+                await handle.cancel(REASON)
+            raise
+
+    async def status(self, run: str, wait_s: float, report: Report) -> Status:
+        """How a run stands once it has ended or asks something, or after so many seconds.
+
+        Raises:
+            Refused: UnknownRun.
+        """
+        until = anyio.current_time() + wait_s
+        status = await self._look(run)
+        while not _is_due(status, until):
+            await report(status)
+            await anyio.sleep(LOOK_S)
+            status = await self._again(status)
+        return status
+
+    async def answer(self, question: str, value: Any) -> dict[str, Any]:
+        """Answers a question of a run.
+
+        Raises:
+            Refused: as `AsyncClient.answer`.
+        """
+        try:
+            run = (await self._client.questions(question))[0]["run"]
+            await self._task(run)
+        except Refused as refusal:
+            if refusal.kind not in ("UnknownQuestion", "UnknownRun"):
+                raise
+            text = f"no run of an offered skill has a question {question!r}; `status` lists them"
+            raise Refused("UnknownQuestion", text) from None
+        return {"run": run, **await self._client.answer(question, value)}
+
+    async def cancel(self, run: str) -> Status:
+        """Stops a run with all that is below it.
+
+        Raises:
+            Refused: UnknownRun.
+        """
+        await self._task(run)
+        await self._client.cancel(run, REASON)
+        return await self._look(run)
+
+    async def _task(self, run: str) -> dict[str, Any]:
+        """The topmost task of a run; one that is not offered looks like one that is not there."""
+        try:
+            task = await self._client.task(run)
+            if not task["parent"] and self._offer.includes(task["skill"]):
+                return task
+        except Refused as refusal:
+            if refusal.kind != "UnknownTask":
+                raise
+        raise Refused(
+            "UnknownRun",
+            f"no run {run!r} of an offered skill is known. Check the id; if a peer has just "
+            "died, ask again in a few seconds",
+        )
+
+    async def _again(self, status: Status) -> Status:
+        """A newer status; the same while another peer takes the run over."""
+        try:
+            return await self._look(status["run"])
+        except Refused:
+            return status
+
+    async def _look(self, run: str) -> Status:
+        task = await self._task(run)
+        status = {"run": run, "skill": task["skill"], "state": task["state"], "questions": []}
+        status |= {key: task[key] for key in _OF_A_TASK if task.get(key)}
+        if task["state"] == "done":
+            status["result"] = task["result"]
+        if error := task["error"]:
+            # Its traceback tells of the host, and is for `mesh why`.
+            status["error"] = {**error, "message": _TRACEBACK.split(error["message"])[0]}
+        if task["state"] in OPEN:
+            asked = [each for each in await self._client.questions() if each["run"] == run]
+            status["questions"] = [
+                {key: each[key] for key in _OF_A_QUESTION if each[key] is not None}
+                for each in asked[:QUESTIONS_LIMIT]
+            ]
+        return status
+
+
+def _is_due(status: Status, until: float) -> bool:
+    return status["state"] not in OPEN or bool(status["questions"]) or anyio.current_time() >= until

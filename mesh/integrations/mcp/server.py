@@ -1,0 +1,226 @@
+"""The MCP server of a mesh: lists its tools, and turns their calls into runs.
+
+Whatever a model can mend or should know of (wrong inputs, a task that failed, no peer) is a
+tool's result with ``isError``. Tools declare no output schema, since a call that takes too long
+answers with its run.
+"""
+
+import contextlib
+import difflib
+import itertools
+from collections import deque
+from importlib.metadata import version
+from typing import Annotated, Any
+
+import anyio
+import msgspec
+from mcp import types
+from mcp.server import NotificationOptions, Server, ServerRequestContext
+from mcp.server.models import InitializationOptions
+from mcp.server.session import ServerSession
+from mcp.server.stdio import stdio_server
+from mcp.server.subscriptions import InMemorySubscriptionBus, ListenHandler, ToolsListChanged
+from mcp.shared.exceptions import MCPError
+from mcp_types.version import MODERN_PROTOCOL_VERSIONS
+
+from mesh.client import AsyncClient
+from mesh.integrations.mcp.offer import Offer, Offered
+from mesh.integrations.mcp.runs import OPEN, Report, Runs, Status
+from mesh.local.errors import MeshError, Refused
+from mesh.local.json_values import json_bytes
+
+WATCH_S = 2.0
+"""Between two looks at which skills are hosted."""
+LISTENERS_LIMIT = 256
+"""Clients of protocol versions before 2026 that are told of a change: those that listed last."""
+INSTRUCTIONS = (
+    "These tools are the skills of a mesh of agents. A tool named start_… begins a run that goes "
+    "on by itself, and any other tool may answer with such a run where it takes long. Call "
+    "`status` until the run has ended; do not start it again. A run's questions are meant for "
+    "the user."
+)
+RunId = Annotated[str, msgspec.Meta(min_length=1, description="The run's id.")]
+
+
+class _Status(msgspec.Struct, forbid_unknown_fields=True):
+    """Waits until a run ends or asks something; tells its state, questions, and result or error."""
+
+    run: RunId
+    wait: Annotated[float, msgspec.Meta(ge=0, description="The most seconds to wait.")] = 20
+
+
+class _Answer(msgspec.Struct, forbid_unknown_fields=True):
+    """Gives the user's answer to a question that `status` listed. The first answer is final."""
+
+    question: Annotated[str, msgspec.Meta(min_length=1, description="The question's id.")]
+    value: Annotated[
+        str | bool | int | float | dict[str, Any] | list[Any] | None,
+        msgspec.Meta(description="One of its options, or a value that fits its schema."),
+    ]
+
+
+class _Cancel(msgspec.Struct, forbid_unknown_fields=True):
+    """Stops a run and all that it has started. What it has done is not undone."""
+
+    run: RunId
+
+
+class MeshServer(Server[Any]):
+    """Serves the skills of a mesh.
+
+    Args:
+        client: an open one, with the options that each call shall have.
+        offer: which skills.
+        wait_s: the longest that a call waits before it answers with its run.
+        answers: whether clients may answer questions.
+    """
+
+    def __init__(self, client: AsyncClient, offer: Offer, *, wait_s: float, answers: bool) -> None:
+        self._client = client
+        self._offer = offer
+        self._wait_s = wait_s
+        self._runs = Runs(client, offer)
+        self._run_tools: dict[str, type[msgspec.Struct]] = {"status": _Status, "cancel": _Cancel}
+        if answers:
+            self._run_tools["answer"] = _Answer
+        self._offered: dict[str, Offered] = {}
+        self._changes = InMemorySubscriptionBus()
+        self._listeners: deque[ServerSession] = deque(maxlen=LISTENERS_LIMIT)
+        super().__init__(
+            "stigmesh",
+            version=version("stigmesh"),
+            instructions=INSTRUCTIONS,
+            get_tool_input_schema=self._schema_of,
+            on_list_tools=self._list,
+            on_call_tool=self._call,
+            on_subscriptions_listen=ListenHandler(self._changes),
+        )
+
+    def create_initialization_options(
+        self, notification_options: NotificationOptions | None = None, *more: Any, **named: Any
+    ) -> InitializationOptions:
+        """Announces that the list of tools may change, over any transport."""
+        options = notification_options or NotificationOptions(tools_changed=True)
+        return super().create_initialization_options(options, *more, **named)
+
+    async def serve_stdio(self) -> None:
+        """Serves one client on stdin and stdout, until it closes stdin."""
+        async with stdio_server() as (incoming, outgoing):
+            await self.run(incoming, outgoing, self.create_initialization_options())
+
+    async def watch(self) -> None:
+        """Tells clients when skills come, go or change, until it is cancelled."""
+        while True:
+            with contextlib.suppress(MeshError):  # calls say that no peer answers
+                await self._refresh()
+            await anyio.sleep(WATCH_S)
+
+    async def _refresh(self) -> None:
+        offered = await self._offer.tools(self._client)
+        if offered == self._offered:
+            return
+        self._offered = offered
+        await self._changes.publish(ToolsListChanged())
+        for session in [self._listeners.popleft() for _ in range(len(self._listeners))]:
+            with anyio.move_on_after(WATCH_S):
+                await session.send_tool_list_changed()
+
+    def _schema_of(self, name: str) -> dict[str, Any] | None:
+        return self._offered[name].tool.input_schema if name in self._offered else None
+
+    async def _list(
+        self, ctx: ServerRequestContext[Any], params: types.PaginatedRequestParams | None
+    ) -> types.ListToolsResult:
+        try:
+            await self._refresh()
+        except MeshError as error:
+            raise MCPError(types.INTERNAL_ERROR, str(error)) from None
+        if ctx.protocol_version not in MODERN_PROTOCOL_VERSIONS:
+            self._listeners.append(ctx.session)
+        tools = [offered.tool for offered in self._offered.values()]
+        tools += [_run_tool(name, kind) for name, kind in self._run_tools.items()]
+        return types.ListToolsResult(tools=tools)
+
+    async def _call(
+        self, ctx: ServerRequestContext[Any], params: types.CallToolRequestParams
+    ) -> types.CallToolResult:
+        name, inputs, report = params.name, params.arguments or {}, _reporter(ctx.session)
+        try:
+            if name in self._run_tools:
+                wanted = msgspec.convert(inputs, self._run_tools[name])
+                return _result(await self._steer(wanted, report))
+            offered = await self._find(name)
+            if offered.is_long:
+                return _result(await self._runs.start(offered.skill, inputs))
+            return _result_of(await self._runs.call(offered.skill, inputs, self._wait_s, report))
+        except (msgspec.ValidationError, TypeError, ValueError) as error:
+            return _error(f"InvalidInput: {error}")
+        except MeshError as error:
+            return _error(str(error))
+
+    async def _find(self, name: str) -> Offered:
+        if name not in self._offered:
+            await self._refresh()
+        if name not in self._offered:
+            near = difflib.get_close_matches(name, self._offered, 1, 0.5)
+            hint = f"did you mean {near[0]}?" if near else "list the tools again"
+            raise Refused("UnknownTool", f"no tool {name!r} is offered now; {hint}")
+        return self._offered[name]
+
+    async def _steer(self, wanted: msgspec.Struct, report: Report) -> dict[str, Any]:
+        if isinstance(wanted, _Status):
+            return await self._runs.status(wanted.run, min(wanted.wait, self._wait_s), report)
+        if isinstance(wanted, _Answer):
+            return await self._runs.answer(wanted.question, wanted.value)
+        assert isinstance(wanted, _Cancel), "there are three"
+        return await self._runs.cancel(wanted.run)
+
+
+def _run_tool(name: str, kind: type[msgspec.Struct]) -> types.Tool:
+    schema = msgspec.json.schema(kind)["$defs"][kind.__name__]
+    del schema["title"]
+    return types.Tool(
+        name=name,
+        description=schema.pop("description"),
+        input_schema=schema,
+        annotations=types.ToolAnnotations(read_only_hint=kind is _Status, idempotent_hint=True),
+    )
+
+
+def _reporter(session: ServerSession) -> Report:
+    """Tells a client that asked for progress each new thing that is said of a run."""
+    # The protocol wants a number that grows, and a handler's fraction falls at a retry.
+    numbers, last = itertools.count(1), ""
+
+    async def report(status: Status) -> None:
+        nonlocal last
+        text = status.get("progress") or status["state"]
+        if text != last:
+            last = text
+            await session.report_progress(next(numbers), message=text)
+
+    return report
+
+
+def _result_of(status: Status) -> types.CallToolResult:
+    """What a call of a short skill answers."""
+    if status["state"] in OPEN:
+        return _result(status, "This is no result yet. The run goes on: call `status` with its id.")
+    why = "{kind}: {message}".format(**status["error"]) if "error" in status else "no reason given"
+    if status["state"] != "done":
+        return _error(f"{why}\n(run {status['run']}: {status['state']})")
+    return _result(status["result"], why) if "incomplete" in status else _result(status["result"])
+
+
+def _result(value: Any, *notes: str) -> types.CallToolResult:
+    encoded = json_bytes(value)
+    plain = msgspec.json.decode(encoded)
+    texts = [plain if isinstance(plain, str) else encoded.decode(), *notes]
+    return types.CallToolResult(
+        content=[types.TextContent(text=text) for text in texts],
+        structured_content=plain if isinstance(plain, dict) else {"result": plain},
+    )
+
+
+def _error(text: str) -> types.CallToolResult:
+    return types.CallToolResult(content=[types.TextContent(text=text)], is_error=True)
