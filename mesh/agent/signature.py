@@ -29,6 +29,8 @@ WriteOutput = Callable[[Any], msgspec.Raw]
 ReadOutput = Callable[[Any], Any]
 
 FUNCTIONS_REMEMBERED = 256
+GIVEN = "__mesh_schemas__"
+"""An attribute of a handler: its input and output schema as JSON text, where no hints say them."""
 _decode = msgspec.msgpack.Decoder().decode
 _SHOWN_DEFAULTS = (types.NoneType, bool, int, float, str)
 
@@ -81,6 +83,7 @@ def compile_signature(function: Callable[..., Any], context: type) -> Signature:
         output_schema, write_output, read_output = _compile_output(hints.get("return", Any))
     except (TypeError, ValueError) as error:
         raise TypeError(f"skill {function.__name__}: {error}") from error
+    input_schema, output_schema = getattr(function, GIVEN, (input_schema, output_schema))
     if is_marked(input_schema):
         read_input = _discreet(read_input, Marks(input_schema))
     return Signature(

@@ -5,13 +5,13 @@ of the mesh that offers its skill, also after a restart.
 """
 
 import contextlib
-import re
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 import anyio
 
 from mesh.client import AsyncClient
+from mesh.integrations.mcp.errors import without_traceback
 from mesh.integrations.mcp.offer import Offer
 from mesh.local.errors import MeshError, Refused
 
@@ -26,7 +26,6 @@ CANCEL_S = 5.0
 REASON = "cancelled by an MCP client"
 QUESTIONS_LIMIT = 20
 """Open questions in one status, the oldest first."""
-_TRACEBACK = re.compile(r'\n(?:Traceback \(|  \+ Exception Group Traceback|  File ")')
 _OF_A_TASK = ("progress", "waits_for", "incomplete", "spent")
 _OF_A_QUESTION = ("id", "question", "options", "schema", "about", "default", "until", "who")
 
@@ -136,7 +135,7 @@ class Runs:
             status["result"] = task["result"]
         if error := task["error"]:
             # Its traceback tells of the host, and is for `mesh why`.
-            status["error"] = {**error, "message": _TRACEBACK.split(error["message"])[0]}
+            status["error"] = {**error, "message": without_traceback(error["message"])}
         if task["state"] in OPEN:
             asked = [each for each in await self._client.questions() if each["run"] == run]
             status["questions"] = [

@@ -1,0 +1,137 @@
+"""The two ways to an MCP server: a command on stdio, and a URL of streamable HTTP."""
+
+import os
+import re
+import sys
+import threading
+from collections import deque
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import anyio
+import httpx2
+from mcp import StdioServerParameters, stdio_client
+from mcp.client.streamable_http import streamable_http_client
+
+from mesh.agent.redaction import redactor
+from mesh.agent.vault import NoSecret, vault
+
+GUARD = Path(__file__).with_name("guard.py")
+LINES_KEPT = 5
+"""Of a server's stderr, for errors."""
+LINE_LIMIT = 64 * 1024
+QUOTED_LIMIT = 300
+"""Characters of each line that is kept."""
+DRAIN_S = 1.0
+CONNECT_S = 10.0
+EVENT_LIMIT = 16 * 1024 * 1024
+TURNED_AWAY = (401, 403, 429)
+GATEWAY_FAULTS = (502, 503, 504)
+_SECRET = re.compile(r"\$\{secret:([^}]*)\}")
+
+
+class Command:
+    """A server that is a process of this one's. `name` leaves out its arguments."""
+
+    def __init__(self, words: Sequence[str], env: Mapping[str, str], cwd: Path) -> None:
+        if any(_SECRET.search(word) for word in words):
+            raise ValueError("every user of a host can read a command: put secrets into env=")
+        self.name = Path(words[0]).name
+        self._words = words
+        self._env = env
+        self._cwd = cwd
+        self._said: deque[str] = deque(maxlen=LINES_KEPT)
+
+    def hint(self) -> str:
+        """What may help to find out why it does not answer."""
+        said = " | ".join(self._said.copy())
+        return f"it said last: {said}" if said else "try its command in a shell"
+
+    @asynccontextmanager
+    async def opened(self) -> AsyncIterator[tuple[Any, Any]]:
+        """Starts it; gives the streams from and to it."""
+        parameters = StdioServerParameters(
+            command=sys.executable,
+            args=["-I", "-S", str(GUARD), str(os.getpid()), *self._words],
+            env=await _with_secrets(self._env),
+            cwd=self._cwd,
+        )
+        self._said.clear()
+        reading, writing = os.pipe()
+        logging = threading.Thread(target=self._log, args=(reading,), daemon=True)
+        logging.start()
+        try:
+            with os.fdopen(writing, "w") as errors:
+                async with stdio_client(parameters, errors) as streams:
+                    yield streams
+        finally:
+            await anyio.to_thread.run_sync(logging.join, DRAIN_S)
+
+    def _log(self, descriptor: int) -> None:
+        """Copies its stderr to this process's, without secrets."""
+        with open(descriptor, encoding="utf-8", errors="replace") as errors:
+            while line := errors.readline(LINE_LIMIT):
+                if text := redactor.clean(line).rstrip():
+                    self._said.append(text.lstrip()[:QUOTED_LIMIT])
+                    sys.stderr.write(f"{self.name}: {text}\n")
+
+
+class TurnedAway(httpx2.RequestError):
+    """A request was not acted on, for want of rights or for its rate."""
+
+
+class Url:
+    """A server that runs elsewhere. `name` leaves out all parts that may hold a token."""
+
+    def __init__(self, url: str, headers: Mapping[str, str]) -> None:
+        self.name = urlsplit(url).netloc.rpartition("@")[2]
+        self._url = url
+        self._headers = headers
+
+    def hint(self) -> str:
+        """What may help to find out why it does not answer."""
+        return "check that it runs, its URL, and headers="
+
+    @asynccontextmanager
+    async def opened(self) -> AsyncIterator[tuple[Any, Any]]:
+        """Gives the streams from and to it."""
+        async with (
+            httpx2.AsyncClient(
+                timeout=httpx2.Timeout(None, connect=CONNECT_S),  # a skill has its own
+                event_hooks={"request": [self._authorise], "response": [_check_status]},
+            ) as http,
+            streamable_http_client(
+                await anyio.to_thread.run_sync(_filled, self._url),
+                http_client=http,
+                max_sse_event_size=EVENT_LIMIT,
+                keep_open_on_network_error=True,
+            ) as streams,
+        ):
+            yield streams
+
+    async def _authorise(self, request: httpx2.Request) -> None:
+        """For each request anew, since secrets are rotated."""
+        try:
+            request.headers.update(await _with_secrets(self._headers))
+        except NoSecret as error:
+            raise TurnedAway(str(error)) from None
+
+
+async def _check_status(response: httpx2.Response) -> None:
+    """The SDK would tell all of these as one error of the server's, without the status."""
+    status = response.status_code
+    if response.request.method == "POST" and status in TURNED_AWAY + GATEWAY_FAULTS:
+        kind = TurnedAway if status in TURNED_AWAY else httpx2.RequestError
+        raise kind(f"HTTP {status} {response.reason_phrase}")
+
+
+async def _with_secrets(texts: Mapping[str, str]) -> dict[str, str]:
+    # In a thread: a secret may come from a command.
+    return {name: await anyio.to_thread.run_sync(_filled, text) for name, text in texts.items()}
+
+
+def _filled(text: str) -> str:
+    return _SECRET.sub(lambda found: vault.secret(found[1]), text)

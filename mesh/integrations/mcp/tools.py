@@ -1,0 +1,206 @@
+"""The tools of an MCP server as skills of an agent: `Agent.add_mcp`.
+
+An idempotent tool is a plain skill, tried again as any other. Any other tool is a workflow whose
+call is a step that may not run twice: that it was begun is on record before the server hears of
+it, so that no later attempt, at whatever peer, calls it again.
+"""
+
+import inspect
+import shlex
+import threading
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from fnmatch import fnmatchcase
+from os import PathLike, fspath
+from pathlib import Path
+from typing import Any
+
+from mcp.types import Tool
+
+from mesh.agent import Agent, Context, outcome
+from mesh.integrations.mcp.connection import Connection
+from mesh.integrations.mcp.endpoints import Command, Url
+from mesh.integrations.mcp.errors import (
+    OutcomeUnknown,
+    ServerLost,
+    ServerUnavailable,
+    ToolFailed,
+    without_traceback,
+)
+from mesh.integrations.mcp.values import description_of, schemas_of, value_of
+from mesh.local.options import checked_seconds
+
+Handler = Callable[..., Any]
+
+START_S = 60.0
+SLOTS = 4
+LOOK_S = 0.1
+"""How soon a call notices that its task was stopped, and passes progress on."""
+
+
+def add_tools(
+    agent: Agent,
+    server: str | Sequence[str],
+    *,
+    tools: str | Iterable[str] = "*",
+    prefix: str = "",
+    idempotent: bool | str | Iterable[str] | None = None,
+    env: Mapping[str, str] | None = None,
+    cwd: str | PathLike[str] = "",
+    headers: Mapping[str, str] | None = None,
+    start_timeout: float = START_S,
+    each: Mapping[str, Mapping[str, Any]] | None = None,
+    **limits: Any,
+) -> list[Handler]:
+    """Asks a server for its tools, and makes a skill of each.
+
+    In `env`, `headers` and a URL, ``${secret:NAME}`` stands for what ``ctx.secret(NAME)`` gives.
+
+    Args:
+        agent: who gets the skills.
+        server: a command, as words or as one text (no shell runs it); or a URL.
+        tools: which ones, by name or by a pattern such as ``read_*``.
+        prefix: put before each tool's name.
+        idempotent: which ones may be called again where nobody knows how a call ended: all, none,
+            or these. By default those that the server marks as read-only or idempotent.
+        env: a command's variables. It inherits only ``PATH``, ``HOME`` and a few such.
+        cwd: where a command runs, relative to the agent's file.
+        headers: of each request to a URL.
+        start_timeout: seconds until the server must have listed its tools.
+        each: by a tool's name, arguments of `Agent.skill` for that one alone.
+        **limits: as for `Agent.skill`, for all of them: ``timeout``, ``slots`` (4), and so on.
+
+    Returns:
+        The handlers, in the server's order.
+
+    Raises:
+        ServerUnavailable: it cannot be started or reached.
+        ValueError: it has no tool that is named here, or the arguments do not go together.
+    """
+    endpoint = _endpoint(server, env or {}, cwd, headers or {})
+    connection = Connection(endpoint, checked_seconds("start_timeout", start_timeout))
+    listed = connection.tools()
+    chosen = _matching("tools", tools, listed)
+    repeatable = _repeatable(idempotent, listed)
+    each = each or {}
+    if strangers := sorted(set(each) - {tool.name for tool in chosen}):
+        raise _no_tool("each", strangers[0], chosen)
+    handlers = []
+    for tool in chosen:
+        usual = {"name": prefix + tool.name, "description": description_of(tool), "slots": SLOTS}
+        told: dict[str, Any] = {**usual, **limits, **each.get(tool.name, {})}
+        if told.get("inline"):
+            raise ValueError("a tool cannot be inline: its peer would wait for the server")
+        handler = _calling(connection, tool)
+        if tool not in repeatable:
+            handler = _at_most_once(handler, tool.name)
+        handler.__name__ = handler.__qualname__ = told["name"]
+        vars(handler)["__mesh_schemas__"] = schemas_of(tool)
+        declare = agent.skill if tool in repeatable else agent.workflow
+        handlers.append(declare(**told)(handler))
+    return handlers
+
+
+def _calling(connection: Connection, tool: Tool) -> Handler:
+    def call(ctx: Context, /, **inputs: Any) -> Any:
+        said: deque[tuple[float, str]] = deque(maxlen=1)
+        ended = threading.Event()
+
+        async def heard(progress: float, total: float | None, message: str | None) -> None:
+            said.append((progress / total if total else 0.0, message or ""))
+
+        future = connection.call(tool.name, inputs, ctx.traceparent, heard)
+        future.add_done_callback(lambda _: ended.set())
+        while not ended.wait(LOOK_S):
+            if ctx.cancelled:
+                future.cancel()
+                raise outcome.Cancelled(f"the call of {tool.name} was stopped")
+            if said:
+                ctx.progress(*said.pop())
+        return value_of(tool, future.result())
+
+    return call
+
+
+def _at_most_once(call: Handler, tool: str) -> Handler:
+    async def call_once(ctx: Context, /, **inputs: Any) -> Any:
+        has_tried = False
+
+        def call_tool() -> Any:
+            nonlocal has_tried
+            has_tried = True
+            return call(ctx, **inputs)
+
+        while True:
+            try:
+                return await ctx.options(repeatable=False).step(call_tool)
+            except outcome.OutcomeUnknown:
+                raise OutcomeUnknown(tool, "an attempt timed out or was lost with it") from None
+            except outcome.StepFailed as failed:
+                text = without_traceback(failed.message)
+                if failed.kind == ServerLost.__name__:
+                    raise OutcomeUnknown(tool, text) from None
+                if failed.kind != ServerUnavailable.__name__:
+                    raise ToolFailed(text) from None
+                # The tool has not run. The next attempt finds this on record, and tries anew.
+                if has_tried:
+                    raise ServerUnavailable(text) from None
+
+    return call_once
+
+
+def _endpoint(
+    server: str | Sequence[str],
+    env: Mapping[str, str],
+    cwd: str | PathLike[str],
+    headers: Mapping[str, str],
+) -> Command | Url:
+    for name, value in {**env, **headers}.items():
+        if type(value) is not str:
+            raise TypeError(f"the value of {name} is a text, not {type(value).__name__}")
+    if isinstance(server, str) and server.lower().startswith(("http://", "https://")):
+        if env or cwd:
+            raise ValueError("env= and cwd= are for a command; a URL takes headers=")
+        return Url(server, headers)
+    words = shlex.split(server) if isinstance(server, str) else [fspath(word) for word in server]
+    if not words or "://" in words[0]:
+        raise ValueError("an MCP server is a command, or a URL with http:// or https://")
+    if headers:
+        raise ValueError("headers= are for a URL; a command takes env=")
+    return Command(words, env, _callers_folder() / cwd)
+
+
+def _callers_folder() -> Path:
+    """That of the file that adds the tools: a peer may be started anywhere."""
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_globals.get("__name__") in (__name__, Agent.__module__):
+        frame = frame.f_back
+    file = None if frame is None else frame.f_globals.get("__file__")
+    return Path(file).absolute().parent if file else Path.cwd()
+
+
+def _repeatable(idempotent: bool | str | Iterable[str] | None, tools: list[Tool]) -> list[Tool]:
+    if idempotent is None:
+        return [
+            tool
+            for tool in tools
+            if (hints := tool.annotations) and (hints.read_only_hint or hints.idempotent_hint)
+        ]
+    if isinstance(idempotent, bool):
+        return tools if idempotent else []
+    return _matching("idempotent", idempotent, tools)
+
+
+def _matching(argument: str, patterns: str | Iterable[str], tools: list[Tool]) -> list[Tool]:
+    names: set[str] = set()
+    for pattern in [patterns] if isinstance(patterns, str) else patterns:
+        found = {tool.name for tool in tools if fnmatchcase(tool.name, pattern)}
+        if not found:
+            raise _no_tool(argument, pattern, tools)
+        names |= found
+    return [tool for tool in tools if tool.name in names]
+
+
+def _no_tool(argument: str, name: str, tools: list[Tool]) -> ValueError:
+    there = ", ".join(tool.name for tool in tools) or "none"
+    return ValueError(f"{argument}= names {name!r}, which is no tool here; there are {there}")

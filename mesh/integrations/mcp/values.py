@@ -1,0 +1,88 @@
+"""A tool's schemas and results, as those of a skill."""
+
+import json
+from contextlib import suppress
+from typing import Any
+
+from mcp.types import CallToolResult, TextContent, Tool
+
+from mesh.core.schemas import compile_schema
+from mesh.integrations.mcp.errors import ToolFailed
+from mesh.limits import TooMuchWork
+
+INPUT_SCHEMA_LIMIT = 28 * 1024
+OUTPUT_SCHEMA_LIMIT = 11 * 1024
+DESCRIPTION_LIMIT = 8 * 1024
+"""Bytes; the three together are less than peers take of a skill."""
+WRAPPER = "result"
+"""The one key of the object into which the SDKs put a result that is no object."""
+
+
+def description_of(tool: Tool) -> str:
+    """What a tool says of itself."""
+    text = (tool.description or tool.title or "").strip()
+    return text.encode(errors="replace")[:DESCRIPTION_LIMIT].decode(errors="ignore")
+
+
+def schemas_of(tool: Tool) -> tuple[str, str]:
+    """Of a tool's inputs and its value, as JSON. What peers cannot check is left to the server."""
+    # What kind of skill it is, is for the agent's author to say.
+    inputs = {key: part for key, part in tool.input_schema.items() if key != "x-mesh"}
+    output = tool.output_schema or {}
+    if _wraps(output):
+        shared: dict[str, Any] = {key: output[key] for key in ("$schema", "$defs") if key in output}
+        output = {**shared, **output["properties"][WRAPPER]}
+    return (
+        _checkable(inputs, INPUT_SCHEMA_LIMIT) or '{"type":"object"}',
+        _checkable(output, OUTPUT_SCHEMA_LIMIT) or "{}",
+    )
+
+
+def value_of(tool: Tool, result: CallToolResult) -> Any:
+    """Its structured content; else its text; else, with images and the like, its blocks.
+
+    Raises:
+        ToolFailed: the result is an error.
+    """
+    texts = [block.text for block in result.content if isinstance(block, TextContent)]
+    if result.is_error:
+        raise ToolFailed("\n".join(texts) or f"the tool {tool.name} failed, and does not say why")
+    structured = result.structured_content
+    if structured is not None:
+        return structured[WRAPPER] if _wraps(tool.output_schema or {}) else structured
+    if len(texts) == len(result.content):
+        return "\n".join(texts) if texts else None
+    return [
+        block.model_dump(mode="json", by_alias=True, exclude_none=True) for block in result.content
+    ]
+
+
+def _wraps(schema: dict[str, Any]) -> bool:
+    match schema:
+        case {"type": "object", "properties": dict(named), "required": required}:
+            return list(named) == required == [WRAPPER] and isinstance(named[WRAPPER], dict)
+    return False
+
+
+def _checkable(schema: dict[str, Any], limit: int) -> str:
+    """The schema, or else the same without patterns (peers know no look-around), or else ""."""
+    for candidate in (schema, _without_patterns(schema)):
+        text = json.dumps(candidate, separators=(",", ":"))
+        if len(text) <= limit:
+            with suppress(ValueError, TooMuchWork):
+                compile_schema(text.encode())
+                return text
+    return ""
+
+
+def _without_patterns(part: Any) -> Any:
+    if isinstance(part, list):
+        return [_without_patterns(each) for each in part]
+    if not isinstance(part, dict):
+        return part
+    # Without their patterns, several branches of a oneOf may fit.
+    return {
+        "anyOf" if key == "oneOf" else key: _without_patterns(each)
+        for key, each in part.items()
+        if not (key == "pattern" and isinstance(each, str))
+    }
