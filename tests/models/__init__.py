@@ -1,1 +1,1 @@
-"""The demo: its rules on small samples, and whole runs on a mesh that lives in the test."""
+"""Models: against a scripted endpoint, and a tiny one that llama.cpp really serves."""

@@ -1,0 +1,30 @@
+"""What goes wrong with a model."""
+
+from importlib.util import find_spec
+
+from mesh.agent.outcome import NoRetry
+from mesh.local.errors import MeshError
+
+EXTRAS = {
+    "models": ("openai",),
+    "local-models": ("gguf", "huggingface_hub", "openai", "xllamacpp"),
+}
+
+
+class NoModel(MeshError):
+    """A model cannot be found, loaded or used on this host. It may be on another."""
+
+
+class ModelFailed(MeshError):
+    """A model gave no answer, or none of the type asked for. Another try may succeed."""
+
+
+class ModelRefused(NoRetry):
+    """A request cannot succeed as it is: a wrong key, an unknown name, too long a prompt."""
+
+
+def need(extra: str) -> None:
+    """Raises `NoModel` unless the packages of an extra are installed."""
+    missing = ", ".join(name for name in EXTRAS[extra] if find_spec(name) is None)
+    if missing:
+        raise NoModel(f"this model needs {missing}: pip install 'stigmesh[{extra}]'")

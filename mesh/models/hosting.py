@@ -1,0 +1,224 @@
+"""One server for a local model on a host, shared by all processes of a user.
+
+They meet in a folder that only this user can read, by three file locks, which the
+kernel releases whoever dies:
+
+- ``starting`` is held by the one process that looks for the server, or starts it.
+- ``alive`` is held by the server. Its starter takes it and hands it down, so there
+  is no moment at which a second one could be started.
+- ``users`` is shared by all who have a request under way or have handed the URL
+  on. The server ends only while it holds this one alone.
+"""
+
+import contextlib
+import fcntl
+import hashlib
+import os
+import re
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import BinaryIO
+
+import msgspec
+
+from mesh.agent.vault import PREFIX as SECRET_PREFIX
+from mesh.models.errors import NoModel
+from mesh.models.weights import Tell
+
+POLL_S = 0.05
+WATCH_S = 1.0
+"""How often a process that has handed the URL on looks whether the server lives."""
+RESTART_S = 30.0
+"""How long it waits after a start that failed."""
+STALLED_S = 1800.0
+"""How long a starting server may have nothing new to say."""
+LOG_LINES = 4
+"""Of the server's log, in an error."""
+_HUB_NAME = re.compile(r"\w[\w.-]*/\w[\w.-]*(?<!\.gguf)(:[\w./-]+)?")
+_kept: dict[tuple[int, Path], threading.Thread] = {}
+
+
+class State(msgspec.Struct, frozen=True):
+    """What a server says of itself. The successor of one that died takes its port and key."""
+
+    pid: int = 0
+    port: int = 0
+    key: str = ""
+    is_ready: bool = False
+    doing: str = ""
+    error: str = ""
+
+
+class ServerFolder:
+    """The files by which a server and its users find each other."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.log = path / "server.log"
+        self.users = path / "users"
+
+    def read(self) -> State:
+        """What the last server said; it may have died since."""
+        try:
+            return msgspec.json.decode((self.path / "state.json").read_bytes(), type=State)
+        except (FileNotFoundError, msgspec.DecodeError):
+            return State()
+
+    def write(self, state: State) -> None:
+        """For whoever holds ``alive``."""
+        draft = self.path / "state.part"
+        draft.write_bytes(msgspec.json.encode(state))
+        draft.replace(self.path / "state.json")
+
+
+class LocalServer:
+    """A local model's server, as its users see it.
+
+    Raises:
+        NoModel: the name is neither a path nor fit for the hub, or there is no private folder.
+    """
+
+    def __init__(self, name: str) -> None:
+        self._source, version = _identify(name)
+        digest = hashlib.sha256(os.fsencode(f"{self._source} {version}")).hexdigest()[:12]
+        label = re.sub(r"[^\w.-]", "-", Path(self._source).name, flags=re.ASCII)[:80]
+        self.folder = ServerFolder(_private_folder(f"{label}-{digest}"))
+
+    @contextlib.contextmanager
+    def in_use(self) -> Iterator[None]:
+        """Keeps the server from going away as idle."""
+        with _locked(self.folder.users, fcntl.LOCK_SH) as users:
+            try:
+                yield
+            finally:
+                os.utime(users.fileno())
+
+    def find(self, tell: Tell) -> State:
+        """Waits until the server is ready, and starts it where none runs. For use in `in_use`."""
+        with _locked(self.folder.path / "starting", fcntl.LOCK_EX):
+            has_started, doing, since = False, "", time.monotonic()
+            while True:
+                with (self.folder.path / "alive").open("ab") as alive:
+                    if try_lock(alive):
+                        if has_started:
+                            raise NoModel(self._why_it_ended())
+                        self._start(alive)
+                        has_started = True
+                state = self.folder.read()
+                if state.is_ready:
+                    return state
+                if state.doing not in ("", doing):
+                    doing, since = state.doing, time.monotonic()
+                    tell(doing)
+                if time.monotonic() - since > STALLED_S:
+                    raise NoModel(
+                        f"the server of {self._source} has made no progress for {STALLED_S:g} s: "
+                        f"see {self.folder.log}, and end process {state.pid}"
+                    )
+                time.sleep(POLL_S)
+
+    def keep(self, tell: Tell) -> State:
+        """As `find`; the server then stays, and is started again, while this process lives."""
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(self.in_use())
+            state = self.find(tell)
+            if (mine := (os.getpid(), self.folder.path)) not in _kept:
+                _kept[mine] = threading.Thread(
+                    target=self._watch, args=(stack.pop_all(),), name="model", daemon=True
+                )
+                _kept[mine].start()
+            return state
+
+    def _watch(self, use: contextlib.ExitStack) -> None:
+        with use, contextlib.suppress(FileNotFoundError):  # until the folder is deleted
+            while True:
+                time.sleep(WATCH_S)
+                try:
+                    self.find(lambda _: None)
+                except NoModel:
+                    time.sleep(RESTART_S)
+        _kept.pop((os.getpid(), self.folder.path), None)
+
+    def _start(self, alive: BinaryIO) -> None:
+        before = self.folder.read()
+        self.folder.write(State(port=before.port, key=before.key))
+        environment = {
+            # Threads that spin while they wait for each other are twenty times slower on a
+            # host that has other work.
+            "GOMP_SPINCOUNT": "1000",
+            **{name: text for name, text in os.environ.items() if SECRET_PREFIX not in name},
+        }
+        self.folder.log.unlink(missing_ok=True)
+        with self.folder.log.open("ab") as log:
+            subprocess.run(
+                [sys.executable, "-P", "-m", "mesh.models.server", self._source, self.folder.path],
+                stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment,
+                pass_fds=[alive.fileno()], start_new_session=True, check=False,
+            )  # fmt: skip
+
+    def _why_it_ended(self) -> str:
+        last = self.folder.log.read_text("utf-8", "replace").splitlines()[-LOG_LINES:]
+        return self.folder.read().error or "\n".join(
+            [
+                f"{self._source} could not be loaded: is it a whole model, and does it fit into "
+                f"memory? The end of {self.folder.log}:",
+                *last,
+            ]
+        )
+
+
+def try_lock(file: BinaryIO) -> bool:
+    """Takes a file's lock alone, unless somebody holds it."""
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+@contextlib.contextmanager
+def _locked(path: Path, how: int) -> Iterator[BinaryIO]:
+    with path.open("ab") as file:
+        fcntl.flock(file, how)
+        try:
+            yield file
+        finally:
+            fcntl.flock(file, fcntl.LOCK_UN)  # closing is not enough where a fork has it too
+
+
+def _identify(name: str) -> tuple[str, int]:
+    """An absolute path and when its weights last changed, or a name on the hub and 0."""
+    path = Path(os.path.expanduser(name))
+    if os.path.exists(path):
+        files = [*path.glob("*.gguf"), *path.glob("*.safetensors")] if path.is_dir() else [path]
+        changed = max((file.stat().st_mtime_ns for file in files if file.exists()), default=0)
+        # A file keeps its name, by which its shards are found.
+        return str(path.resolve() if path.is_dir() else path.parent.resolve() / path.name), changed
+    if _HUB_NAME.fullmatch(name):
+        return name, 0
+    raise NoModel(
+        f"there is no file or folder {name}, and a model on the hub is named OWNER/NAME. "
+        "A model that is served elsewhere needs its URL as well"
+    )
+
+
+def _private_folder(name: str) -> Path:
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"))
+    root = Path(os.environ.get("MESH_MODEL_DIR") or cache / "stigmesh" / "models")
+    # Hosts may share a home, and users a root.
+    own = root.absolute() / f"{os.geteuid()}@{socket.gethostname()}"
+    remedy = "set MESH_MODEL_DIR to a folder of your own"
+    try:
+        own.mkdir(mode=0o700, parents=True, exist_ok=True)
+        status = own.lstat()
+        if status.st_uid != os.geteuid() or status.st_mode & 0o077:
+            raise NoModel(f"other users can get into {own}: `chmod 700` it, or {remedy}")
+        (own / name).mkdir(mode=0o700, exist_ok=True)
+    except OSError as error:
+        raise NoModel(f"cannot write to {own} ({error.strerror}): {remedy}") from None
+    return own / name

@@ -1,0 +1,320 @@
+"""`Model`: a language model that keeps to the budget, the rates and the journal of its caller."""
+
+import math
+import os
+import sys
+import time
+from collections.abc import AsyncGenerator, Generator, Mapping, Sequence
+from contextlib import aclosing, closing, nullcontext
+from functools import partial
+from importlib import import_module
+from typing import Any, TypeVar, overload
+from urllib.parse import urlsplit
+
+from mesh.agent import Cancelled, Context, current_context
+from mesh.agent.places import BRANCH, STEP
+from mesh.agent.redaction import redactor
+from mesh.agent.vault import vault
+from mesh.local.options import checked_seconds, typed
+from mesh.models.errors import need
+from mesh.models.exchange import LENGTHS, Exchange, Reply
+from mesh.models.hosting import LocalServer
+from mesh.models.structured import Structure
+from mesh.models.transport import Endpoint, Failure, send, send_sync
+
+T = TypeVar("T")
+Prompt = str | Sequence[Mapping[str, Any]]
+
+DEFAULT_MODEL = "HuggingFaceTB/SmolLM2-360M-Instruct"
+NO_KEY = "none"
+"""Without a key, OpenAI's clients would send $OPENAI_API_KEY to whatever endpoint."""
+_STREAMED = {"stream": True, "stream_options": {"include_usage": True}}
+_NO_SETTINGS = {
+    "api_key": "name a secret that holds the key, Model(…, secret=NAME)",
+    "base_url": "write Model(…, url=URL)",
+    "key": "name a secret that holds the key, Model(…, secret=NAME)",
+    "messages": "give them as the prompt",
+    "model": "it is the first argument of Model",
+    "n": "ask once for each answer",
+    "stream": "call model.stream(…)",
+    "timeout": "write Model(…, timeout=SECONDS)",
+    "tools": "give model.endpoint() to a framework that calls tools",
+    "type": "ask and reply take it",
+}
+
+
+class Model:
+    """A language model. Making one costs nothing: it is looked for at the first request.
+
+    In a handler each request reserves and spends budget, and in a workflow it is a step.
+
+    Args:
+        name: with `url`, what the endpoint calls it. Without, a model to run on this host:
+            ``owner/name[:quantisation]`` on the Hugging Face hub, a GGUF file, or a folder.
+        url: of an OpenAI-compatible endpoint, such as ``https://api.openai.com/v1``.
+        secret: the name of the secret that holds its key.
+        prices: dollars for a million tokens, in and out.
+        rate: limits across the mesh, such as ``"60/min"`` or ``["60/min", "90000 tokens/min"]``.
+        retries: tries after the first, where the endpoint is busy or its answer does not fit.
+        timeout: seconds that the endpoint may be silent.
+        settings: for every request: ``system``, and fields of the request such as
+            ``max_tokens`` or ``temperature``.
+    """
+
+    def __init__(
+        self,
+        name: str | os.PathLike[str] = DEFAULT_MODEL,
+        *,
+        url: str | None = None,
+        secret: str | None = None,
+        prices: tuple[float, float] | None = None,
+        rate: str | Sequence[str] = (),
+        retries: int = 3,
+        timeout: float = 600.0,
+        **settings: Any,
+    ) -> None:
+        self.name = os.fspath(name)
+        if not self.name:
+            raise ValueError("a model's name cannot be empty")
+        if secret and url is None:
+            raise ValueError("a secret is for an endpoint: give its url= as well")
+        if prices is not None and not _are_prices(prices):
+            raise ValueError(f"prices are dollars for a million tokens, (IN, OUT), not {prices!r}")
+        self._url, self._secret = url, secret
+        self._host = "local" if url is None else _host_of(url)
+        self._prices = prices or ((0, 0) if url is None else None)
+        self._rates = [rate] if isinstance(rate, str) else list(rate)
+        self._retries = typed("retries", retries, int)
+        self._timeout = checked_seconds("timeout", timeout)
+        self._settings = _checked(settings)
+
+    @overload
+    async def ask(self, prompt: Prompt, *, type: None = None, **settings: Any) -> str: ...
+    @overload
+    async def ask(self, prompt: Prompt, *, type: type[T], **settings: Any) -> T: ...
+    @overload
+    async def ask(self, prompt: Prompt, *, type: object, **settings: Any) -> Any: ...
+    async def ask(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Any:
+        """The model's answer.
+
+        Args:
+            prompt: a text, or messages with ``role`` and ``content``.
+            type: what the answer is, if not text: ``bool``, a dataclass, a pydantic model, ….
+            settings: as of the model, for this request.
+
+        Raises:
+            NoModel, ModelFailed, ModelRefused: see there. A workflow gets a `StepFailed`.
+            RetryAfter: the endpoint stays busy.
+            BudgetExceeded: the most that the request may cost is more than is left.
+        """
+        return (await self.reply(prompt, type=type, **settings)).value
+
+    async def reply(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Reply[Any]:
+        """As `ask`, with what the answer cost and why it ended."""
+        structure = _structure_of(type)
+        request = self._request(prompt, structure, settings)
+        context = current_context()
+
+        async def model(request: dict[str, Any]) -> Reply[str]:  # names the step
+            exchange = self._exchange(request, structure, context)
+            async for _ in self._run(exchange):
+                pass
+            assert exchange.reply is not None
+            return exchange.reply
+
+        if context and _is_between_steps():
+            return _read(await context.step(model, request), structure)
+        return _read(await model(request), structure)
+
+    async def stream(self, prompt: Prompt, **settings: Any) -> AsyncGenerator[str]:
+        """The text as it is written. In a workflow it is one step, and comes as one part."""
+        request = self._request(prompt, None, settings) | _STREAMED
+        if _is_between_steps():
+            yield await self.ask(prompt, **settings)
+            return
+        async with aclosing(self._run(self._exchange(request, None, current_context()))) as parts:
+            async for part in parts:
+                yield part
+
+    @overload
+    def ask_sync(self, prompt: Prompt, *, type: None = None, **settings: Any) -> str: ...
+    @overload
+    def ask_sync(self, prompt: Prompt, *, type: type[T], **settings: Any) -> T: ...
+    @overload
+    def ask_sync(self, prompt: Prompt, *, type: object, **settings: Any) -> Any: ...
+    def ask_sync(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Any:
+        """`ask`, for plain handlers and scripts."""
+        return self.reply_sync(prompt, type=type, **settings).value
+
+    def reply_sync(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Reply[Any]:
+        """`reply`, for plain handlers and scripts."""
+        structure = _structure_of(type)
+        request = self._request(prompt, structure, settings)
+        exchange = self._exchange(request, structure, current_context())
+        for _ in self._run_sync(exchange):
+            pass
+        assert exchange.reply is not None
+        return _read(exchange.reply, structure)
+
+    def stream_sync(self, prompt: Prompt, **settings: Any) -> Generator[str]:
+        """`stream`, for plain handlers and scripts."""
+        request = self._request(prompt, None, settings) | _STREAMED
+        return self._run_sync(self._exchange(request, None, current_context()))
+
+    def endpoint(self) -> Endpoint:
+        """URL, name and key, for another framework. Blocks until a local model is served.
+
+        Its server then stays for as long as this process lives, and is started again at the
+        same URL if it dies.
+        """
+        server, context = self._server(), current_context()
+        if server:
+            server.keep(partial(_tell, context))
+        return self._find(server, context)
+
+    def _request(
+        self, prompt: Prompt, structure: Structure | None, settings: dict[str, Any]
+    ) -> dict[str, Any]:
+        chosen = self._settings | _checked(settings)
+        request = {name: value for name, value in chosen.items() if value is not None}
+        messages = _messages_of(prompt)
+        if system := request.pop("system", ""):
+            messages.insert(0, {"role": "system", "content": system})
+        if structure:
+            request["response_format"] = structure.format
+        return {"model": self.name, "messages": messages, **request}
+
+    def _exchange(
+        self, request: dict[str, Any], structure: Structure | None, context: Context | None
+    ) -> Exchange:
+        # OpenAI's newer models refuse the old field, and many others ignore the new one.
+        is_openai = self._host.endswith((".openai.com", ".openai.azure.com"))
+        return Exchange(
+            request, structure, context, prices=self._prices, retries=self._retries,
+            length_field="max_completion_tokens" if is_openai else "max_tokens",
+        )  # fmt: skip
+
+    async def _run(self, exchange: Exchange) -> AsyncGenerator[str]:
+        """Tries until the exchange has its reply, and yields the text as it comes."""
+        import anyio
+
+        context, server = exchange.context, self._server()
+        while exchange.reply is None:
+            if context:
+                for name, rate, amount in self._limits(exchange):
+                    await context.limit(name, rate, **amount)
+            try:
+                with server.in_use() if server else nullcontext():
+                    endpoint = await anyio.to_thread.run_sync(
+                        self._find, server, context, abandon_on_cancel=True
+                    )
+                    async with (
+                        context.reserve(**exchange.most) if context else nullcontext(),
+                        aclosing(send(endpoint, exchange.body, self._timeout)) as chunks,
+                    ):
+                        with exchange.trying():
+                            async for chunk in chunks:
+                                if text := exchange.take(chunk):
+                                    yield text
+            except Failure as failure:
+                await anyio.sleep(exchange.pause_after(failure))
+
+    def _run_sync(self, exchange: Exchange) -> Generator[str]:
+        if _is_between_steps():
+            raise TypeError(
+                "a workflow that blocks on a model would ask it again in each replay: write "
+                "`await model.ask(…)`, which is a step"
+            )
+        context, server = exchange.context, self._server()
+        while exchange.reply is None:
+            if context:
+                if context.cancelled:
+                    raise Cancelled("the task was stopped, so the model is not asked")
+                for name, rate, amount in self._limits(exchange):
+                    context.limit_sync(name, rate, **amount)
+            try:
+                with server.in_use() if server else nullcontext():
+                    endpoint = self._find(server, context)
+                    with (
+                        context.reserve(**exchange.most) if context else nullcontext(),
+                        closing(send_sync(endpoint, exchange.body, self._timeout)) as chunks,
+                        exchange.trying(),
+                    ):
+                        yield from filter(None, map(exchange.take, chunks))
+            except Failure as failure:
+                time.sleep(exchange.pause_after(failure))
+
+    def _limits(self, exchange: Exchange) -> list[tuple[str, str, dict[str, int]]]:
+        tokens = {"tokens": exchange.likely_tokens}
+        name = f"{self._host}/{os.path.basename(self.name)}"
+        return [(name, rate, tokens if "token" in rate else {}) for rate in self._rates]
+
+    def _server(self) -> LocalServer | None:
+        need("models" if self._url else "local-models")
+        return None if self._url else LocalServer(self.name)
+
+    def _find(self, server: LocalServer | None, context: Context | None) -> Endpoint:
+        """All that may block before a request, and so is kept off an event loop."""
+        import_module("openai.resources.chat")
+        if server:
+            state = server.find(partial(_tell, context))
+            redactor.keep_out(state.key, "local-model")
+            return Endpoint(f"http://127.0.0.1:{state.port}/v1", self.name, state.key)
+        assert self._url is not None
+        key = (context or vault).secret(self._secret) if self._secret else NO_KEY
+        return Endpoint(self._url, self.name, key)
+
+
+def _is_between_steps() -> bool:
+    """Whether this is a workflow's own code, which every replay runs again."""
+    return BRANCH.get() is not None and not STEP.get()
+
+
+def _tell(context: Context | None, text: str) -> None:
+    if context:
+        context.log(text)
+    else:
+        print(text, file=sys.stderr, flush=True)
+
+
+def _structure_of(kind: Any) -> Structure | None:
+    return None if kind is None or kind is str else Structure(kind)
+
+
+def _read(reply: Reply[str], structure: Structure | None) -> Reply[Any]:
+    return Reply(structure.read(reply.value), reply.usage, reply.finish) if structure else reply
+
+
+def _messages_of(prompt: object) -> list[dict[str, Any]]:
+    if isinstance(prompt, str):
+        return [{"role": "user", "content": prompt}]
+    messages = prompt if isinstance(prompt, Sequence) else ()
+    if not messages or not all(isinstance(each, Mapping) and "role" in each for each in messages):
+        raise TypeError('a prompt is a text, or a list of {"role": …, "content": …}')
+    return [dict(each) for each in messages]
+
+
+def _host_of(url: str) -> str:
+    parts = urlsplit(typed("url", url, str))
+    if "@" in parts.netloc:
+        raise ValueError("a URL is shown in errors, so it holds no password: name a secret")
+    if parts.scheme not in ("http", "https") or not parts.hostname:
+        raise ValueError(f"{url!r} is no URL of an endpoint, such as http://localhost:11434/v1")
+    return f"{parts.hostname}:{parts.port}" if parts.port else parts.hostname
+
+
+def _are_prices(prices: object) -> bool:
+    return (
+        isinstance(prices, tuple | list)
+        and len(prices) == 2
+        and all(isinstance(price, int | float) and 0 <= price < math.inf for price in prices)
+    )
+
+
+def _checked(settings: dict[str, Any]) -> dict[str, Any]:
+    for name, value in settings.items():
+        if name in _NO_SETTINGS:
+            raise TypeError(f"{name} is no setting here: {_NO_SETTINGS[name]}")
+        if name in LENGTHS and value is not None and typed(name, value, int) < 1:
+            raise ValueError(f"{name} is 1 at least, not {value}")
+    return settings
