@@ -1,0 +1,412 @@
+"""Agents that answer a question from a folder of documents: what `mesh demo --ask` runs.
+
+    mesh up -n 5 --agents researchers.py --detach
+    mesh submit research question="How do I cancel a task?" folder="$PWD/docs"
+    mesh questions
+
+Without RESEARCH_MODEL (and RESEARCH_URL, with a key in MESH_SECRET_MODEL) they think with
+a small model on this host. A small model invents things and cannot tell when it does,
+so code checks each sentence against the sources, and code does the citing.
+"""
+
+import ast
+import json
+import os
+import re
+import sqlite3
+import sysconfig
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import dataclass, field
+from itertools import pairwise
+from pathlib import Path
+from typing import Annotated, Literal
+
+from msgspec import Meta
+
+from mesh import Agent, Context, NoRetry
+from mesh.models import DEFAULT_MODEL, Model
+
+URL = os.environ.get("RESEARCH_URL") or None
+NAME = os.environ.get("RESEARCH_MODEL") or DEFAULT_MODEL
+if URL:
+    model = Model(NAME, url=URL, secret="model" if os.environ.get("MESH_SECRET_MODEL") else None)
+else:
+    model = Model(NAME, temperature=0, max_tokens=120)
+
+planner = Agent("planner")
+searcher = Agent("searcher")
+writer = Agent("writer")
+critic = Agent("critic")
+reviewers = Agent("reviewers")
+merger = Agent("merger")
+editor = Agent("editor")
+
+ROUNDS = 3  # of criticism, at most
+SOURCES = 3  # passages for a section
+SENTENCES = 4  # of a section, at most
+BACKED = 0.7  # the share of a sentence's words that one passage must have
+ALIKE = 0.5  # the share of words by which two texts say the same
+REPEATED = 0.8  # and by which a sentence says nothing new
+CONCERNS = ("accuracy", "completeness", "relevance")
+PASSAGE_CHARACTERS = 600
+FILE_BYTES = 5_000_000  # what follows is not read
+SUFFIXES = (".md", ".rst", ".txt", ".py")
+SKIPPED = {"site-packages", "node_modules", "test", "tests", "idlelib", "lib2to3", "encodings"}
+CODE = re.compile(r"^```.*?^```|^ *>>> .*?(?=\n\s*\n|\Z)", re.M | re.S)
+ENDING = re.compile(r"(?<=...)((?<=el)l)?(ing|ed|es|e|(?<!s)s)$")
+FILLERS = re.compile(
+    "a|about|also|an|and|are|as|at|be|between|by|can|difference|do|does|from|has|have|how|i|in|is|it"
+    "|its|me|my|of|on|or|purpose|python|should|that|the|their|there|they|this|to|use|used|using"
+    "|was|we|what|when|where|which|who|why|will|work|works|you|your"
+)
+
+
+@dataclass(frozen=True)
+class Passage:
+    """A piece of a document, and where it stands."""
+
+    source: str
+    title: str
+    text: str
+    opens: bool  # the first one under its title
+
+
+@dataclass
+class Section:
+    """One question of the report, and what has become of it."""
+
+    question: str
+    passages: list[Passage]
+    text: str = ""
+    objections: list[str] = field(default_factory=list)
+    rounds: int = 0
+    votes: dict[str, bool] = field(default_factory=dict)
+    kept: bool = False
+
+
+# The workflow. Whoever is killed, no call that has ended is made again.
+
+
+@editor.workflow(version="1")
+async def research(ctx: Context, question: str, folder: str = "") -> dict:
+    """Writes a report with sources on a question, from a folder's documents or else Python's."""
+    found = await ctx.call(search, question=question, folder=folder)
+    if not found:
+        raise NoRetry("no document has a word of the question: try other words, or another folder")
+    sections = [Section(question, found)]
+
+    ctx.progress(0.1, "planning")
+    further = await ctx.call(plan, section=sections[0])
+    results = await ctx.map(search, [{"question": each, "folder": folder} for each in further])
+    sections += [Section(*pair) for pair in zip(further, results, strict=True) if pair[1]]
+
+    ctx.progress(0.2, "writing")
+    drafts = await ctx.map(write, [{"section": section} for section in sections])
+    ctx.progress(0.5, "revising")
+    await ctx.gather(*(revise(ctx, *pair) for pair in zip(sections, drafts, strict=True)))
+    ctx.progress(0.7, "reviewing")
+    await ctx.gather(*(put_to_vote(ctx, section) for section in sections if section.text))
+    ctx.progress(0.9, "merging")
+    return await ctx.call(merge, question=question, sections=sections)
+
+
+async def revise(ctx: Context, section: Section, draft: str) -> None:
+    """Critic and writer take turns. What is still objected to in the end is struck out."""
+    section.text = draft
+    while True:
+        section.rounds += 1
+        section.objections = await ctx.call(criticise, section=section)
+        if not section.objections or section.rounds == ROUNDS:
+            break
+        section.text = await ctx.call(write, section=section)
+    section.text = " ".join(s for s in sentences(section.text) if s not in section.objections)
+
+
+async def put_to_vote(ctx: Context, section: Section) -> None:
+    """The reviewers decide where they agree, and a person where they do not."""
+    votes = await ctx.gather(*(ctx.call(f"review_{each}", section=section) for each in CONCERNS))
+    section.votes = dict(zip(CONCERNS, votes, strict=True))
+    ctx.log(f"reviewers: {tally(section)}: {section.question}")
+    section.kept = all(votes)
+    if any(votes) and not all(votes):
+        answer = await ctx.ask(
+            f"The reviewers disagree ({tally(section)}). Keep this section?",
+            options=["yes", "no"],
+            about={"question": section.question, "text": section.text, "votes": section.votes},
+        )
+        section.kept = answer == "yes"
+
+
+# The agents.
+
+
+Question = Annotated[str, Meta(pattern=r'^[A-Z][^?"\\\n]{10,150}[?]$')]
+
+
+@dataclass
+class Plan:
+    """What else a reader would want to know."""
+
+    questions: Annotated[list[Question], Meta(min_length=2, max_length=2)]
+
+
+@planner.skill
+def plan(ctx: Context, section: Section) -> list[str]:
+    """Thinks of further questions, given what a first search has found."""
+    planned = model.ask_sync(
+        f"{quoted(section)}Write two short questions on different details of the text above.",
+        type=Plan,
+    )
+    questions = [section.question]
+    for question in planned.questions:
+        if all(share(question, earlier) < 1 for earlier in questions):
+            ctx.log(f"planner: {question}")
+            questions.append(question)
+    return questions[1:]
+
+
+@searcher.skill
+def search(ctx: Context, question: str, folder: str = "") -> list[Passage]:
+    """Finds the passages that fit a question best."""
+    words = stems(question)
+    query = " OR ".join(f'"{each}"' for each in [*words, *map(" ".join, pairwise(words))]) or '""'
+    rows = (
+        (json.dumps(vars(each)), " ".join(stems(f"{each.title} {each.text}")))
+        for each in passages(folder)
+    )
+    with closing(sqlite3.connect("")) as index:  # on disk, once it is large
+        index.execute("CREATE VIRTUAL TABLE texts USING fts5(passage UNINDEXED, words)")
+        count = index.executemany("INSERT INTO texts VALUES (?, ?)", rows).rowcount
+        hits = index.execute("SELECT passage, -rank FROM texts(?) ORDER BY rank LIMIT 200", [query])
+        bm25 = {Passage(**json.loads(passage)): score for passage, score in hits}
+
+    def worth(passage: Passage) -> float:
+        """What explains is no one-liner, has the subject for its title, and comes first there."""
+        length = 100 + min(len(passage.text), 300)
+        title = 1 + share(passage.title, question) * (1.5 if passage.opens else 0.75)
+        return bm25[passage] * length * title * (0.75 if ".py:" in passage.source else 1)
+
+    found: list[Passage] = []
+    for passage in sorted(bm25, key=worth, reverse=True):
+        if len(found) < SOURCES and not source_of(passage.text, found):  # no copies
+            found.append(passage)
+    ctx.log(f"searcher: {len(found)} of {count} passages: {question}")
+    return found
+
+
+@writer.skill
+def write(ctx: Context, section: Section) -> str:
+    """Drafts a section, or replaces the sentences that the critic objects to."""
+    task = "Answer in three sentences, using only the text above."
+    if section.objections:
+        task = (
+            f"The text does not say: {' '.join(section.objections)}\n"
+            "Copy two sentences from the text above that answer the question, word for word."
+        )
+    text = model.ask_sync(f"{quoted(section)}Question: {section.question}\n{task}")
+    ctx.log(f"writer: draft {section.rounds + 1}: {section.question}")
+    draft = [each for each in sentences(section.text) if each not in section.objections]
+    for sentence in sentences(text):
+        if share(sentence, " ".join(draft)) <= REPEATED and sentence not in section.objections:
+            draft.append(sentence)
+    return " ".join(draft[:SENTENCES])
+
+
+@critic.skill
+def criticise(ctx: Context, section: Section) -> list[str]:
+    """Names the sentences that the sources do not back."""
+    objections = [
+        sentence
+        for sentence in sentences(section.text)
+        if not source_of(sentence, section.passages)
+        or not agrees(f"{quoted(section)}Claim: {sentence}\nDoes the text above say this?")
+    ]
+    ctx.log(f"critic: round {section.rounds}, objects to {len(objections)}: {section.question}")
+    return objections
+
+
+# Asked whether a text is good, a small model says yes. So each reviewer sets it a test.
+
+
+@reviewers.skill
+def review_accuracy(section: Section) -> bool:
+    """Answers the question anew from the sources. Does the section say the same?"""
+    return share(brief_answer(quoted(section), section.question), section.text) >= ALIKE
+
+
+@reviewers.skill
+def review_completeness(section: Section) -> bool:
+    """Answers the question from the section alone. Was that enough, or did it have to guess?"""
+    return share(brief_answer(f"{section.text}\n\n", section.question), section.text) >= BACKED
+
+
+@reviewers.skill
+def review_relevance(section: Section) -> bool:
+    """Guesses the question from the section. Is it the one that was asked?"""
+    guess = model.ask_sync(f"{section.text}\n\nWhich question does this answer?", type=Question)
+    return share(section.question, guess) >= ALIKE
+
+
+@merger.skill
+def merge(question: str, sections: list[Section]) -> dict:
+    """Makes one report of the sections: a summary first, nothing twice, every sentence cited."""
+    kept = [section for section in sections if section.kept]
+    cited: dict[Passage, int] = {}
+    said: list[str] = []
+
+    def cite(text: str, among: list[Passage]) -> str:
+        parts = []
+        for sentence in sentences(text):
+            source = source_of(sentence, among)
+            if source and not any(share(sentence, earlier) > REPEATED for earlier in said):
+                said.append(sentence)
+                parts.append(f"{escaped(sentence)} [{cited.setdefault(source, len(cited) + 1)}]")
+        return " ".join(parts)
+
+    blocks = [f"# {escaped(question)}"]
+    if kept:
+        summary = brief_answer("".join(f"{section.text}\n\n" for section in kept), question)
+        everything = [passage for section in kept for passage in section.passages]
+        if short := cite(summary, everything):
+            blocks.append(f"**In short:** {short}")
+    else:
+        blocks.append("No answer passed the review.")
+    for section in kept:
+        if text := cite(section.text, section.passages):
+            blocks += (
+                [text] if section is sections[0] else [f"## {escaped(section.question)}", text]
+            )
+
+    blocks.append("## Sources" if cited else "## The nearest passages")
+    for number, passage in enumerate(cited or sections[0].passages, 1):
+        blocks.append(f"[{number}] {escaped(passage.source)}\n> {escaped(passage.text)}")
+    verdicts = [
+        f"- {escaped(section.question)} {'Kept' if section.kept else 'Left out'} after draft "
+        f"{section.rounds}: {tally(section) or 'no sentence was backed'}."
+        for section in sections
+    ]
+    blocks += ["## Review", "\n".join(verdicts)]
+    return {"text": "\n\n".join(blocks), "sources": [passage.source for passage in cited]}
+
+
+def brief_answer(text: str, question: str) -> str:
+    answer = model.ask_sync(f"{text}Question: {question}\nAnswer in one short sentence.")
+    return next(iter(sentences(answer)), answer)
+
+
+def agrees(prompt: str) -> bool:
+    return model.ask_sync(f"{prompt} Say yes or no.", type=Literal["yes", "no"]) == "yes"
+
+
+def quoted(section: Section) -> str:
+    """How all prompts on a section begin, so that the model's server reads it only once."""
+    return "".join(f"{passage.title}: {passage.text}\n\n" for passage in section.passages)
+
+
+def tally(section: Section) -> str:
+    return ", ".join(f"{name} {'yes' if vote else 'no'}" for name, vote in section.votes.items())
+
+
+# Words and sentences.
+
+
+def stems(text: str) -> list[str]:
+    """The words that tell what a text is about, without their English endings."""
+    words = re.findall(r"[^\W_]+", text.lower())
+    return [ENDING.sub("", word) for word in words if not FILLERS.fullmatch(word)]
+
+
+def sentences(text: str) -> list[str]:
+    """The whole sentences of a text, each once; code and what was cut off are left out."""
+    prose = re.sub(r"(?s)```.*?(```|$)", "", text)
+    parts = re.split(r"(?<=[.!?])(?<!e\.g\.)(?<!i\.e\.)\s+|\n+", prose)
+    parts = [part.strip(" -") for part in parts]
+    return list(dict.fromkeys(part for part in parts if " " in part and part.endswith((".", "!"))))
+
+
+def share(text: str, other: str) -> float:
+    """How many of a text's words the other has too, from 0 to 1."""
+    words = set(stems(text))
+    return len(words.intersection(stems(other))) / max(1, len(words))
+
+
+def source_of(sentence: str, among: list[Passage]) -> Passage | None:
+    """The passage that has most of a sentence's words, if it has enough of them."""
+    shares = {each: share(sentence, f"{each.title} {each.text}") for each in among}
+    return max((each for each in among if shares[each] >= BACKED), key=shares.get, default=None)
+
+
+def escaped(text: str) -> str:
+    """Text that stays text in Markdown: one line, no tags, links or emphasis."""
+    line = " ".join(text.replace("`", "").split())
+    return re.sub(r"[\\<*]|\](?=[(:])|(?<![^\W_])_|^[#>~]", r"\\\g<0>", line)
+
+
+# Documents.
+
+
+def passages(folder: str) -> Iterator[Passage]:
+    """All passages of a folder; without one, of Python's language reference and docstrings."""
+    if not folder:
+        from pydoc_data.topics import topics
+
+        for name, text in topics.items():
+            for _, heading, *rest in pieces(text, name):
+                yield Passage(f"Python's reference, {heading}", heading, *rest)
+    root = Path(folder or sysconfig.get_path("stdlib"))
+    if not root.is_dir():
+        raise NoRetry(f"there is no folder {root}")
+    for file in documents(root):
+        path = os.fsencode(file.relative_to(root)).decode(errors="replace")
+        title = os.path.splitext(path)[0].removesuffix("/__init__").replace("/", ".")
+        try:
+            with file.open("rb") as opened:
+                text = opened.read(FILE_BYTES).decode("utf-8-sig", errors="replace")
+            parts = (
+                docstrings(ast.parse(text), title) if file.suffix == ".py" else [(title, 1, text)]
+            )
+        except (OSError, SyntaxError, ValueError, RecursionError):
+            continue
+        for name, first, part in parts:
+            for line, *rest in pieces(part, name):
+                yield Passage(f"{path}:{first + line}", *rest)
+
+
+def documents(root: Path) -> Iterator[Path]:
+    for parent, folders, names in os.walk(root):
+        folders[:] = sorted(name for name in folders if name[0] != "." and name not in SKIPPED)
+        files = (Path(parent, name) for name in sorted(names) if name.lower().endswith(SUFFIXES))
+        yield from filter(os.path.isfile, files)
+
+
+def docstrings(node, name: str) -> Iterator[tuple[str, int, str]]:
+    """Name, line and docstring of a module or class, and of what is public in it."""
+    if text := ast.get_docstring(node, clean=False):
+        yield name, node.body[0].lineno, text.encode(errors="replace").decode()
+    for child in node.body:
+        is_named = isinstance(child, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef)
+        if is_named and not child.name.startswith("_"):
+            yield from docstrings(child, f"{name}.{child.name}")
+
+
+def pieces(text: str, heading: str) -> Iterator[tuple[int, str, str, bool]]:
+    """Paragraphs, short ones joined and long ones split: a line from 0, and a passage's rest."""
+    piece, first, opens = "", 0, True
+    prose = CODE.sub(lambda code: "\n" * code[0].count("\n"), text)
+    for number, (line, below) in enumerate(pairwise([*prose.split("\n"), ""])):
+        is_blank = not re.search(r"\w", line)
+        is_heading = not is_blank and (re.match("#+ ", line) or re.match(r"[-=*~]{3,}\s*$", below))
+        if piece and (is_heading or (is_blank and len(piece) > PASSAGE_CHARACTERS / 2)):
+            yield first, heading, piece, opens
+            piece, opens = "", False
+        if is_heading:
+            heading, opens = line.strip("# \r")[:100], True
+        elif not is_blank:
+            for word in re.findall(r"\S{1,100}", line):
+                piece, first = (f"{piece} {word}", first) if piece else (word, number)
+                if len(piece) > PASSAGE_CHARACTERS * (1 if word.endswith(".") else 1.5):
+                    yield first, heading, piece, opens
+                    piece, opens = "", False
+    if piece:
+        yield first, heading, piece, opens
