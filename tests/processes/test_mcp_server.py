@@ -104,6 +104,8 @@ async def test_a_short_skill_is_a_tool_with_its_schema(url, mode):
     async with connect(url, mode=mode) as client:
         tools = await tools_of(client)
         assert tools["add"].input_schema["required"] == ["a"]
+        kinds = tools["answer"].input_schema["properties"]["value"]["anyOf"]
+        assert {"type": "array", "items": {}} in kinds
         assert "x-mesh" not in tools["start_publish"].input_schema
         assert await value(client, "add", a=2, b=3) == {"result": 5}
         said = await client.call_tool("call_status", {"text": '007 "ü" {x}'})

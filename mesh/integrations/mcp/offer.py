@@ -10,6 +10,7 @@ import msgspec
 from mcp.types import Tool
 
 from mesh.client import AsyncClient
+from mesh.limits import NotAValue, check_value
 
 BUILT_IN = "mesh."
 """Skills of the mesh itself begin so; they are offered only by their full names."""
@@ -19,6 +20,8 @@ LONG_MS = 60_000
 NAME_LIMIT = 64
 """Characters of a tool's name that the providers of models accept."""
 DIGEST_DIGITS = 8
+VALUES = ("const", "default", "enum", "examples")
+"""Keywords under which a schema has values, and no schemas."""
 STARTS = "Starts a run and returns its id at once; call `status` for its questions and its result."
 
 
@@ -73,7 +76,7 @@ class Offer(NamedTuple):
             tool = Tool(
                 name=tool_name(f"start_{name}" if is_long else name, tools),
                 description=f"{description}\n\n{STARTS}" if is_long else description,
-                input_schema={"properties": {}, **schema, "type": "object"},
+                input_schema={"properties": {}, **with_items(schema), "type": "object"},
             )
             tools[tool.name] = Offered(f"{name}@{told['version']}", is_long, tool)
         return tools
@@ -98,6 +101,16 @@ def tool_name(wanted: str, taken: Container[str]) -> str:
     return name
 
 
+def with_items(schema: Any) -> Any:
+    """The same schema, where each array names its items: some clients refuse any other."""
+    if isinstance(schema, list):
+        return [with_items(each) for each in schema]
+    if not isinstance(schema, dict):
+        return schema
+    parts = {key: each if key in VALUES else with_items(each) for key, each in schema.items()}
+    return {"items": {}, **parts} if schema.get("type") == "array" else parts
+
+
 def _plain(name: str) -> str:
     return re.sub(r"[^A-Za-z0-9_-]", "_", name)
 
@@ -106,7 +119,8 @@ def _is_usable(schema: Any) -> bool:
     """Whether a schema has arrived, and is one: clients refuse a whole list for one bad tool."""
     try:
         msgspec.convert(schema, _Outline)
-    except msgspec.ValidationError:
+        check_value(msgspec.msgpack.encode(schema))
+    except (msgspec.ValidationError, NotAValue):
         return False
     return True
 

@@ -24,7 +24,7 @@ from mcp.shared.exceptions import MCPError
 from mcp.types.version import MODERN_PROTOCOL_VERSIONS
 
 from mesh.client import AsyncClient
-from mesh.integrations.mcp.offer import Offer, Offered
+from mesh.integrations.mcp.offer import Offer, Offered, with_items
 from mesh.integrations.mcp.runs import OPEN, Report, Runs, Status
 from mesh.local.errors import MeshError, Refused
 from mesh.local.json_values import json_bytes
@@ -182,7 +182,7 @@ def _run_tool(name: str, kind: type[msgspec.Struct]) -> types.Tool:
     return types.Tool(
         name=name,
         description=schema.pop("description"),
-        input_schema=schema,
+        input_schema=with_items(schema),
         annotations=types.ToolAnnotations(read_only_hint=kind is _Status, idempotent_hint=True),
     )
 
