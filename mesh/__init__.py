@@ -26,10 +26,12 @@ if TYPE_CHECKING:
     from mesh.agent import Unanswered as Unanswered
     from mesh.agent import Vote as Vote
     from mesh.agent import WorkflowChanged as WorkflowChanged
+    from mesh.agent import current_context as current_context
     from mesh.client import AsyncClient as AsyncClient
     from mesh.client import Client as Client
     from mesh.local.blob_requests import BlobRef as BlobRef
     from mesh.local.board_requests import Edits as Edits
+    from mesh.local.errors import BudgetExceeded as BudgetExceeded
     from mesh.local.errors import MeshError as MeshError
     from mesh.local.errors import NoPeer as NoPeer
     from mesh.local.errors import Refused as Refused
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
     from mesh.local.escalating import Escalate as Escalate
     from mesh.local.options import Backoff as Backoff
     from mesh.local.sensitive import Sensitive as Sensitive
+    from mesh.local.streams import Restart as Restart
 
 _HOMES = {
     "Agent": "mesh.agent",
@@ -61,6 +64,9 @@ _HOMES = {
     "OutcomeUnknown": "mesh.agent",
     "Partial": "mesh.agent",
     "Refused": "mesh.local.errors",
+    "BudgetExceeded": "mesh.local.errors",
+    "Restart": "mesh.local.streams",
+    "current_context": "mesh.agent",
     "Result": "mesh.agent",
     "RetryAfter": "mesh.agent",
     "Sensitive": "mesh.local.sensitive",

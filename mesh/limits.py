@@ -18,6 +18,14 @@ try:
 except ImportError:  # an agent's own environment needs msgspec and anyio alone
     msgpack = None
 
+UNITS = {"tokens": 1, "usd": 10**9, "calls": 1, "seconds": 1000}
+"""What budgets count, in the order in which it travels, and in how many parts of each."""
+AMOUNT_LIMIT = 2**53
+"""The most of a unit, in those parts; as a budget it stands for no limit."""
+LATEST_MS = 4_102_444_800_000
+"""The year 2100: the latest time for which a task may wait."""
+BUDGETS_PREFIX, SCHEDULES_PREFIX = "mesh/budgets/", "mesh/schedules/"
+"""Where the strong board has what principals have spent, and the names of schedules."""
 VALUE_LIMIT = 8 * 1024 * 1024
 """Bytes of one task's encoded input or result."""
 DEPTH_LIMIT = 128

@@ -3,7 +3,7 @@
 import inspect
 import json
 import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
 from importlib import import_module
 from typing import Any, Literal, TypedDict, TypeVar, Unpack, overload
@@ -12,8 +12,17 @@ from mesh.agent.adapting import description_of, handler_of, name_of
 from mesh.agent.context import Context
 from mesh.agent.pricing import EVERY_S, HEALTH_TIMEOUT_S, TIMEOUT_S, Handler, asked
 from mesh.agent.signature import Signature, compile_signature
+from mesh.agent.yielding import collecting, yields
+from mesh.local.amounts import REQUESTS, amounts_of, rate_of
 from mesh.local.messages import SkillDeclaration
-from mesh.local.options import Backoff, backoff_of, checked_seconds, milliseconds, typed
+from mesh.local.options import (
+    Backoff,
+    backoff_of,
+    checked_count,
+    checked_seconds,
+    milliseconds,
+    typed,
+)
 from mesh.local.options import labels as checked_labels
 from mesh.local.sizes import worker_limit
 
@@ -28,13 +37,17 @@ class Bounds(TypedDict, total=False):
     """What skills and workflows may be held to; see `Agent.skill`."""
 
     target: float | None
+    rate: str | None
+    cache: float | None
+    reserve: Mapping[str, float] | None
+    repeats: int | None
 
 
 class Skill:
     """One skill of an agent: its handler, its limits, and what its signature compiles to.
 
     Attributes:
-        function: the handler as it was written.
+        function: the handler as it was written; of one that yields, what collects its parts.
         is_async: whether it is a coroutine function; others run in threads.
         timeout: the longest that one attempt may run, in seconds; None for no limit.
         retries: attempts after the first.
@@ -60,6 +73,10 @@ class Skill:
         backoff: Backoff | float | None = None,
         is_workflow: bool = False,
         target: float | None = None,
+        rate: str | None = None,
+        cache: float | None = None,
+        reserve: Mapping[str, float] | None = None,
+        repeats: int | None = None,
     ) -> None:
         try:
             name, version = typed("name", name, str), typed("version", version, str)
@@ -68,6 +85,9 @@ class Skill:
             description = typed("description", description, str)
             self.backoff = None if backoff is None else backoff_of(backoff)
             self.target = _duration("target", target)
+            self._terms = _terms_of(rate, cache, reserve, repeats)
+            if is_workflow and reserve:
+                raise ValueError("a workflow reserves in its steps: `async with ctx.reserve(…)`")
         except (TypeError, ValueError) as error:
             raise type(error)(f"skill {name}: {error}") from None
         if not name or "@" in name:
@@ -79,8 +99,9 @@ class Skill:
         if timeout is not None and timeout <= 0:
             raise ValueError(f"skill {name}: timeout must be above zero, or None")
         _refuse_method(name, function)
-        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError(f"skill {name}: a handler returns its result, it does not yield")
+        if yields(function):
+            self._terms["stream"] = True
+            function = collecting(function, lambda: self.signature)
         self.function = function
         self.name = name
         self.version = version
@@ -120,7 +141,7 @@ class Skill:
 
     def _input_schema(self) -> str:
         """The schema, with what custodians are to know of the skill besides."""
-        known: dict[str, Any] = {}
+        known = dict(self._terms)
         if self.is_workflow:
             known["workflow"] = True
         if self.backoff is not None:
@@ -222,7 +243,10 @@ class Agent:
             requires: labels that a peer must have to run it, such as ``"gpu"``.
             backoff: how long to wait before another attempt, and after which errors there is one:
                 a `Backoff`, or seconds.
-            **bounds: ``target``, the seconds within which a task should end.
+            **bounds: ``rate``, how often it may begin in the whole mesh, such as ``"60/min"``;
+                ``cache``, seconds for which equal calls share a result; ``reserve``, the most that
+                an attempt costs, such as ``{"tokens": 2000}``; ``repeats``, the most equal calls
+                below it; ``target``, seconds within which a task should end.
 
         Raises:
             ValueError: a name that is taken, or limits that make no sense.
@@ -468,6 +492,24 @@ class Agent:
             return handler
 
         return declare if function is None else declare(function)
+
+
+def _terms_of(
+    rate: str | None, cache: float | None, reserve: Mapping[str, float] | None, repeats: int | None
+) -> dict[str, Any]:
+    """What custodians hold a skill's tasks to, as its schema says it."""
+    terms: dict[str, Any] = {}
+    if rate is not None:
+        terms["rate"] = rate_of(rate)
+        if terms["rate"].unit != REQUESTS:
+            raise ValueError(f"rate= counts calls; for tokens write ctx.limit(name, {rate!r}, …)")
+    if seconds := _duration("cache", cache):
+        terms["cache_ms"] = milliseconds(seconds)
+    if reserve is not None:
+        terms["reserve"] = amounts_of(typed("reserve", reserve, dict))
+    if repeats is not None:
+        terms["repeats"] = checked_count("repeats", repeats)
+    return terms
 
 
 def _duration(name: str, seconds: float | None) -> float | None:

@@ -182,8 +182,8 @@ class Children:
                 raise Refused(answer.kind, which + answer.message, index)
             await self._sleep(answer.retry_after_ms / 1000)
 
-    async def ask(self, asked: BoardAsked) -> Any:
-        """Asks the peer of its blackboard, again while it says when to.
+    async def ask(self, asked: BoardAsked, ends_with: Child | None = None) -> Any:
+        """Asks the peer, again while it says when to; None where the child `ends_with` ends first.
 
         Raises:
             Refused: it cannot be done.
@@ -193,6 +193,8 @@ class Children:
             self._number += 1
             number = self._number
             request = self._requests[number] = _Request("", self._make_event())
+            if ends_with is not None:
+                ends_with.arrived = request.answered.set
             try:
                 self._send(Ask(request=number, verb=asked.verb, arguments=arguments))
                 await request.answered.wait()
@@ -203,6 +205,8 @@ class Children:
             finally:
                 del self._requests[number]
             answer = request.answer
+            if answer is None:
+                return None
             if isinstance(answer, Answer):
                 return asked.read(decode_value(answer.value))
             assert isinstance(answer, RefusedMessage), "answered without an answer"

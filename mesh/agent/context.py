@@ -10,7 +10,7 @@ import contextlib
 import copy
 import inspect
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, Unpack
@@ -21,13 +21,13 @@ from mesh.agent.combining import ALL, How, combine
 from mesh.agent.outcome import Missing, Partial
 from mesh.agent.redaction import redactor, refuse_secrets
 from mesh.agent.shared import Asking
-from mesh.agent.steps import Steps
+from mesh.agent.spending import Meter, Spending
 from mesh.agent.wording import text_of
 from mesh.local.board_requests import BoardAsked
 from mesh.local.deciding import Choices, Decision, decision_of, wanted
 from mesh.local.errors import Refused, TaskFailed
 from mesh.local.escalating import Escalate, escalation_of, put_after, settled
-from mesh.local.messages import NIL, LocalJob, LocalMessage, Log, Progress, Submit
+from mesh.local.messages import NIL, LocalJob, Log, Part, Progress, Submit
 from mesh.local.options import (
     HandlerChanges,
     Options,
@@ -36,6 +36,7 @@ from mesh.local.options import (
     reader_of,
     remaining_ms,
 )
+from mesh.local.streams import PARTS, StreamReader
 from mesh.local.values import decode_value, encode_inputs, encode_plain
 
 if TYPE_CHECKING:
@@ -59,9 +60,6 @@ class Port(Asking, Protocol):
 
     peer: str
     labels: tuple[str, ...]
-
-    def send(self, message: LocalMessage) -> None:
-        """Sends a message to the peer; callable from any thread."""
 
     def parking(self, job: int) -> "Parking":
         """Where a job stands with its slot; the same object for the same job."""
@@ -101,7 +99,7 @@ class ChildHandle:
         self._context.cancel_child(self._child)
 
 
-class Context(Steps):
+class Context(Spending):
     """One attempt at one task, as its handler sees it.
 
     Attributes:
@@ -134,6 +132,7 @@ class Context(Steps):
         )
         self._stops: list[str] = []
         self._fraction = 0.0
+        self.meter = Meter()
         self.missing: list[str] = []
         self.task = job.task
         self.attempt = job.attempt
@@ -229,9 +228,12 @@ class Context(Steps):
         Args:
             changes: ``timeout``, ``deadline``, ``to``, ``strategy``, ``key``, ``retries``,
                 ``weight``, ``priority``, ``version``, ``requires``, ``exclusive``, ``backoff``,
+                ``budget``, ``delay``, ``at``, ``repeats``, ``depth``,
                 ``traceparent`` and ``tracestate``, as `Client.options` has them; ``fresh``, for a
                 child that no earlier attempt made; and in a workflow ``repeatable``, see `step`.
         """
+        if "principal" in changes:
+            raise TypeError("a handler names no principal: its calls are those of its own")
         view = copy.copy(self)
         vars(view)["_options"] = self._options.changed(changes)
         return view
@@ -302,6 +304,27 @@ class Context(Steps):
         with self._place(skill) as place:
             (child,) = await self._submit(skill, [inputs], [place])
         return ChildHandle(self, child)
+
+    async def stream(self, skill: SkillLike, /, **inputs: Any) -> AsyncIterator[Any]:
+        """Calls a skill whose handler yields, and yields its parts as they come.
+
+        A `Restart` among them says that those so far are void. A handler that yields it on begins
+        all its own parts again. Leaving the loop early leaves the child running.
+
+        Raises:
+            TaskFailed: the child ended without a value.
+        """
+        with self._place(skill) as place:
+            (child,) = await self._submit(skill, [inputs], [place])
+        reader, child.read = StreamReader(child.id, child.read), None
+        # No slot until the end: the child may have the very one, and parts would wait for it.
+        async with self._port.parking(self._job.job).waiting():
+            while not child.is_settled:
+                asked = BoardAsked(PARTS, reader.wanted, reader.take)
+                for part in await self._port.children.ask(asked, child) or ():
+                    yield part
+        for part in reader.end(await ChildHandle(self, child)):
+            yield part
 
     async def map(
         self,
@@ -396,17 +419,12 @@ class Context(Steps):
 
     # Inside.
 
-    async def _run_all(self, functions: list[Branch]) -> None:
-        """Runs branches of the handler side by side, until all have ended."""
-        import anyio  # only where children are awaited
-
-        async with anyio.create_task_group() as group:
-            for function in functions:
-                group.start_soon(function)
-
-    @property
-    def _is_catching_up(self) -> bool:
-        return self._journal is not None and self._journal.is_catching_up
+    def send_part(self, number: int, value: msgspec.Raw) -> None:
+        """For a handler that yields: passes a part on to whoever reads."""
+        is_replay = self._journal is not None
+        self._port.send(
+            Part(task=self.task, attempt=self.attempt, number=number, value=value, replay=is_replay)
+        )
 
     def _place(self, skill: SkillLike) -> AbstractContextManager[str]:
         """Where a step of a workflow stands; "" in a plain skill, whose calls the peer counts."""

@@ -14,6 +14,7 @@ from mesh.agent.execution import (
     end_stopped,
     end_with_error,
     end_with_value,
+    metered,
 )
 from mesh.agent.loop import LoopHost
 from mesh.local.messages import JobEnd, LocalJob
@@ -150,5 +151,5 @@ class CoroutineRunner:
             end = end_stopped(job, started_ns, reason)
         # A job that ends while parked has given its slot back already; `Worker` says so.
         self._running -= 1
-        self._ended(end)
+        self._ended(metered(end, context))
         self._fill()

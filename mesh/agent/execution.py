@@ -3,6 +3,8 @@
 import time
 from typing import Any
 
+import msgspec
+
 from mesh.agent.agent import Skill
 from mesh.agent.context import Context
 from mesh.agent.outcome import (
@@ -11,6 +13,7 @@ from mesh.agent.outcome import (
     NoRetry,
     Result,
     RetryAfter,
+    StepFailed,
     WorkflowChanged,
 )  # fmt: skip
 from mesh.agent.redaction import redactor
@@ -25,6 +28,9 @@ KIND_LIMIT = 128
 MILLIONTHS = 1_000_000
 FAILED_FOR_GOOD = ("failed", "dead")
 """How a task ends that no retry helps."""
+
+OF_THE_RUN = ("BudgetExceeded", "LoopDetected")
+"""Errors that keep their name on their way to the top of a run."""
 
 clock_ns = time.monotonic_ns
 
@@ -99,8 +105,11 @@ def end_with_error(
     """
     kind = type(error)
     text = redactor.clean(text_of(error) if kind is InvalidInput else story_of(error))
-    status, retry_after_ms = "failed", 0
-    if issubclass(kind, InvalidInput | NoRetry | Refused):
+    status, retry_after_ms, name = "failed", 0, name_of(error)
+    if issubclass(kind, TaskFailed | StepFailed) and _said(error, "kind") in OF_THE_RUN:
+        status, name = "rejected", _said(error, "kind")
+        text = redactor.clean(text_of(_said(error, "message")))
+    elif issubclass(kind, InvalidInput | NoRetry | Refused):
         status = "rejected"
     elif issubclass(kind, WorkflowChanged):
         status = "spent"
@@ -115,7 +124,7 @@ def end_with_error(
         job=job,
         status=status,
         elapsed_us=(clock_ns() - started_ns) // 1000,
-        error_kind=name_of(error)[:KIND_LIMIT],
+        error_kind=name[:KIND_LIMIT],
         error_message=shortened(text),
         retry_after_ms=retry_after_ms,
     )
@@ -142,6 +151,14 @@ def _is_of_a_child(error: BaseException) -> bool:
 def _said(error: BaseException, name: str) -> Any:
     """What an error has under a name, without asking code of its author."""
     return BaseException.__dict__["__dict__"].__get__(error).get(name)
+
+
+def metered(end: JobEnd, context: Context | None) -> JobEnd:
+    """An end, with what its attempt has spent. Of one that was stopped nobody knows that."""
+    if context is None or end.status in ("cancelled", "timeout", "crashed"):
+        return end
+    spent = context.meter.total()
+    return end if spent is None else msgspec.structs.replace(end, spent=spent)
 
 
 def end_away(job: int, started_ns: int, places: list[str]) -> JobEnd:

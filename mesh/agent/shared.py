@@ -8,7 +8,7 @@ from mesh.local.async_board import AsyncBoard
 from mesh.local.blobs import Blobs
 from mesh.local.board import Board
 from mesh.local.board_requests import BoardAsked
-from mesh.local.messages import LocalJob
+from mesh.local.messages import LocalJob, LocalMessage
 
 if TYPE_CHECKING:
     from mesh.agent.children import Children
@@ -23,6 +23,13 @@ class Asking(Protocol):
     @property
     def children(self) -> "Children":
         """The children of this process, and its questions."""
+
+    @property
+    def is_on_loop(self) -> bool:
+        """Whether the caller runs on the loop of coroutine handlers, and not in a thread."""
+
+    def send(self, message: LocalMessage) -> None:
+        """Sends a message to the peer; callable from any thread."""
 
     def parking(self, job: int) -> "Parking":
         """Where a job stands with its slot; the same object for the same job."""

@@ -9,8 +9,10 @@ import inspect
 import json
 import types
 import typing
+from collections import abc
 from collections.abc import Callable
-from functools import lru_cache, partial
+from functools import lru_cache, partial, reduce
+from operator import or_
 from typing import Any, NamedTuple
 
 import msgspec
@@ -22,6 +24,7 @@ from mesh.local.errors import Refused
 from mesh.local.messages import INPUT_LIMIT
 from mesh.local.models import lifted, model_schema, read_model
 from mesh.local.sensitive import Marks, is_marked
+from mesh.local.streams import Restart
 from mesh.local.values import encode_made, made_plain
 
 ReadInput = Callable[[msgspec.Raw], dict[str, Any]]
@@ -32,6 +35,10 @@ FUNCTIONS_REMEMBERED = 256
 GIVEN = "__mesh_schemas__"
 """An attribute of a handler: its input and output schema as JSON text, where no hints say them."""
 _decode = msgspec.msgpack.Decoder().decode
+_YIELDING = (
+    abc.Iterator, abc.Iterable, abc.Generator, abc.AsyncIterator, abc.AsyncIterable,
+    abc.AsyncGenerator,
+)  # fmt: skip
 _SHOWN_DEFAULTS = (types.NoneType, bool, int, float, str)
 
 
@@ -80,7 +87,9 @@ def compile_signature(function: Callable[..., Any], context: type) -> Signature:
             )
     try:
         input_schema, read_input = _compile_input(function.__name__, parameters, hints)
-        output_schema, write_output, read_output = _compile_output(hints.get("return", Any))
+        output_schema, write_output, read_output = _compile_output(
+            _result_of(hints.get("return", Any))
+        )
     except (TypeError, ValueError) as error:
         raise TypeError(f"skill {function.__name__}: {error}") from error
     input_schema, output_schema = getattr(function, GIVEN, (input_schema, output_schema))
@@ -266,6 +275,16 @@ def _whole(plain: Any) -> Any:
     if isinstance(plain, list):
         return [_whole(each) for each in plain]
     return int(plain) if isinstance(plain, float) and plain.is_integer() else plain
+
+
+def _result_of(hint: Any) -> Any:
+    """What a handler's result is, by its annotation: of a generator, the list of its parts."""
+    if (typing.get_origin(hint) or hint) not in _YIELDING:
+        return hint
+    part = (*typing.get_args(hint), Any)[0]
+    if typing.get_origin(part) in (types.UnionType, typing.Union):
+        part = reduce(or_, [each for each in typing.get_args(part) if each is not Restart])
+    return types.GenericAlias(list, (part,))
 
 
 def _compile_output(hint: Any) -> tuple[str, WriteOutput, ReadOutput]:

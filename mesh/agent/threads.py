@@ -19,6 +19,7 @@ from mesh.agent.execution import (
     end_stopped,
     end_with_error,
     end_with_value,
+    metered,
 )
 from mesh.agent.outbox import Sender
 from mesh.local.messages import JobEnd, LocalJob
@@ -154,7 +155,7 @@ class ThreadRunner:
             end = end_with_error(job.job, started_ns, error, self._skill.backoff)
         if job.job in self._stops:
             end = end_stopped(job, started_ns, self._stops[job.job])
-        self._outbox.add(end)
+        self._outbox.add(metered(end, self._contexts.get(job.job)))
         if end.elapsed_us < SHORT_US and self._queue:
             self._outbox.linger()
         else:

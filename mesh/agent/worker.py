@@ -160,6 +160,11 @@ class Worker:
             self._children = Children(self._outbox.send)
         return self._children
 
+    @property
+    def is_on_loop(self) -> bool:
+        """Whether this is the loop's thread."""
+        return self._loop.runs_here
+
     def parking(self, job: int) -> Parking:
         """Where a job stands with its slot; on the loop only."""
         if job not in self._parkings:

@@ -6,6 +6,7 @@ import typer
 
 from mesh.cli import blobs as blob_verbs
 from mesh.cli import board as board_verbs
+from mesh.cli.budgets import budget
 from mesh.cli.credentials import add_issuer, list_issuers, renew, revoke, rotate
 from mesh.cli.decisions import decide, verify
 from mesh.cli.demo import demo
@@ -23,6 +24,7 @@ from mesh.cli.options import TakesNumbers
 from mesh.cli.questions import answer, questions
 from mesh.cli.reload import reload
 from mesh.cli.remove import drain, remove
+from mesh.cli.schedules import schedule
 from mesh.cli.sim import experiment, list_invariants, list_scenarios, run, sweep
 from mesh.cli.sim_plans import replay, report, shrink
 from mesh.cli.strong import strong
@@ -102,6 +104,8 @@ app.command("redrive", rich_help_panel=WORK)(redrive)
 app.command("why", rich_help_panel=WORK)(why)
 app.command("workflows", rich_help_panel=WORK)(workflows)
 app.command("send", rich_help_panel=WORK, cls=TakesNumbers)(send)
+app.command("budget", rich_help_panel=WORK)(budget)
+app.add_typer(schedule, rich_help_panel=WORK)
 app.command("questions", rich_help_panel=PEOPLE)(questions)
 app.command("answer", rich_help_panel=PEOPLE, cls=TakesNumbers)(answer)
 app.command("mcp", rich_help_panel=PEOPLE)(mcp)

@@ -1,18 +1,31 @@
 """The verbs that give work: call, submit, map."""
 
+import contextlib
 import json
 import os
+import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from mesh.cli.budgets import BudgetOption, PrincipalOption, budget_given
 from mesh.cli.inputs import parse_inputs
 from mesh.cli.interrupts import many_go_on, on_interrupt, one_goes_on
 from mesh.cli.options import DirOption, JsonOption, duration_option
-from mesh.cli.output import FAILED, TIMED_OUT, USAGE, Progress, fail, print_json, print_value, say
+from mesh.cli.output import (
+    FAILED,
+    TIMED_OUT,
+    USAGE,
+    Progress,
+    fail,
+    plain,
+    print_json,
+    print_value,
+    say,
+)
 
 if TYPE_CHECKING:
     from mesh.client import Client
@@ -61,6 +74,11 @@ ExclusiveOption = Annotated[
     str | None,
     typer.Option("--exclusive", metavar="KEY", help="One at a time under KEY; - for its own."),
 ]
+DelayOption = Annotated[float | None, duration_option("--delay", "Seconds before it may begin.")]
+AtOption = Annotated[
+    str | None,
+    typer.Option("--at", metavar="WHEN", help="When it may begin, such as 2027-01-31T08:00."),
+]
 WaitOption = Annotated[
     float | None,
     duration_option("--wait", "Seconds to wait before giving up waiting."),
@@ -79,7 +97,14 @@ def call(
     priority: PriorityOption = None,
     requires: RequiresOption = None,
     exclusive: ExclusiveOption = None,
+    budget: BudgetOption = None,
+    principal: PrincipalOption = None,
+    delay: DelayOption = None,
+    at: AtOption = None,
     wait: WaitOption = None,
+    stream: Annotated[
+        bool, typer.Option("--stream", help="Print its parts as they are yielded.")
+    ] = False,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -97,6 +122,7 @@ def call(
             client,
             timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
             retries=retries, priority=priority, requires=requires,
+            budget=budget_given(budget), principal=principal, delay=delay, at=at,
             exclusive=alone, patience=wait,
             # With --wait it may be left alone, and has to be there when somebody looks for it.
             awaited=key is None and wait is None,
@@ -106,6 +132,8 @@ def call(
         left = None if wait is None else max(0.0, begun + wait - time.monotonic())
         try:
             with on_interrupt(lambda: one_goes_on(handle.id, folder)):
+                if stream:
+                    _print_parts(handle.parts(left), as_json)
                 outcome = handle.outcome(timeout=left)
         except TimeoutError:
             if as_json:
@@ -119,13 +147,39 @@ def call(
     if as_json:
         print_json(line)
     elif line["state"] == "done":
-        print_value(line["result"])
+        if not stream:
+            print_value(line["result"])
         if line["incomplete"]:
             say_incomplete(line)
     if line["state"] != "done":
         if not as_json:
             say_failure(line)
         raise SystemExit(FAILED)
+
+
+def _print_parts(parts: Iterable[Any], as_json: bool) -> None:
+    """Prints a stream: texts run on, anything else has a line of its own."""
+    from mesh.local.errors import TaskFailed
+    from mesh.local.streams import Restart
+
+    number, unfinished = 0, ""
+    with contextlib.suppress(TaskFailed):  # its outcome tells
+        for part in parts:
+            is_restart = isinstance(part, Restart)
+            if as_json:
+                print_json({"restart": True} if is_restart else {"part": part, "number": number})
+            elif not isinstance(part, str):
+                print(end=unfinished, flush=True)
+                unfinished = ""
+                if is_restart:
+                    say("mesh: what came so far is void: the stream begins again")
+                else:
+                    print_json(part)
+            elif part:
+                print(plain(part) if sys.stdout.isatty() else part, end="", flush=True)
+                unfinished = "" if part.endswith("\n") else "\n"
+            number = 0 if is_restart else number + 1
+    print(end=unfinished)
 
 
 def submit(
@@ -140,6 +194,10 @@ def submit(
     priority: PriorityOption = None,
     requires: RequiresOption = None,
     exclusive: ExclusiveOption = None,
+    budget: BudgetOption = None,
+    principal: PrincipalOption = None,
+    delay: DelayOption = None,
+    at: AtOption = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -152,6 +210,7 @@ def submit(
             client,
             timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
             retries=retries, priority=priority, requires=requires,
+            budget=budget_given(budget), principal=principal, delay=delay, at=at,
             exclusive=alone,
         )  # fmt: skip
         handle = view.submit(skill, **values)
@@ -180,6 +239,10 @@ def map_inputs(
     priority: PriorityOption = None,
     requires: RequiresOption = None,
     exclusive: ExclusiveOption = None,
+    budget: BudgetOption = None,
+    principal: PrincipalOption = None,
+    delay: DelayOption = None,
+    at: AtOption = None,
     decimal: Annotated[
         str,
         typer.Option("--decimal", metavar="MARK", help="Of a table's numbers: 1.5 or 1,5."),
@@ -212,6 +275,7 @@ def map_inputs(
             client,
             timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
             retries=retries, priority=priority, requires=requires,
+            budget=budget_given(budget), principal=principal, delay=delay, at=at,
             exclusive=alone, awaited=True,
         )  # fmt: skip
         schema = _taken(client, skill)

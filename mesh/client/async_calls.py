@@ -8,6 +8,7 @@ import contextlib
 import copy
 import os
 from collections.abc import AsyncIterator, Generator, Iterable, Mapping
+from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, ParamSpec, Self, TypeVar, overload
 
@@ -18,15 +19,17 @@ from mesh.client.async_waiting import (
     submit_and_wait,
     wait_for_end,
 )
-from mesh.client.core import Awaited, ClientCore, ClientTask, Question
+from mesh.client.core import Awaited, ClientCore, ClientTask, Question, Relay
 from mesh.client.mapping import WINDOW, MapWindow
 from mesh.client.outcome import Outcome, outcome_of, value_of
+from mesh.limits import BUDGETS_PREFIX, SCHEDULES_PREFIX, UNITS
+from mesh.local.amounts import by_unit
 from mesh.local.async_blobs import AsyncBlobs
 from mesh.local.async_board import AsyncBoard
 from mesh.local.board_requests import BoardAsked
 from mesh.local.codec import encode_arguments
 from mesh.local.deciding import Decision, decision_of, wanted
-from mesh.local.errors import ConnectionLost, Refused
+from mesh.local.errors import ConnectionLost, NoPeer, Refused
 from mesh.local.escalating import (
     PEOPLE,
     Escalate,
@@ -37,6 +40,8 @@ from mesh.local.escalating import (
 )
 from mesh.local.messages import Ask, Cancel, LocalMessage, SettledTask
 from mesh.local.options import Backoff, Options, SkillLike
+from mesh.local.schedules import LISTED, SCHEDULE, schedule_input, schedule_row
+from mesh.local.streams import PARTS, StreamReader
 from mesh.local.values import decode_value, encode_inputs
 
 if TYPE_CHECKING:
@@ -55,6 +60,8 @@ if TYPE_CHECKING:
 
 BUSY_S = 30.0
 """How long the blackboard may be busy, before that is told."""
+LOOK_S = 0.05
+"""After so long it is asked again what was not known yet."""
 
 
 class AsyncHandle(Generic[T]):
@@ -106,9 +113,23 @@ class AsyncHandle(Generic[T]):
         end = await self._client.wait_for(self._entry, timeout)
         return outcome_of(end, self._entry.order.read)
 
+    async def parts(self, timeout: float | None = None) -> AsyncIterator[Any]:
+        """Yields what the task yields, from its first part on: see `stream`.
+
+        Raises:
+            TaskFailed: the task ended without a value.
+            TimeoutError: it has not ended within `timeout` seconds, and goes on.
+        """
+        async for part in self._client.parts_of(self._entry, timeout):
+            yield part
+
     async def cancel(self, reason: str = "cancelled by the caller") -> str:
         """Stops the task wherever it runs; returns its state."""
         return await self._client.cancel(self.id, reason)
+
+    def give_up(self) -> None:
+        """Nobody here waits for the task any more: it is stopped, unless others may."""
+        self._client.give_up(self._entry)
 
 
 class AsyncCalls:
@@ -145,6 +166,12 @@ class AsyncCalls:
         patience: float | None = None,
         backoff: Backoff | float | None = None,
         awaited: bool | None = None,
+        budget: Mapping[str, Any] | None = None,
+        principal: str | None = None,
+        delay: float | None = None,
+        at: datetime | str | float | None = None,
+        repeats: int | None = None,
+        depth: int | None = None,
     ) -> Self:
         """A view of this client, over the same connection, with options for its calls.
 
@@ -169,10 +196,24 @@ class AsyncCalls:
             awaited: whether this program awaits the ends: it has the inputs, and submits again what
                 is lost with a peer, so that no second disk is waited for. Else `call` and `map`
                 without a `key` do, and `submit` does not.
+            budget: the most ``tokens``, ``usd``, ``calls`` and ``seconds`` that a task may spend,
+                with all below it; with ``"ask": True`` people are asked at its end.
+            principal: whose work it is: all its runs, at all peers, share that `budget`.
+            delay: seconds before a task may begin.
+            at: when it may begin: a datetime, ISO text, or seconds since 1970.
+            repeats: the most calls of one skill with equal inputs below a task.
+            depth: the most levels of calls below a task.
         """
         changes = {name: value for name, value in locals().items() if name != "self"}
+        options, home = self._options.changed(changes), self._transport.welcome
+        if options.terms is not None and home is not None and not home.terms:
+            text = f"{home.name} is of a release that knows no budgets and delays: restart it"
+            raise Refused("OlderPeer", text)
+        return self._under(options)
+
+    def _under(self, options: Options) -> Self:
         view = copy.copy(self)
-        vars(view)["_options"] = self._options.changed(changes)
+        vars(view)["_options"] = options
         return view
 
     # Work.
@@ -411,6 +452,24 @@ class AsyncCalls:
         order = self._core.order(skill, self._options, collect=True, awaited=True)
         return as_they_end(self._transport, order, MapWindow(order, inputs, window))
 
+    async def stream(self, skill: SkillLike, /, **inputs: Any) -> AsyncIterator[Any]:
+        """Runs a skill whose handler yields, and yields its parts as they come.
+
+        A `Restart` among them says that those so far are void: an attempt was lost, and it begins
+        again. Leaving the loop early cancels the task, unless it has a `key`.
+
+        Raises:
+            TaskFailed: the task ended without a value.
+            Refused: it was not accepted.
+        """
+        handle = await self.submit(skill, **inputs)
+        try:
+            async for part in handle.parts():
+                yield part
+        except BaseException:
+            handle.give_up()
+            raise
+
     async def cancel(self, task: str, reason: str = "cancelled by the caller") -> str:
         """Stops a task wherever it runs; returns its state, "" where nobody knows it."""
         answer = await self._request(Cancel(request=0, task=task, reason=reason))
@@ -468,7 +527,106 @@ class AsyncCalls:
             return held
         return settled(held, await self.call(PEOPLE, **task_of(put, when)))
 
+    # Later and again.
+
+    async def schedule(
+        self,
+        cron: str,
+        skill: SkillLike,
+        input: Mapping[str, Any] | None = None,
+        *,
+        name: str = "",
+        zone: str = "UTC",
+        missed: str = "once",
+    ) -> dict[str, Any]:
+        """Has the mesh submit a task, with this client's options, at each time of `cron`.
+
+        Args:
+            cron: such as ``"0 8 * * 1-5"``; a sixth field in front is the second.
+            skill: what runs.
+            input: its keyword inputs.
+            name: by which it is removed; the skill's by default.
+            zone: of the times, such as ``"Europe/Berlin"``.
+            missed: what is made up of times at which it could not fire: ``once`` for all of them,
+                ``all`` one by one, or ``skip``.
+
+        Returns:
+            The schedule, as `schedules` has it.
+
+        Raises:
+            ValueError: no cron expression, or no zone.
+            Refused: ``NameTaken``, ``NoQuorum``, ``Unreachable``, or as for `submit`.
+        """
+        said = schedule_input(cron, skill, input or {}, self._options, name, zone, missed)
+        name = said["name"]
+        # Read first: whoever has the name by now is in the list.
+        said["replaces"] = await self.board.strong.get(SCHEDULES_PREFIX + name)
+        if said["replaces"] is not None and await self._scheduled(name):
+            text = f"there is a schedule {name!r} already: remove it, or give this one another name"
+            raise Refused("NameTaken", text)
+        handle = await self._under(Options(key=self._core.new_key())).submit(SCHEDULE, **said)
+        try:
+            while not (task := await self.task(handle.id))["not_before"]:
+                if task["error"]:
+                    raise Refused(task["error"]["kind"], task["error"]["message"])
+                with contextlib.suppress(TimeoutError):
+                    await handle.outcome(LOOK_S)
+        finally:
+            handle.give_up()  # it has a key, so it goes on; and this client never submits it again
+        return schedule_row(task)
+
+    async def schedules(self) -> list[dict[str, Any]]:
+        """All schedules: ``name``, ``next`` (seconds since 1970), ``fired``, and more."""
+        rows = [schedule_row(task) for task in await self._listed(LISTED, True) if task["schedule"]]
+        return sorted(rows, key=lambda row: row["name"])
+
+    async def unschedule(self, name: str) -> None:
+        """Removes a schedule; tasks that it has submitted go on.
+
+        Raises:
+            Refused: ``UnknownSchedule``, or ``Unreachable``.
+        """
+        tasks = await self._scheduled(name)
+        if not tasks:
+            text = f"no peer that is there keeps a schedule {name!r}: `mesh schedule ls` shows them"
+            raise Refused("UnknownSchedule", text)
+        for task in tasks:
+            if not await self.cancel(task, "the schedule was removed"):
+                raise Refused("Unreachable", f"whoever keeps {name!r} has not answered: try again")
+        with contextlib.suppress(Refused):  # the next of that name takes the key over
+            owner = await self.board.strong.get(SCHEDULES_PREFIX + name)
+            if str(owner).partition(" ")[0] in tasks:
+                await self.board.strong.compare_and_set(SCHEDULES_PREFIX + name, owner, None)
+
+    async def _scheduled(self, name: str) -> list[str]:
+        """The tasks that are a schedule of this name."""
+        told = await self.ask("tasks", LISTED)
+        found = [
+            t["task"] for t in told["tasks"] if t["schedule"] and t["schedule"]["name"] == name
+        ]
+        if told["silent"] and not found:
+            text = f"{', '.join(told['silent'])} may keep a schedule {name!r}, and said nothing"
+            raise Refused("Unreachable", f"{text}: try again")
+        return found
+
     # Questions.
+
+    async def budget(self, principal: str, *, reset: bool = False) -> dict[str, Any]:
+        """What a principal has ``spent`` and ``reserved``; with `reset` it begins again at nothing.
+
+        Raises:
+            Refused: ``NoQuorum``.
+        """
+        key, nothing = BUDGETS_PREFIX + principal, [0] * len(UNITS)
+        balance = await self.board.strong.get(key, {})
+        if reset:
+            await self.board.strong.transaction(writes={key: None})
+        return {
+            "principal": principal,
+            "spent": by_unit(balance.get("spent", nothing)),
+            "reserved": by_unit(balance.get("held", nothing)),
+            "raised": balance.get("raised", 0),
+        }
 
     async def task(self, task: str) -> dict[str, Any]:
         """What is known of a task, by its id."""
@@ -591,6 +749,29 @@ class AsyncCalls:
         assert entry.outcome is not None, "waited for"
         return entry.outcome
 
+    async def parts_of(self, entry: ClientTask, timeout: float | None) -> AsyncIterator[Any]:
+        """Yields the parts of a task as they come, and the rest from its result; for `Handle`."""
+        reader, clock = StreamReader(entry.id, entry.order.read), self._core.clock
+        until = None if timeout is None else clock() + timeout
+        while entry.outcome is None and (until is None or clock() < until):
+            ask = Ask(request=0, verb=PARTS, arguments=encode_arguments(reader.wanted))
+            try:
+                told = await self._request(ask, ends_with=entry)
+            except Refused:
+                break  # its home has no room, or is older: the result has them all
+            for part in reader.take(told):
+                yield part
+        result = value_of(await self.wait_for(entry, until and max(0, until - clock())))
+        if isinstance(result, Exception):
+            raise result
+        for part in reader.end(result):
+            yield part
+
+    def give_up(self, entry: ClientTask) -> None:
+        """Nobody waits for a task any more; for `Handle`."""
+        with contextlib.suppress(ConnectionLost, NoPeer):  # then there is nobody to tell
+            self._transport.do(partial(self._core.give_up, entry))
+
     def _entry(
         self,
         core: ClientCore,
@@ -627,12 +808,20 @@ class AsyncCalls:
                 return asked.read(answer)
 
     async def _request(
-        self, message: LocalMessage, patience: float | None = None, *, is_repeatable: bool = True
+        self,
+        message: LocalMessage,
+        patience: float | None = None,
+        *,
+        is_repeatable: bool = True,
+        ends_with: ClientTask | None = None,
     ) -> Any:
         patience = patience or self._patience
         carrier = self._transport.usable()
         question = Question(message, is_repeatable)
         answered = Awaited(question, lambda: question.answer is not None)
+        if ends_with is not None:
+            question.bell = Relay(ends_with)
+            answered = Awaited(ends_with, lambda: question.answer or ends_with.outcome)
         try:
             carrier.do(partial(carrier.core.ask, question))
             if not await carrier.wait(answered, patience):
@@ -645,7 +834,9 @@ class AsyncCalls:
             raise
         if isinstance(question.answer, Refused):
             raise question.answer
-        assert question.answer is not None, "waited for"
+        if question.answer is None:  # the task has ended first
+            carrier.note(partial(carrier.core.drop, question))
+            return None
         return decode_value(question.answer.value)
 
 

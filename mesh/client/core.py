@@ -100,6 +100,8 @@ class Submission:
         # Others may ask for what has a key of its caller's, and have no input to submit again.
         is_awaited = awaited and not options.key
         self.is_awaited = is_awaited if options.awaited is None else options.awaited
+        if options.budget or options.delay or options.at:
+            self.is_awaited = False  # submitted anew it would spend, or wait, once more
         self.done: deque[ClientTask] = deque()
         self.bell: Bell | None = None
         self.busy: Refused | None = None
@@ -200,6 +202,17 @@ class Awaited:
         return self._has_come()
 
 
+class Relay:
+    """A bell that rings another's: so one wait ends with either of two changes."""
+
+    def __init__(self, other: ClientTask) -> None:
+        self._other = other
+
+    def set(self) -> None:
+        """It has changed."""
+        ring(self._other)
+
+
 def ring(changed: Submission | ClientTask | Question) -> None:
     """Wakes whoever waits for it."""
     bell, changed.bell = changed.bell, None
@@ -271,6 +284,10 @@ class ClientCore:
             ValueError: two versions are named.
         """
         return Submission(skill, options, collect=collect, awaited=awaited, now=self.clock())
+
+    def new_key(self) -> str:
+        """An idempotency key that nobody has used."""
+        return f"{self._run}/key/{next(self._numbers)}"
 
     def entry(self, order: Submission, index: int, input: msgspec.Raw, key: str = "") -> ClientTask:
         """A new task, not yet submitted."""

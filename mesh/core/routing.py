@@ -50,6 +50,8 @@ from protocols.signals import (
     SlotsReturned,
     SlotsWanted,
     SlotsWon,
+    SwapAnswered,
+    SwapAsked,
     WorkObserved,
 )
 from protocols.tasks import commands as task_commands
@@ -158,6 +160,8 @@ TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     CustodyLost: (TASKS,),
     RecordsCounted: (TASKS,),
     ShardWanted: (TASKS,),
+    SwapAsked: (LOG,),
+    SwapAnswered: (TASKS,),
     voting_events.LotWanted: (LOG,),
     voting_events.LotDrawn: (VOTING,),
     voting_events.ElectorateHeard: (LOG,),
@@ -201,6 +205,8 @@ INTERNAL = frozenset(
         RecordsCounted,
         ShardWanted,
         ShardShown,
+        SwapAsked,
+        SwapAnswered,
         task_events.LoadObserved,
         PeerBarred,
         CapacityChanged,

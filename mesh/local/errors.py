@@ -89,6 +89,13 @@ class Refused(MeshError):
         self.retry_after = retry_after
 
 
+class BudgetExceeded(Refused):
+    """A budget has no room for what a handler wants; the message names it."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__("BudgetExceeded", message)
+
+
 class PeerFull(OSError):
     """A peer takes no more connections for now; `retry_after` is in seconds."""
 

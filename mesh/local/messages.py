@@ -9,9 +9,11 @@ Peers are named by their text id (see ``mesh peers``).
 decoded on the way.
 """
 
+from typing import Annotated
+
 import msgspec
 
-from mesh.limits import VALUE_LIMIT
+from mesh.limits import AMOUNT_LIMIT, VALUE_LIMIT
 
 PROTOCOL = 1
 """The version of this protocol; a peer and its clients must agree on it."""
@@ -20,6 +22,11 @@ MESSAGE_LIMIT = 32 * 1024 * 1024
 INPUT_LIMIT = VALUE_LIMIT
 
 NIL = msgspec.Raw(b"\xc0")
+Amounts = Annotated[
+    tuple[Annotated[int, msgspec.Meta(ge=0, le=AMOUNT_LIMIT)], ...],
+    msgspec.Meta(min_length=4, max_length=4),
+]
+"""Tokens, billionths of a dollar, calls and milliseconds; as a limit `AMOUNT_LIMIT` is none."""
 
 
 class LocalMessage(msgspec.Struct, frozen=True, omit_defaults=True, tag_field="type", kw_only=True):
@@ -51,6 +58,8 @@ class Welcome(LocalMessage, frozen=True, tag="welcome"):
     """What the peer is fit for without any agent."""
     left: bool = False
     """It has left the mesh: another peer knows more."""
+    terms: bool = False
+    """It holds tasks to their `Terms`; a peer of an older release would not notice them."""
 
 
 class Refused(LocalMessage, frozen=True, tag="refused"):
@@ -68,6 +77,17 @@ class Refused(LocalMessage, frozen=True, tag="refused"):
 
 
 # Work: from clients, and from handlers that call other skills.
+
+
+class Terms(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """What tasks are held to, as `Options` has it; `at_ms` counts from 1970."""
+
+    delay_ms: int = 0
+    at_ms: int = 0
+    budget: Amounts | None = None
+    ask: bool = False
+    repeats: int = 0
+    depth: int = 0
 
 
 class Submit(LocalMessage, frozen=True, tag="submit"):
@@ -108,6 +128,7 @@ class Submit(LocalMessage, frozen=True, tag="submit"):
     """With `again`, the ids of those peers, also where they are not there now."""
     awaited: bool = False
     """Whoever submits has the inputs, awaits the ends, and submits again if its peer dies."""
+    terms: Terms | None = None
 
 
 class Accepted(LocalMessage, frozen=True, tag="accepted"):
@@ -305,6 +326,8 @@ class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """One more than there are steps on record; 0 where the task's custodian keeps none."""
     state: msgspec.Raw = NIL
     """What the workflow went on with."""
+    budget: Amounts | None = None
+    """The tightest limits that it is under."""
 
 
 class Run(LocalMessage, frozen=True, tag="run"):
@@ -330,6 +353,8 @@ class JobEnd(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     confidence: int = -1
     incomplete: bool = False
     retry_after_ms: int = 0
+    spent: Amounts | None = None
+    """All that the attempt has spent, where its handler said anything of that."""
 
 
 class Ended(LocalMessage, frozen=True, tag="ended"):
@@ -376,6 +401,19 @@ class Progress(LocalMessage, frozen=True, tag="progress"):
     job: int
     fraction: float
     text: str = ""
+
+
+class Part(LocalMessage, frozen=True, tag="part"):
+    """An attempt has yielded a part of its result; with the `number` 0 they begin again.
+
+    `replay`: it is a workflow's, which yields the same in each attempt.
+    """
+
+    task: str
+    attempt: int
+    number: int
+    value: msgspec.Raw
+    replay: bool = False
 
 
 class Log(LocalMessage, frozen=True, tag="log"):
@@ -443,7 +481,7 @@ class Goodbye(LocalMessage, frozen=True, tag="goodbye"):
 
 FromLocal = (
     Hello | Submit | Attach | Cancel | Ask | Watch | Ping
-    | Register | Price | Health | Ended | Park | Progress | Log | Goodbye | Keep | Recall
+    | Register | Price | Health | Ended | Park | Progress | Log | Goodbye | Keep | Recall | Part
 )  # fmt: skip
 """What a peer receives on its local socket."""
 

@@ -3,10 +3,15 @@
 import re
 import time
 from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
 from functools import partial
 from typing import Any, TypedDict, TypeVar, cast
 
 import msgspec
+
+from mesh.limits import LATEST_MS
+from mesh.local.amounts import budget_of
+from mesh.local.messages import Terms
 
 T = TypeVar("T")
 
@@ -40,6 +45,11 @@ class Changes(TypedDict, total=False):
     patience: float | None
     backoff: "Backoff | float | None"
     awaited: bool | None
+    budget: Mapping[str, Any] | None
+    delay: float | None
+    at: datetime | str | float | None
+    repeats: int | None
+    depth: int | None
 
 
 class HandlerChanges(Changes, total=False):
@@ -105,6 +115,12 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         repeatable: whether a step of a workflow may run again where nobody knows how it ended.
         awaited: whether the caller awaits the ends, and submits again what its peer takes with it:
             no second disk is waited for. None where the verb and the key say so. For clients.
+        budget: its limits, and whether people are asked at its end.
+        principal: whose work it is; all of it shares the `budget`. For clients.
+        delay: how long after its submission it may begin.
+        at: when it may begin, since 1970.
+        repeats: the most equal calls below it.
+        depth: the most levels of calls below it.
     """
 
     timeout: float = 0
@@ -125,6 +141,12 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     fresh: bool = False
     repeatable: bool = True
     awaited: bool | None = None
+    budget: tuple[tuple[int, ...], bool] | None = None
+    principal: str = ""
+    delay: float = 0
+    at: float = 0
+    repeats: int = 0
+    depth: int = 0
 
     def changed(self, changes: Mapping[str, Any]) -> "Options":
         """These options with some of them changed; None leaves one as it is.
@@ -144,12 +166,26 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             given["exclusive"] = exclusive_key(given["exclusive"])
         if "traceparent" in given:
             given.setdefault("tracestate", "")
-        for name in ("timeout", "deadline", "weight", "patience"):
+        for name in ("timeout", "deadline", "weight", "patience", "delay"):
             checked_seconds(name, given.get(name, 0.0))
         for name in ("retries", "priority"):
             if abs(given.get(name, 0)) > NUMBER_LIMIT:
                 raise ValueError(f"{name} is beyond {NUMBER_LIMIT}")
-        return msgspec.structs.replace(self, **given)
+        for name in ("repeats", "depth"):
+            checked_count(name, given.get(name, 1))
+        changed = msgspec.structs.replace(self, **given)
+        if 0 < changed.deadline <= changed.delay:
+            raise ValueError("a deadline counts from the submission: make it longer than the delay")
+        return changed
+
+    @property
+    def terms(self) -> Terms | None:
+        """What tasks are held to; None for nothing."""
+        if not (self.budget or self.delay or self.at or self.repeats or self.depth):
+            return None
+        limits, asks = self.budget or (None, False)
+        delay_ms, at_ms = milliseconds(self.delay), milliseconds(self.at)
+        return Terms(delay_ms, at_ms, limits, asks, self.repeats, self.depth)
 
     def meant(self, skill: "SkillLike") -> tuple[str, str]:
         """The name and the version ("" for the highest) of the skill that is to be called.
@@ -174,7 +210,10 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             "retries": self.retries,
             "priority": self.priority,
             "requires": list(self.requires),
+            "terms": self.terms,
         }
+        if self.principal:
+            fields["principal"] = self.principal
         if self.exclusive is not None:
             fields["exclusive"] = self.exclusive
         if self.backoff is not None:
@@ -196,7 +235,35 @@ def _option(name: str, value: Any) -> Any:
         return value  # `labels` looks at each
     if name == "backoff":
         return backoff_of(value)
+    if name == "budget":
+        return budget_of(value)
+    if name == "at":
+        return _moment_of(value)
     return typed(name, value, _NUMBERS.get(name, str))
+
+
+def _moment_of(given: datetime | str | float) -> float:
+    """Seconds since 1970; a time without a zone is in that of this machine."""
+    advice = "give a datetime, a text like 2027-01-31T08:00+01:00, or seconds since 1970"
+    try:
+        moment = datetime.fromisoformat(given) if isinstance(given, str) else given
+        seconds = moment.timestamp() if isinstance(moment, datetime) else typed("at", moment, float)
+    except (TypeError, ValueError) as error:
+        raise type(error)(f"at={given!r} is no time: {advice}") from None
+    if not 0 < seconds * 1000 <= LATEST_MS:
+        raise ValueError(f"at={given!r} is not between 1970 and 2100: {advice}")
+    return seconds
+
+
+def checked_count(name: str, count: int) -> int:
+    """How many of something there may be.
+
+    Raises:
+        TypeError, ValueError: it is no whole number from 1 on.
+    """
+    if not 0 < typed(name, count, int) <= NUMBER_LIMIT:
+        raise ValueError(f"{name}={count}: a number from 1 to {NUMBER_LIMIT} is wanted")
+    return count
 
 
 def typed(name: str, value: Any, kind: type[T]) -> T:

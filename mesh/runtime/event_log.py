@@ -38,6 +38,7 @@ from protocols.tasks.events import (
     ChildrenAccepted,
     ChildrenSettled,
     GivenAnswered,
+    PartsRead,
     QuestionsListed,
     Settled,
     StepAnswered,
@@ -71,6 +72,7 @@ ANSWERS = frozenset(
     {
         CancelAnswered, ChildrenAccepted, ChildrenSettled, GivenAnswered, PutInOrderDone,
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
+        PartsRead,
     }
 )  # fmt: skip
 """What only answers one client or handler: whoever looks shall not fill the log with it."""

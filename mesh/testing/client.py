@@ -196,7 +196,8 @@ class VirtualTransport:
         def over() -> object:
             return done() or self._is_hopeless(begun)
 
-        seconds = self._patience if timeout is None else timeout
+        # A wait that is rounded to none would be begun again for ever.
+        seconds = self._patience if timeout is None else max(timeout, 1e-9)
         held = self._advance(over, seconds, is_patience=timeout is None)
         if done():
             return True

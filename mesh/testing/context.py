@@ -5,6 +5,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Protocol
 
+from mesh.agent.children import Event
 from mesh.agent.context import Context, Port
 from mesh.local.messages import LocalJob
 from mesh.testing.scripts import Script, ThreadScript
@@ -19,6 +20,9 @@ class VirtualPort(Port, Protocol):
 
     async def sleep(self, seconds: float) -> None:
         """Waits in virtual time."""
+
+    async def at_most(self, event: Event, seconds: float) -> None:
+        """Waits for an event, so long at most."""
 
     def wall(self) -> float:
         """What the peer's wall clock says, in seconds since 1970."""
@@ -58,6 +62,9 @@ class VirtualContext(Context):
 
     async def _pause(self, seconds: float) -> None:
         await self._virtual.sleep(seconds)
+
+    async def _at_most(self, event: Event, seconds: float) -> None:
+        await self._virtual.at_most(event, seconds)
 
     def _wall(self) -> float:
         return self._virtual.wall()

@@ -11,14 +11,16 @@ import random
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine
+from contextvars import copy_context
 from functools import partial
 from typing import Any
 
 import msgspec
 
 from mesh.agent.context import Context
-from mesh.agent.execution import end_away, end_stopped, end_with_error, end_with_value
-from mesh.local.messages import Ask, Cancel, JobEnd, Keep, Log, Park, Progress, Recall, Submit
+from mesh.agent.current import CURRENT
+from mesh.agent.execution import end_away, end_stopped, end_with_error, end_with_value, metered
+from mesh.local.messages import Ask, Cancel, JobEnd, Keep, Log, Park, Part, Progress, Recall, Submit
 from mesh.runtime.local_server.connection import InsideLink
 from mesh.runtime.workers.attempts import RunningJob, local_job, outcome_of, stop_status
 from mesh.testing.agents import HandlerSkill, HostedAgents, LogLine
@@ -296,13 +298,10 @@ class HandlerExecutor:
         )
         job.script = script
         function: Callable[..., Any] = partial(job.skill.function, **inputs)
+        if job.run.budget is not None:
+            self._context(job)  # what it uses may have to wait for a reservation
         if job.skill.signature.takes_context:
-            local = local_job(job.number, job.run)
-            stage = _StepStage(self, job, script)
-            call = self.agents.call(job.run.task)
-            functions = StepFunctions(self.agents, job.agent, job.skill, call, stage)
-            context = VirtualContext(local, job.port, script, self.agents.clock, functions)
-            job.context = context
+            context = self._context(job)
             function = partial(job.skill.function, context, **inputs)
             if job.skill.is_workflow:
                 function = partial(
@@ -312,7 +311,20 @@ class HandlerExecutor:
                     leave=partial(self._put_away, job, script),
                     after=partial(self._later_for, job),
                 )
-        self._run(job, script, function)
+        variables = copy_context()
+        variables.run(CURRENT.set, partial(self._context, job))
+        variables.run(self._run, job, script, function)
+
+    def _context(self, job: Job) -> Context:
+        if job.context is None:
+            assert job.script is not None, "it has begun"
+            assert job.port is not None, "made when it began"
+            local = local_job(job.number, job.run)
+            stage = _StepStage(self, job, job.script)
+            call = self.agents.call(job.run.task)
+            functions = StepFunctions(self.agents, job.agent, job.skill, call, stage)
+            job.context = VirtualContext(local, job.port, job.script, self.agents.clock, functions)
+        return job.context
 
     def _later_for(self, job: Job, seconds: float, action: Callable[[], None]) -> None:
         # Never at once: who asks for the last bit of a second would ask for ever.
@@ -416,7 +428,7 @@ class HandlerExecutor:
             self.server.forget(job.port.link)
         elapsed = self.agents.clock() - job.begun if job.has_begun else 0.0
         end = msgspec.structs.replace(end, elapsed_us=round(elapsed * 1_000_000))
-        outcome = outcome_of(RunningJob(job.number, job.run), end)
+        outcome = outcome_of(RunningJob(job.number, job.run), metered(end, job.context))
 
         def told() -> None:
             self._world.observe(self._peer, JobFinished(*job.key, end.status))
@@ -464,7 +476,9 @@ class HandlerExecutor:
                 line = (job.run.task, job.run.attempt, message.level, message.text, fields)
                 self.agents.logs.append(LogLine(self.agents.clock(), self._peer.name, *line))
 
-    def asked(self, link: InsideLink, message: Submit | Cancel | Ask | Keep | Recall) -> None:
+    def asked(
+        self, link: InsideLink, message: Submit | Cancel | Ask | Keep | Recall | Part
+    ) -> None:
         """A handler submits children, cancels one, or asks something."""
         self._unless_dead(SOCKET_NS, lambda: self.server.receive(link, message))
 

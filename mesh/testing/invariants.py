@@ -147,9 +147,9 @@ class Invariants:
 
 
 def _is_away(world: World, custodian: bytes, task: str) -> bool:
-    """Whether a task waits for somebody, or for the time."""
+    """Whether a task waits for somebody, for the time, or for its turn."""
     found = kept(world, custodian, task)
-    return found is not None and is_away(found[1])
+    return found is not None and (is_away(found[1]) or found[1].is_held)
 
 
 def _has_converged(world: World) -> bool:

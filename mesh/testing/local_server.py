@@ -18,6 +18,7 @@ from mesh.local.messages import (
     Cancel,
     Keep,
     LocalMessage,
+    Part,
     Ping,
     Pong,
     Recall,
@@ -25,6 +26,7 @@ from mesh.local.messages import (
     Submit,
     Welcome,
 )
+from mesh.local.streams import PARTS
 from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.tasks import TaskService
 from mesh.runtime.local_server.views import Views
@@ -128,6 +130,7 @@ class SimulatedLocalServer:
             mesh=text_id(world.root),
             boot=peer.disk.boot,
             version="",
+            terms=True,
         )
 
     def notify(self, event: msgspec.Struct) -> None:
@@ -149,6 +152,8 @@ class SimulatedLocalServer:
                 self._tasks.keep(link, message)
             case Recall():
                 self._tasks.recall(link, message)
+            case Part():
+                self._tasks.add_part(message)
             case Ping():
                 link.send(Pong(request=message.request))
             case Ask():
@@ -174,6 +179,8 @@ class SimulatedLocalServer:
             link.send(Answer(request=ask.request, value=value))
         elif ask.verb in lookups:
             self._tasks.look_up(link, ask.request, arguments, lookups[ask.verb])
+        elif ask.verb == PARTS:
+            self._tasks.parts(link, ask.request, arguments)
         elif ask.verb == "tasks":
             self._tasks.list_tasks(link, ask.request, arguments, self._views.listed)
         elif self.questions.knows(ask.verb):

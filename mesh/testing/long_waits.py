@@ -90,6 +90,8 @@ class LongWaits:
             peer, view = found
             wall_ns = peer.clock().wall_ns
             dues = [step.due_wall_ns for step in view.steps if step.state == OPEN]
+            if not view.history:
+                dues.append(view.not_before_wall_ns)
             yield min((due - wall_ns for due in dues if due), default=FOR_EVER_NS)
 
 
@@ -106,6 +108,6 @@ def kept(world: World, custodian: bytes, task: str) -> tuple[SimulatedPeer, Task
 
 
 def is_away(view: TaskView) -> bool:
-    """Whether a task is a workflow that waits for steps alone."""
+    """Whether a task is a workflow that waits for steps alone, or waits for people or its time."""
     last = view.history[-1] if view.history else None
-    return view.state == "waiting" and last is not None and last.status == AWAY
+    return view.state == "waiting" and (last is None or last.status == AWAY)

@@ -1,9 +1,10 @@
 """What handlers of a simulated peer speak through: one port a job."""
 
+import threading
 from collections.abc import Callable, Coroutine
 from typing import Protocol, TypeVar
 
-from mesh.agent.children import Children
+from mesh.agent.children import Children, Event
 from mesh.agent.parking import Parking
 from mesh.agent.vault import vault
 from mesh.local.messages import (
@@ -16,6 +17,7 @@ from mesh.local.messages import (
     LocalMessage,
     Log,
     Park,
+    Part,
     Progress,
     Recall,
     Refused,
@@ -25,6 +27,7 @@ from mesh.local.messages import (
 from mesh.runtime.local_server.connection import InsideLink
 from mesh.testing.coroutines import VirtualEvent
 from mesh.testing.scripts import ThreadScript
+from mesh.testing.waits import VirtualWaits
 
 T = TypeVar("T")
 
@@ -32,10 +35,14 @@ T = TypeVar("T")
 class Host(Protocol):
     """The peer side of a port."""
 
+    waits: VirtualWaits
+
     def said(self, number: int, message: Park | Progress | Log) -> None:
         """A handler says something of its job."""
 
-    def asked(self, link: InsideLink, message: Submit | Cancel | Ask | Keep | Recall) -> None:
+    def asked(
+        self, link: InsideLink, message: Submit | Cancel | Ask | Keep | Recall | Part
+    ) -> None:
         """A handler wants something of the mesh."""
 
     def slot_changed(self, number: int, free: bool) -> None:
@@ -57,6 +64,7 @@ class JobPort:
         self.labels = labels
         self._host = host
         self._number = number
+        self._world_thread = threading.current_thread()
         self._parking = Parking(
             number,
             self.send,
@@ -69,7 +77,7 @@ class JobPort:
 
     def send(self, message: LocalMessage) -> None:
         """Passes on what the handler says."""
-        if isinstance(message, Submit | Cancel | Ask | Keep | Recall):
+        if isinstance(message, Submit | Cancel | Ask | Keep | Recall | Part):
             self._host.asked(self.link, message)
         elif isinstance(message, Park | Progress | Log):
             self._host.said(self._number, message)
@@ -77,6 +85,15 @@ class JobPort:
     def parking(self, job: int) -> Parking:
         """Where the job stands with its slot."""
         return self._parking
+
+    @property
+    def is_on_loop(self) -> bool:
+        """Whether the world runs, and not the thread of a plain handler."""
+        return self.script is None or threading.current_thread() is self._world_thread
+
+    async def at_most(self, event: Event, seconds: float) -> None:
+        """Waits for an event, so much virtual time at most."""
+        await self._host.waits.at_most(event, seconds)
 
     def secret(self, name: str) -> str:
         """The value of a secret, from this process's environment."""

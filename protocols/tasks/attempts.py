@@ -16,6 +16,7 @@ from protocols.tasks.commands import LeaseTold
 from protocols.tasks.copying import CustodianOutbox
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
 from protocols.tasks.exclusive import Exclusion
+from protocols.tasks.gate import Gate
 from protocols.tasks.messages import (
     ANEW,
     AWAY,
@@ -56,7 +57,7 @@ from protocols.tasks.task import (
 )
 from protocols.tasks.timers import Timers
 
-JOB_BYTES = 208
+JOB_BYTES = 248
 """What a job takes beside its input and its tracestate, at most."""
 OBSERVED_NS = 100 * MILLISECOND_NS
 _places = msgspec.msgpack.Decoder(tuple[PlaceField, ...])
@@ -72,6 +73,7 @@ class Attempts:
         pools: Pools,
         breakers: Breakers,
         exclusion: Exclusion,
+        gate: Gate,
         outcomes: Outcomes,
         catalogue: Catalogue,
         timers: Timers,
@@ -84,6 +86,7 @@ class Attempts:
         self._pools, self._dirty = pools, pools.dirty
         self._breakers = breakers
         self._exclusion = exclusion
+        self._gate = gate
         self._outcomes = outcomes
         self._catalogue = catalogue
         self._promotion = promotion
@@ -98,7 +101,7 @@ class Attempts:
     def fill(self, pool: Pool, now: Now) -> None:
         """Binds waiting tasks to slots that have room."""
         for slots, tasks in pool.fill(now.monotonic_ns):
-            ready = [task for task in tasks if self._exclusion.may_run(task, now)]
+            ready = [task for task in tasks if self._gate.may_run(task, now)]
             if ready:
                 self._bind(pool, slots, ready, now)
 
@@ -234,6 +237,9 @@ class Attempts:
             if task.state in SETTLED:
                 continue
             if attempt is task.current:
+                if outcome.spent is not None:
+                    attempt.spent = outcome.spent
+                    self._gate.touched[task] = None
                 if attempt.token and outcome.status == OK:
                     self._exclusion.confirm(task, Pending(outcome, link, message.batch), now)
                     continue
@@ -471,6 +477,7 @@ class Attempts:
         pool = task.pool
         self._dirty[pool] = None
         attempt.is_parked = waiting
+        self._gate.touch(task)
         slots = attempt.slots
         if slots is not None and pool.slots.get((slots.lot, slots.peer)) is not slots:
             slots = attempt.slots = None
@@ -577,6 +584,7 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int) -> Job:
         envelope.principal, bool(task.suspicions), attempt.token,
         task.lease.ends_ms if task.lease is not None else 0, envelope.tracestate,
         1 if steps is None else 1 + len(steps), NIL if steps is None else steps.state,
+        None if envelope.bounds is None else envelope.bounds.limits,
     )  # fmt: skip
 
 

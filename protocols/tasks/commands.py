@@ -2,7 +2,8 @@
 
 import msgspec
 
-from protocols.tasks.messages import QUESTIONS_LIMIT, Outcome, Step
+from protocols.tasks.bounds import Terms
+from protocols.tasks.messages import QUESTIONS_LIMIT, Outcome, PartsWanted, Step
 from protocols.tasks.skills import SkillSpec
 
 
@@ -48,6 +49,7 @@ class TaskSpec(msgspec.Struct, frozen=True):
     """Where in that handler the call stands; "" has it counted among equal ones."""
     fresh: bool = False
     """An earlier attempt's child does not answer for it."""
+    terms: Terms | None = None
 
 
 class SubmitTasks(msgspec.Struct, frozen=True):
@@ -85,7 +87,10 @@ class LookUpTask(msgspec.Struct, frozen=True):
 
 
 class ListTasks(msgspec.Struct, frozen=True):
-    """This custodian's tasks in these states (all where empty); answered by `TasksListed`."""
+    """This custodian's tasks in these states (all where empty); answered by `TasksListed`.
+
+    The state ``scheduling`` is that of schedules that go on.
+    """
 
     request: int
     states: tuple[str, ...] = ()
@@ -159,6 +164,23 @@ class JobProgress(msgspec.Struct, frozen=True):
     attempt: int
     fraction: int
     text: str
+
+
+class AddPart(msgspec.Struct, frozen=True):
+    """A running attempt here has yielded a part; with the `number` 0 its parts begin again."""
+
+    task: str
+    attempt: int
+    number: int
+    value: msgspec.Raw
+    is_replay: bool = False
+
+
+class ReadParts(msgspec.Struct, frozen=True):
+    """The next parts of a task, from the peer `source` or any; answered by `PartsRead`."""
+
+    wanted: PartsWanted
+    source: bytes = b""
 
 
 class OfferSeen(msgspec.Struct, frozen=True):

@@ -19,13 +19,18 @@ from protocols.tasks import commands
 from protocols.tasks.answers import Answers
 from protocols.tasks.attempts import Attempts
 from protocols.tasks.breakers import OPEN, Breakers
+from protocols.tasks.budgets import Budgets
+from protocols.tasks.cache import Cache
 from protocols.tasks.cancelling import Cancellation, judged, own
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.consequences import Consequences
 from protocols.tasks.copying import CustodianOutbox
 from protocols.tasks.events import BreakerChanged, CancelAnswered
 from protocols.tasks.exclusive import Exclusion, waits_for
+from protocols.tasks.firing import Firing
 from protocols.tasks.following import Followers
+from protocols.tasks.gate import Gate
+from protocols.tasks.gatekeeper import Gatekeeper
 from protocols.tasks.keeping import Keeping
 from protocols.tasks.messages import (
     ASK,
@@ -45,6 +50,7 @@ from protocols.tasks.placement import Pools
 from protocols.tasks.promoting import Promotion
 from protocols.tasks.queries import Queries, awaits
 from protocols.tasks.questions import Questions
+from protocols.tasks.registers import Registers
 from protocols.tasks.scheduler import Pool
 from protocols.tasks.skills import Compile
 from protocols.tasks.stopping import Stopping
@@ -83,6 +89,7 @@ class Means(NamedTuple):
     """Whether a handler of that task, or a client ("") may have more accepted here."""
     holds: Callable[[bytes, str, int], bool]
     """Whether an attempt is held at this peer, for the custodian of that name."""
+    cache: Cache
 
 
 class Custodian:
@@ -127,17 +134,18 @@ class Custodian:
         self.breakers = breakers = Breakers()
         self.pools = pools = Pools(me, parameters, outbox, breakers, catalogue, rng, listeners)
         self.exclusion = exclusion = Exclusion(me, boot, drawn, pools.dirty, outbox, serial)
+        self.gate = gate = Gate(exclusion, pools.dirty, outbox)
         self.outcomes = outcomes = Outcomes(
-            parameters, store, exclusion, catalogue, breakers, timers, outbox, rng
+            parameters, store, exclusion, gate, catalogue, breakers, timers, outbox, rng
         )
         self.questions = Questions(store, outbox)
         self.promotion = promotion = Promotion(store, self.questions, outbox)
         self.attempts = Attempts(
-            parameters, store, pools, breakers, exclusion, outcomes, catalogue, timers, promotion,
-            outbox,
+            parameters, store, pools, breakers, exclusion, gate, outcomes, catalogue, timers,
+            promotion, outbox,
         )  # fmt: skip
         self.submissions = Submissions(
-            parameters, Ids(me, boot, drawn), store, pools, exclusion, outcomes, promotion, timers,
+            parameters, Ids(me, boot, drawn), store, pools, gate, outcomes, promotion, timers,
             catalogue, outbox, means.may_submit,
         )  # fmt: skip
         self.telling = telling = Telling(self.followers, outbox)
@@ -148,8 +156,21 @@ class Custodian:
         self.consequences = Consequences(
             store, outcomes, open_steps, self.stopping, promotion, outbox
         )
+        registers = Registers(serial, rng, outbox)
+        self.gatekeeper = Gatekeeper(
+            store, pools, gate, outcomes, registers,
+            Budgets(store, gate, registers, self.attempts, self.submissions),
+            Firing(gate, registers, self.submissions, outcomes, promotion), means.cache,
+        )  # fmt: skip
         self.keeping = Keeping(
-            parameters, store, self.submissions, open_steps, telling, promotion, outbox
+            parameters,
+            store,
+            self.submissions,
+            open_steps,
+            telling,
+            promotion,
+            self.gatekeeper,
+            outbox,
         )
         self.queries = Queries(me, store, outcomes, breakers, pools.decisions, outbox)
         self.answers = Answers(keyring, trust, store, open_steps, compile_schema, outbox)
@@ -337,6 +358,8 @@ class Custodian:
         mono = now.monotonic_ns
         attempts = self.attempts
         self.consequences.follow(now)
+        if self.gate.touched or self.gatekeeper.due <= mono:
+            self._hold_to_bounds(now)
         self.open_steps.looked(now)
         self.telling.end_step()
         if self.outcomes.has_ended:
@@ -362,6 +385,15 @@ class Custodian:
         self.promotion.end_step(mono)
         if self._sweep_at == NEVER:
             self._sweep_at = attempts.sweep_at(mono)
+
+    def _hold_to_bounds(self, now: Now) -> None:
+        """Tasks that end at the gate have consequences, and these bring others there."""
+        while True:
+            self.gatekeeper.follow(now)
+            self.consequences.follow(now)
+            if not self.gate.touched:
+                break
+        self.gatekeeper.end_step(now)
 
     def _tell_ended(self) -> None:
         self.outcomes.has_ended = False
@@ -406,7 +438,7 @@ class Custodian:
             self._sweep_at, self.timers.next(), self.pools.deadline(),
             self.breakers.deadline(), self.exclusion.due, self.submissions.due,
             self.open_steps.deadline(), self.stopping.deadline(), self.keeping.deadline(),
-            self.promotion.deadline(),
+            self.promotion.deadline(), 0 if self.gate.touched else self.gatekeeper.due,
         )  # fmt: skip
         if self._patience:
             least = min(least, *self._patience.values())
@@ -418,6 +450,7 @@ class Custodian:
         self.followers.check()
         self.breakers.check()
         self.exclusion.check()
+        self.gatekeeper.check()
         self.telling.check()
         self.open_steps.check()
         self.stopping.check()
@@ -430,6 +463,8 @@ class Custodian:
 
 def _meanwhile(task: Task) -> str:
     """What a task that is undecided does at this moment."""
+    if task.waits_for:
+        return f"while it waited for {task.waits_for}"
     if task.state == RUNNING:
         return "with an attempt under way"
     if task.state == WAITING:

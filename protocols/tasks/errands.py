@@ -19,6 +19,7 @@ import msgspec
 from mesh.limits import NotAValue, check_value
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
+from protocols.tasks.bounds import Report, TurnWanted
 from protocols.tasks.commands import KeepStep, RecallSteps, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
     ChildrenAccepted,
@@ -38,11 +39,13 @@ from protocols.tasks.messages import (
     BEGIN,
     CALL,
     INPUT_LIMIT,
+    LIMIT,
     NIL,
     NOTE,
     OPEN,
     RECEIVE,
     SLEEP,
+    SPEND,
     STEP_KINDS,
     Call,
     HistoryWanted,
@@ -86,6 +89,8 @@ _BODIES: dict[str, msgspec.msgpack.Decoder[Any]] = {
     ASK: msgspec.msgpack.Decoder(Question),
     SLEEP: msgspec.msgpack.Decoder(CountField),
     RECEIVE: msgspec.msgpack.Decoder(CountField),
+    SPEND: msgspec.msgpack.Decoder(Report),
+    LIMIT: msgspec.msgpack.Decoder(TurnWanted),
 }
 _step = msgspec.msgpack.Decoder(Step)
 
@@ -460,7 +465,7 @@ def _call_of(index: int, spec: TaskSpec) -> Call:
     call = Call(
         spec.skill, NIL, spec.version, spec.key, spec.strategy, spec.to, spec.timeout_ms,
         spec.deadline_ms, spec.retries, spec.priority, spec.weight_us, spec.traceparent,
-        spec.tracestate, spec.requires, spec.exclusive, spec.backoff, spec.budget,
+        spec.tracestate, spec.requires, spec.exclusive, spec.backoff, spec.budget, spec.terms,
     )  # fmt: skip
     try:
         check_value(spec.input)
@@ -482,7 +487,7 @@ def _checked(step: Step) -> Step:
     """
     if step.kind == CALL:
         raise Refused("InvalidStep", "a call of a skill is submitted, with its place")
-    if step.kind not in STEP_KINDS:
+    if step.kind not in (*STEP_KINDS, SPEND, LIMIT):
         raise Refused("InvalidStep", f"{step.kind[:32]!r} is none of {', '.join(STEP_KINDS[1:])}")
     if not len(step.body):
         step = msgspec.structs.replace(step, body=NIL)

@@ -2,7 +2,8 @@
 
 import msgspec
 
-from protocols.tasks.messages import NIL, JobKey, QuestionView, StepTold
+from protocols.tasks.bounds import Amounts
+from protocols.tasks.messages import NIL, JobKey, PartsTold, QuestionView, StepTold
 
 
 class TasksAccepted(msgspec.Struct, frozen=True, tag="tasks.accepted"):
@@ -104,6 +105,21 @@ class StepsRecalled(msgspec.Struct, frozen=True, tag="tasks.steps-recalled"):
     left: int
     refusal: str = ""
     message: str = ""
+
+
+class PartsRead(msgspec.Struct, frozen=True, tag="tasks.parts-read"):
+    """The answer to `ReadParts`: who told what; nothing where there was no news for a while."""
+
+    request: int
+    source: bytes = b""
+    told: PartsTold | None = None
+
+
+class CacheHit(msgspec.Struct, frozen=True, tag="tasks.cache-hit"):
+    """A task is done without an attempt: it has the result of an equal one."""
+
+    task: str
+    skill: str
 
 
 class QuestionOpened(msgspec.Struct, frozen=True, tag="tasks.question-opened"):
@@ -246,6 +262,17 @@ class StepView(msgspec.Struct, frozen=True):
     """Who answered a question: see `records.KeptStep`."""
 
 
+class ScheduleView(msgspec.Struct, frozen=True):
+    """What a schedule submits and when, without the inputs; and how often it has."""
+
+    name: str
+    cron: str
+    zone: str
+    skill: str
+    missed: str
+    fired: int
+
+
 class TaskView(msgspec.Struct, frozen=True):
     """All that its custodian knows of a task."""
 
@@ -296,6 +323,18 @@ class TaskView(msgspec.Struct, frozen=True):
     result_bytes: int = 0
     elapsed_us: int = 0
     """How long the attempt that decided it ran."""
+    budget: Amounts | None = None
+    """The tightest limits of the budgets that it draws from."""
+    spent_by: dict[str, Amounts] = {}
+    """By skill, with all below it."""
+    limited_ms: int = 0
+    """How long it has waited for rate limits."""
+    not_before_wall_ns: int = 0
+    """When it may begin; of a schedule, when it fires next."""
+    is_held: bool = False
+    """It waits for its time, a budget, a rate limit or an equal task."""
+    is_cached: bool = False
+    schedule: ScheduleView | None = None
 
 
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):
@@ -470,6 +509,7 @@ class RunJob(msgspec.Struct, frozen=True):
     steps: int = 0
     """One more than there are steps on record; 0 where the custodian keeps none."""
     state: msgspec.Raw = NIL
+    budget: Amounts | None = None
 
 
 class RunJobs(msgspec.Struct, frozen=True, tag="tasks.run-jobs"):

@@ -117,9 +117,7 @@ class Exclusion:
         return was_aside
 
     def may_run(self, task: Task, now: Now) -> bool:
-        """Whether a task may be given to a slot now; one whose lease ran out waits anew."""
-        if task.envelope.exclusive is None:
-            return True
+        """Whether an exclusive task may go to a slot now; one whose lease ran out waits anew."""
         lease = task.lease
         if lease is not None and lease.state == HELD and now.monotonic_ns < lease.until:
             return True
@@ -391,7 +389,7 @@ def lease_name(task: Task) -> str:
 
 def waits_for(task: Task) -> str:
     """What an exclusive task waits for before it joins its queue; "" where it does not."""
-    if not task.is_aside:
+    if not task.is_aside or task.envelope.exclusive is None:
         return ""
     name = lease_name(task)
     if task.lease is None:

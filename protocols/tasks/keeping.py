@@ -11,11 +11,15 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.gate import Request
+from protocols.tasks.gatekeeper import Gatekeeper
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     BEGIN,
+    LIMIT,
     NIL,
     NOTE,
+    SPEND,
     Call,
     HistoryWanted,
     Noted,
@@ -62,6 +66,7 @@ class Keeping:
         open_steps: OpenSteps,
         telling: Telling,
         promotion: Promotion,
+        gatekeeper: Gatekeeper,
         outbox: CustodianOutbox,
     ) -> None:
         self._parameters = parameters
@@ -70,6 +75,7 @@ class Keeping:
         self._open_steps = open_steps
         self._telling = telling
         self._promotion = promotion
+        self._gatekeeper = gatekeeper
         self._outbox = outbox
         self._parked: dict[Wanted, tuple[StepsWanted, int]] = {}
         """Requests that wait for a skill's spec, and until when."""
@@ -85,6 +91,9 @@ class Keeping:
             self._supersede(link, message, now)
             return
         try:
+            if len(message.steps) == 1 and message.steps[0].kind in (SPEND, LIMIT):
+                self._gatekeeper.wanted(Request(task, link, message, self._outbox), now)
+                return
             places = self._keep(task, message, now)
             if places is None:
                 self._park(key, message, now)
@@ -376,7 +385,7 @@ def _spec_of(task: Task, place: str, call: Call) -> TaskSpec:
         call.timeout_ms, call.deadline_ms, call.retries, call.priority, call.weight_us,
         call.budget, call.traceparent, task.id, envelope.depth + 1, envelope.space,
         envelope.principal, call.requires, call.exclusive, envelope.submitter, call.tracestate,
-        call.backoff, place=place,
+        call.backoff, place=place, terms=call.terms,
     )  # fmt: skip
 
 

@@ -9,6 +9,7 @@ from typing import Annotated
 import msgspec
 
 from mesh.limits import VALUE_LIMIT
+from protocols.tasks.bounds import Amounts, Duration, Terms
 from protocols.trace_context import TRACESTATE_LIMIT
 from protocols.wire import (
     CountField,
@@ -60,6 +61,8 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     """One more than its custodian has steps on record; 0 from a release that keeps none."""
     state: msgspec.Raw = NIL
     """What the handler went on with: see `ANEW`."""
+    budget: Amounts | None = None
+    """The tightest limits of the budgets that it draws from."""
 
 
 class Assign(Message, frozen=True, array_like=True, tag="tasks.assign"):
@@ -129,6 +132,8 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     agent: NameField = ""
     retry_after_ms: CountField = 0
     """The handler says when the next attempt makes sense; 0 leaves it to the task's backoff."""
+    spent: Amounts | None = None
+    """All that its handler has spent, where that said anything of it and came to its own end."""
 
 
 class Results(Message, frozen=True, array_like=True, tag="tasks.results"):
@@ -244,6 +249,8 @@ class CancelTask(Message, frozen=True, array_like=True, tag="tasks.cancel-task")
 
 CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE = "call", "note", "begin", "sleep", "ask", "receive"
 STEP_KINDS = (CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE)
+SPEND, LIMIT = "spend", "limit"
+"""Asked for as steps are, one at a time, and in no history: docs/protocols/bounds.md."""
 OPEN, DONE = "open", "done"
 
 
@@ -283,6 +290,7 @@ class Call(msgspec.Struct, frozen=True, array_like=True):
     backoff: Annotated[tuple[CountField, ...], msgspec.Meta(max_length=3)] = ()
     """First delay in ms, growth in thousandths, most in ms; empty for the skill's own."""
     budget: CountField = 0
+    terms: Terms | None = None
 
 
 class Noted(msgspec.Struct, frozen=True, array_like=True):
@@ -577,10 +585,54 @@ class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
     ] = ()
 
 
+# Between peers, whichever custodians they have: `cache.py`, `streams.py`.
+
+
+class CacheWanted(Message, frozen=True, array_like=True, tag="tasks.cache-wanted"):
+    """Have you the result of this call, or are you computing it? Else I will."""
+
+    key: DigestField
+    round: CountField
+
+
+class CacheTold(Message, frozen=True, array_like=True, tag="tasks.cache-told"):
+    """The answer: wait (`is_busy`); here it is, good for `left_ms`; or neither."""
+
+    key: DigestField
+    round: CountField
+    is_busy: bool = False
+    left_ms: Duration = 0
+    value: msgspec.Raw = NIL
+    confidence: Annotated[int, msgspec.Meta(ge=-1, le=1_000_000)] = -1
+
+
+class PartsWanted(Message, frozen=True, array_like=True, tag="tasks.parts-wanted"):
+    """What has a task yielded after `count` parts of this take of this attempt?"""
+
+    request: CountField
+    task: TaskId
+    attempt: CountField
+    take: CountField
+    count: CountField
+
+
+class PartsTold(Message, frozen=True, array_like=True, tag="tasks.parts-told"):
+    """Parts from the number `first` on. `is_replay`: they begin as earlier attempts' did."""
+
+    request: CountField
+    task: TaskId
+    attempt: CountField
+    take: CountField
+    first: CountField
+    parts: Annotated[tuple[msgspec.Raw, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+    is_replay: bool
+
+
 KINDS = (
     Assign, Rejected, Results, ResultsAck, Beat, Parked, CancelJobs, Progress,
     DescribeSkill, SkillDescribed, FindTask, TaskFound, CancelTask, Extended, ReclaimJobs,
     StepsWanted, HistoryWanted, StepsTold, FollowTasks, TasksEnded,
     QuestionsWanted, QuestionsFound, KeeperWanted, KeeperFound, AnswerGiven, MessageGiven,
     GivenTaken, InShard, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
+    CacheWanted, CacheTold, PartsWanted, PartsTold,
 )  # fmt: skip

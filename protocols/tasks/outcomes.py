@@ -24,8 +24,9 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.breakers import Breakers
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.copying import CustodianOutbox
-from protocols.tasks.events import AttemptsFailed, Settled, TasksSettled
+from protocols.tasks.events import AttemptsFailed, CacheHit, Settled, TasksSettled
 from protocols.tasks.exclusive import Exclusion
+from protocols.tasks.gate import Gate
 from protocols.tasks.messages import (
     ANEW,
     AWAY,
@@ -114,6 +115,7 @@ class Outcomes:
         parameters: TaskParameters,
         store: TaskStore,
         exclusion: Exclusion,
+        gate: Gate,
         catalogue: Catalogue,
         breakers: Breakers,
         timers: Timers,
@@ -123,6 +125,7 @@ class Outcomes:
         self._parameters = parameters
         self._store = store
         self._exclusion = exclusion
+        self._gate = gate
         self._catalogue = catalogue
         self._breakers = breakers
         self._timers = timers
@@ -212,10 +215,20 @@ class Outcomes:
         if step.state != DONE:
             self.end(task, FAILED, step.error_kind, step.error_message, now, None)
             return
+        self._done_without_attempt(task, step.value, -1, now)
+
+    def cached(self, task: Task, value: msgspec.Raw, confidence: int, now: Now) -> None:
+        """An equal task has computed its result."""
+        self._outbox.emit(CacheHit(task.id, task.envelope.skill))
+        self._done_without_attempt(task, value, confidence, now)
+
+    def _done_without_attempt(
+        self, task: Task, value: msgspec.Raw, confidence: int, now: Now
+    ) -> None:
         self.leave(task)
         task.move(DONE)
-        task.value = step.value
-        self._close(task, End(task.id, DONE, 0, "", step.value, "", "", False, -1, 0), now)
+        task.value, task.confidence = value, confidence
+        self._close(task, End(task.id, DONE, 0, "", value, "", "", False, confidence, 0), now)
 
     def _close(self, task: Task, end: End, now: Now) -> None:
         ended = self._ended_as(task)
@@ -238,7 +251,9 @@ class Outcomes:
         """The task leaves where it waits or runs."""
         if task.current is not None:
             self.release(task)
-        elif task.state == ACCEPTED:
+            return
+        self._gate.touch(task)
+        if task.state == ACCEPTED:
             if not self._exclusion.leave(task):
                 task.pool.queue.forget(task)
         elif task.state == WAITING:
@@ -261,6 +276,7 @@ class Outcomes:
         task.current = None
         self._store.land(attempt.peer, task)
         self._exclusion.ended(task, attempt)
+        self._gate.touch(task)
 
     def tell_again(self, task: Task) -> None:
         """Somebody asks how a task ended."""
@@ -333,7 +349,7 @@ class Outcomes:
         self._record(task, attempt)
         self.release(task)
         task.move(ACCEPTED)
-        self._exclusion.enter(task, True)
+        self._gate.enter(task, True)
 
     def refused(self, task: Task, reason: str, now: Now) -> None:
         """The worker's peer would not run it."""
@@ -354,7 +370,7 @@ class Outcomes:
         self._record(task, attempt)
         self.release(task)
         task.move(ACCEPTED)
-        self._exclusion.enter(task, True)
+        self._gate.enter(task, True)
 
     def put_away(self, task: Task, awaited: tuple[str, ...], now: Now) -> None:
         """A workflow waits for these steps, and holds no slot meanwhile."""
@@ -373,7 +389,7 @@ class Outcomes:
         task.attempts_before = task.attempts
         task.failures = task.losses = task.refusals = 0
         task.move(ACCEPTED)
-        self._exclusion.enter(task)
+        self._gate.enter(task)
         self.changed.append(Change(task, ANEW, task.steps, state))
         self._shorten(task, attempt)
 
@@ -403,7 +419,7 @@ class Outcomes:
         task.due_wall = 0
         task.pool.delayed -= 1
         task.move(ACCEPTED)
-        self._exclusion.enter(task, True)
+        self._gate.enter(task, True)
 
     def _ended(self, task: Task, status: str, message: str, now: Now) -> Attempt:
         attempt = task.current

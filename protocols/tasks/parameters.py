@@ -32,6 +32,8 @@ HISTORY_LIMIT = 64
 """Attempts shown in a `TaskView`, the newest."""
 WANTED_LIMIT = 1024
 """Requests for steps that wait for a skill's spec."""
+REQUESTS_LIMIT = 131_072
+"""Tasks and requests of attempts that wait for budgets; as many for rate limits."""
 PAGE_BYTES = 1024 * 1024
 """Steps are told in messages of about this size, or one alone."""
 MAIL_LIMIT = 10_000

@@ -24,6 +24,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from protocols.machine import MILLISECOND_NS
+from protocols.tasks.bounds import UNUSED
 from protocols.tasks.copying import CustodianOutbox
 from protocols.tasks.messages import NIL
 from protocols.tasks.outcomes import end_of
@@ -320,6 +321,7 @@ def kept_of(task: Task, store: TaskStore) -> KeptTask:
         () if steps is None else steps.awaited,
         task.due_wall,
         tuple(store.askers.get(task.id, ())),
+        None if task.account is UNUSED else task.account,
     )
 
 

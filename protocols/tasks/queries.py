@@ -18,6 +18,7 @@ from protocols.tasks.events import (
     AttemptView,
     BreakerView,
     ClaimsDecided,
+    ScheduleView,
     StepView,
     TaskLookedUp,
     TasksAttached,
@@ -45,6 +46,7 @@ from protocols.tasks.parameters import (
     STEPS_SHOWN,
 )
 from protocols.tasks.people import PEOPLE
+from protocols.tasks.schedule import SCHEDULE, schedule_of
 from protocols.tasks.steps import size_of
 from protocols.tasks.store import TaskStore
 from protocols.tasks.task import DONE, SETTLED, UNDECIDED, Attempt, Task
@@ -133,6 +135,8 @@ class Queries:
     def _wanted(self, states: tuple[str, ...], only_workflows: bool) -> tuple[Task, ...]:
         def is_wanted(task: Task) -> bool:
             envelope = task.envelope
+            if "scheduling" in states:
+                return envelope.skill == SCHEDULE and task.state in UNDECIDED
             is_workflow = envelope.is_workflow and envelope.skill != PEOPLE
             return (is_workflow or not only_workflows) and (not states or task.state in states)
 
@@ -179,6 +183,8 @@ def view_of(task: Task, me: bytes, store: TaskStore, with_value: bool = True) ->
     """All that its custodian knows of a task."""
     envelope = task.envelope
     children = tuple(store.children.get(task.id, ()))[:CHILDREN_LIMIT]
+    held_by = task.waits_for if task.state in UNDECIDED else ""
+    schedule = _schedule_of(task)
     return TaskView(
         task=task.id,
         state=task.state,
@@ -205,7 +211,7 @@ def view_of(task: Task, me: bytes, store: TaskStore, with_value: bool = True) ->
         confidence=task.confidence,
         redriven_wall_ns=task.redriven_wall,
         exclusive=envelope.exclusive,
-        waits_for=waits_for(task) or awaits(task),
+        waits_for=held_by or waits_for(task) or awaits(task),
         is_workflow=envelope.is_workflow,
         step_count=0 if task.steps is None else len(task.steps),
         step_bytes=0 if task.steps is None else task.steps.size,
@@ -215,7 +221,24 @@ def view_of(task: Task, me: bytes, store: TaskStore, with_value: bool = True) ->
         signature=task.signature,
         result_bytes=len(task.value) if task.state == DONE else 0,
         elapsed_us=task.elapsed_us,
+        budget=task.bounds.limits,
+        spent_by=task.account.spent_by,
+        limited_ms=task.account.limited_ms,
+        not_before_wall_ns=task.bounds.not_before_wall_ns if schedule is None else task.due_wall,
+        is_held=bool(held_by),
+        is_cached=task.account.is_cached,
+        schedule=schedule,
     )
+
+
+def _schedule_of(task: Task) -> ScheduleView | None:
+    if task.envelope.skill != SCHEDULE:
+        return None
+    try:
+        it = schedule_of(task.input)
+    except ValueError:
+        return None  # it has ended
+    return ScheduleView(it.name, it.cron, it.zone, it.skill, it.missed, task.account.fired)
 
 
 def awaits(task: Task) -> str:

@@ -5,6 +5,7 @@ Wall-clock nanoseconds throughout; monotonic time means nothing after a restart.
 
 import msgspec
 
+from protocols.tasks.bounds import Account, Bounds
 from protocols.tasks.messages import NIL, JobKey
 from protocols.tasks.skills import SkillSpec
 
@@ -37,6 +38,7 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     """First delay in ms, growth in thousandths, most in ms; empty for the usual one."""
     is_workflow: bool = False
     """What finished in an earlier attempt answers in the next, whatever ended that."""
+    bounds: Bounds | None = None
 
 
 class Accepted(msgspec.Struct, frozen=True, array_like=True):
@@ -176,6 +178,12 @@ class QuestionsToldRecorded(msgspec.Struct, frozen=True, array_like=True, tag="t
     questions: tuple[str, ...]
 
 
+class AccountsRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.accounts"):
+    """What these tasks have used, as it stands now."""
+
+    accounts: tuple[tuple[str, Account], ...]
+
+
 class SpecRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.spec"):
     """A skill's spec, of this peer's own agents or fetched from a peer that hosts it."""
 
@@ -219,6 +227,7 @@ class KeptTask(msgspec.Struct, frozen=True, array_like=True):
     due_wall_ns: int = 0
     askers: tuple[tuple[str, str], ...] = ()
     """(task, place) of the steps that name it, where any does; "" for a client."""
+    account: Account | None = None
 
 
 class TasksKept(msgspec.Struct, frozen=True, array_like=True, tag="tasks.kept"):
@@ -240,10 +249,11 @@ class TasksCopiedRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tas
 RECORDS = (
     TasksRecorded, AttemptsRecorded, AttemptsEnded, EndsRecorded, SpecRecorded, TasksKept,
     TasksRedrivenRecorded, StepsRecorded, QuestionsToldRecorded, TasksCopiedRecorded,
+    AccountsRecorded,
 )  # fmt: skip
 
 CopiedRecord = (
     TasksRecorded | AttemptsRecorded | AttemptsEnded | EndsRecorded | TasksKept
-    | TasksRedrivenRecorded | StepsRecorded | QuestionsToldRecorded
+    | TasksRedrivenRecorded | StepsRecorded | QuestionsToldRecorded | AccountsRecorded
 )  # fmt: skip
 """What the holders of a shard have of it."""

@@ -12,6 +12,7 @@ from protocols.tasks.outcomes import OVER, Change
 from protocols.tasks.promoting import connected, kept_of, records_of_kept
 from protocols.tasks.records import (
     Accepted,
+    AccountsRecorded,
     AttemptsEnded,
     AttemptsRecorded,
     Ending,
@@ -106,6 +107,11 @@ class Recovery:
                 task = self._undecided(record.task)
                 if task is not None:
                     self._put_steps(task, record)
+            case AccountsRecorded():
+                for task_id, account in record.accounts:
+                    task = self._find(task_id)
+                    if task is not None:
+                        task.account = account
             case TasksKept():
                 for kept in record.tasks:
                     self._restore_kept(kept)
@@ -362,6 +368,7 @@ class Recovery:
             self._store.steps_bytes += steps.size
             steps.awaited = kept.awaited
         task.due_wall = kept.due_wall_ns
+        task.account = kept.account or task.account
         end = kept.end if kept.end is not None and kept.end.state in SETTLED else None
         if end is not None:
             self._custodian.outcomes.restore_end(task, end, kept.settled_wall_ns, self._now)
@@ -386,7 +393,8 @@ class Recovery:
                 self._mend(task, task.steps)
         for task in self._restored:
             if task.state == ACCEPTED and not custodian.outcomes.wait_on(task, self._now):
-                custodian.exclusion.enter(task)
+                custodian.gate.enter(task)
+            custodian.gate.touch(task)
             if task.state not in SETTLED:
                 custodian.submissions.resume(task, self._now)
         for task in self._leaseless:

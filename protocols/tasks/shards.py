@@ -24,6 +24,7 @@ from protocols.signals import (
     PeerBarred,
     RecordsCounted,
     ShardWanted,
+    SwapAnswered,
 )
 from protocols.tasks.commands import CancelTasks, LeaseTold
 from protocols.tasks.copying import CustodianOutbox, records_of
@@ -258,10 +259,15 @@ class Shards:
 
     def lease_told(self, command: LeaseTold, now: Now) -> None:
         """The log's answer, for whoever asked; where that is gone, a lease goes back."""
-        serial = command.request >> SERIAL_SHIFT
-        asked = (one for one in self.all() if one.serial == serial)
-        custodian = next(asked, self.home)
+        custodian = self._asker(command.request)
         custodian.attempts.lease_told(command, custodian.clock(now))
+
+    def swapped(self, command: SwapAnswered, now: Now) -> None:
+        """The log's answer, for whoever asked."""
+        self._asker(command.request).gatekeeper.swapped(command, now)
+
+    def _asker(self, request: int) -> Custodian:
+        return next((one for one in self.all() if one.serial == request >> SERIAL_SHIFT), self.home)
 
     def forsake(self, peer: bytes) -> None:
         """A peer was revoked: nothing that it had accepted is run on."""

@@ -15,6 +15,7 @@ from functools import lru_cache
 import msgspec
 
 from mesh.limits import DURATION_LIMIT_MS, NotAValue, TooMuchWork, check_value
+from protocols.tasks.bounds import NO_SKILL_TERMS, SkillTerms
 from protocols.wire import encode
 
 SKILL_SPEC_LIMIT = 48 * 1024
@@ -75,7 +76,7 @@ ANYTHING = (b"{}", b"true")
 class KnownSkill:
     """A spec, and its checks; None where anything is valid."""
 
-    __slots__ = ("backoff", "check_input", "check_output", "is_workflow", "spec")
+    __slots__ = ("backoff", "check_input", "check_output", "is_workflow", "spec", "terms")
 
     def __init__(self, spec: SkillSpec, compile_schema: Compile) -> None:
         """Compiles the schemas.
@@ -86,7 +87,7 @@ class KnownSkill:
         self.spec = spec
         self.check_input = _compiled(spec.input_schema, compile_schema)
         self.check_output = _compiled(spec.output_schema, compile_schema)
-        self.is_workflow, self.backoff = _kind_of(spec.input_schema)
+        self.is_workflow, self.backoff, self.terms = _kind_of(spec.input_schema)
 
 
 KIND = b'"x-mesh"'
@@ -95,23 +96,27 @@ GROWTH_LIMIT = 1_000_000
 """Thousandths: a delay grows a thousand times at most."""
 
 
-def _kind_of(schema: bytes) -> tuple[bool, tuple[int, ...]]:
-    """Whether a skill is a workflow, and its backoff.
+def _kind_of(schema: bytes) -> tuple[bool, tuple[int, ...], SkillTerms]:
+    """Whether a skill is a workflow, its backoff, and what else its tasks are held to.
 
     Raises:
         ValueError: what its schema says of that makes no sense.
     """
     if KIND not in schema:
-        return False, ()
+        return False, (), NO_SKILL_TERMS
     parsed = json.loads(schema)
     said = parsed.get("x-mesh") if isinstance(parsed, dict) else None
     if not isinstance(said, dict):
-        return False, ()
+        return False, (), NO_SKILL_TERMS
     backoff = said.get("backoff", [])
     fault = "is no list" if not isinstance(backoff, list) else fault_of_backoff(tuple(backoff))
     if backoff and fault:
         raise ValueError(f"x-mesh: {fault}")
-    return said.get("workflow") is True, tuple(backoff)
+    try:
+        terms = msgspec.convert(said, SkillTerms)
+    except msgspec.ValidationError as error:
+        raise ValueError(f"x-mesh: {error}") from None
+    return said.get("workflow") is True, tuple(backoff), terms
 
 
 def fault_of_backoff(backoff: tuple[object, ...]) -> str:

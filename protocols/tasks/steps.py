@@ -14,6 +14,7 @@ import msgspec
 from mesh.limits import DURATION_LIMIT_MS, NotAValue, check_value
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
+from protocols.tasks.bounds import Report, TurnWanted
 from protocols.tasks.messages import (
     ASK,
     BEGIN,
@@ -24,6 +25,7 @@ from protocols.tasks.messages import (
     OPEN,
     RECEIVE,
     SLEEP,
+    SPEND,
     STEP_KINDS,
     Call,
     Noted,
@@ -263,3 +265,17 @@ def body_of(step: Step) -> Body:
     except NotAValue as error:
         raise Refused("InvalidStep", f"{step.kind} {step.label!r}: {error}") from None
     return body
+
+
+def request_of(step: Step) -> Report | TurnWanted:
+    """What a `SPEND` or a `LIMIT` says.
+
+    Raises:
+        ValueError: nothing that makes sense.
+    """
+    try:
+        if step.kind == SPEND:
+            return msgspec.msgpack.decode(step.body, type=Report)
+        return msgspec.msgpack.decode(step.body, type=TurnWanted)
+    except (msgspec.MsgspecError, RecursionError) as error:
+        raise ValueError(f"what a {step.kind} says does not decode: {error}") from None

@@ -138,6 +138,15 @@ class TaskStore:
         """On how many disks a task is."""
         return self.copies if task.is_copied else 1
 
+    def lineage(self, task: Task) -> dict[Task, None]:
+        """A task and those above it, as far as they are here."""
+        found: dict[Task, None] = {}
+        above: Task | None = task
+        while above is not None and above not in found:
+            found[above] = None
+            above = self.tasks.get(above.envelope.parent)
+        return found
+
     def add(self, task: Task) -> None:
         """A task was accepted."""
         self.tasks[task.id] = task

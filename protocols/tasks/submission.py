@@ -14,11 +14,12 @@ import msgspec
 from mesh.limits import DURATION_LIMIT_MS
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.bounds import NO_SKILL_TERMS, NO_TERMS, UNBOUND, Bounds, Budget
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import RedriveTasks, SubmitTasks, TaskSpec
 from protocols.tasks.copying import CustodianOutbox
 from protocols.tasks.events import SubmissionRefused, TasksAccepted, TasksRedriven
-from protocols.tasks.exclusive import Exclusion
+from protocols.tasks.gate import Gate
 from protocols.tasks.messages import (
     INPUT_LIMIT,
     NIL,
@@ -44,6 +45,7 @@ from protocols.tasks.records import (
     TasksRecorded,
     TasksRedrivenRecorded,
 )
+from protocols.tasks.schedule import SCHEDULE, SCHEDULING, schedule_of
 from protocols.tasks.skills import (
     LABEL_LIMIT,
     REQUIRES_LIMIT,
@@ -105,7 +107,7 @@ def _likeness(spec: TaskSpec) -> tuple[object, ...]:
         spec.skill, spec.version, spec.strategy, spec.to, spec.timeout_ms, spec.deadline_ms,
         spec.retries, spec.priority, spec.budget, spec.traceparent, spec.parent, spec.depth,
         spec.space, spec.principal, spec.requires, spec.submitter, spec.exclusive, spec.tracestate,
-        spec.backoff,
+        spec.backoff, spec.terms,
     )  # fmt: skip
 
 
@@ -118,7 +120,7 @@ class Submissions:
         ids: Ids,
         store: TaskStore,
         pools: Pools,
-        exclusion: Exclusion,
+        gate: Gate,
         outcomes: Outcomes,
         promotion: Promotion,
         timers: Timers,
@@ -130,7 +132,7 @@ class Submissions:
         self._ids = ids
         self._store = store
         self._pools = pools
-        self._exclusion = exclusion
+        self._gate = gate
         self._outcomes = outcomes
         self._promotion = promotion
         self._timers = timers
@@ -194,7 +196,7 @@ class Submissions:
         recorded: list[tuple[Envelope, tuple[Accepted, ...]]] = []
         copied: list[tuple[Envelope, tuple[Accepted, ...]]] = []
         wall = now.wall_ns
-        store, exclusion, outbox = self._store, self._exclusion, self._outbox
+        store, gate, outbox = self._store, self._gate, self._outbox
         kinds = [self._is_copied(group.envelope, command.is_awaited) for group in groups]
         is_alone = True not in kinds
         if not is_alone and outbox.is_full:
@@ -249,7 +251,7 @@ class Submissions:
                 if envelope.skill == PEOPLE:
                     self._outcomes.put_to_people(task)
                 else:
-                    exclusion.enter(task)
+                    gate.enter(task)
                 if envelope.deadline_wall_ns:
                     self._set_deadline(task, now)
             if entries:
@@ -359,7 +361,7 @@ class Submissions:
             if task.steps is not None:
                 self._outcomes.changed.append(Change(task, REDRIVEN, task.steps))
             task.pool = self._pools.like(task)
-            self._exclusion.enter(task)
+            self._gate.enter(task)
             if not task.is_copied:
                 self._promotion.tie(task, self._store.tasks.get(task.envelope.parent))
                 self._promotion.want_later(task)
@@ -443,6 +445,10 @@ class Checks:
                 self.question(index, question_of(spec.input))
             if fault is not None:
                 raise _refused(index, "InvalidInput", f"{spec.skill}: {fault}")
+            if group.known is SCHEDULING:
+                fired = self.plan(SubmitTasks(0, (schedule_of(spec.input).spec(),)), now)
+                if isinstance(fired, bytes):
+                    return fired
             if spec.key:
                 group.tasks.append(self._keyed(index, spec, batch))
             else:
@@ -486,8 +492,9 @@ class Checks:
         if spec.strategy not in STRATEGIES:
             choice = ", ".join(STRATEGIES)
             raise _refused(index, "UnknownStrategy", f"{spec.strategy[:64]!r} is none of {choice}")
-        if spec.depth > self._parameters.depth:
-            most = self._parameters.depth
+        parent = self._store.tasks.get(spec.parent)
+        most = _least(self._parameters.depth, 0 if parent is None else parent.bounds.deepest)
+        if spec.depth > most:
             raise _refused(
                 index, "TooDeep", f"calls are nested {spec.depth} deep; at most {most} are"
             )
@@ -502,8 +509,9 @@ class Checks:
                 if spec.to
                 else "strategy direct needs `to`: which live peer",
             )
-        if spec.skill == PEOPLE:
-            return Group(self._envelope(spec, VERSION, b"", KNOWN, (), now), KNOWN, [])
+        if spec.skill in (PEOPLE, SCHEDULE):
+            own = KNOWN if spec.skill == PEOPLE else SCHEDULING
+            return Group(self._envelope(spec, VERSION, b"", own, (), now), own, [])
         to = spec.to if is_direct else b""
         newest = self._catalogue.newest
         version = spec.version or newest(spec.skill, to, spec.requires) or newest(spec.skill, to)
@@ -617,7 +625,39 @@ class Checks:
             spec.tracestate,
             spec.backoff or known.backoff,
             known.is_workflow,
+            self._bounds(spec, known, now),
         )
+
+    def _bounds(self, spec: TaskSpec, known: KnownSkill, now: Now) -> Bounds | None:
+        """What a task is held to; None for nothing, and then the gatekeeper never hears of it."""
+        if spec.skill in (PEOPLE, SCHEDULE):
+            return UNBOUND
+        parent = self._store.tasks.get(spec.parent)
+        above = UNBOUND
+        if parent is not None and parent.envelope.bounds is not None:
+            above = parent.bounds.below(parent.id)
+        if spec.terms is None and known.terms == NO_SKILL_TERMS and above == UNBOUND:
+            return None
+        terms, skill, budgets = spec.terms or NO_TERMS, known.terms, above.budgets
+        if spec.to:
+            # That very peer's answer is wanted: a voter's, for one.
+            skill = msgspec.structs.replace(skill, cache_ms=0)
+        if terms.budget is not None:
+            budgets += (Budget(terms.budget, terms.ask, "" if spec.parent else spec.principal),)
+        delayed = now.wall_ns + terms.delay_ms * MILLISECOND_NS if terms.delay_ms else 0
+        return Bounds(
+            skill,
+            max(delayed, terms.at_ms * MILLISECOND_NS),
+            budgets,
+            _least(above.repeats, terms.repeats or skill.repeats),
+            above.run,
+            _least(above.deepest, terms.depth and spec.depth + terms.depth),
+        )
+
+
+def _least(one: int, other: int) -> int:
+    """The tighter of two limits; 0 is none."""
+    return min(one, other) or one or other
 
 
 def replace(store: TaskStore, task: Task) -> None:

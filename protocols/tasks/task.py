@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.bounds import UNBOUND, UNUSED, Amounts, Bounds
 from protocols.tasks.messages import NIL, SPENT, Outcome
 from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
 from protocols.tasks.records import Envelope
@@ -40,9 +41,10 @@ UNDECIDED = (ACCEPTED, RUNNING, WAITING)
 SETTLED = (DONE, FAILED, DEAD, CANCELLED, EXPIRED)
 WHY = {
     (ACCEPTED, RUNNING): "a slot took it",
-    (ACCEPTED, DONE): "the result of an attempt given up before came after all",
+    (ACCEPTED, DONE): "the result of an attempt given up before came after all; or the cache's",
+    (ACCEPTED, FAILED): "its budget is at its end, or it is part of a loop",
     (ACCEPTED, DEAD): "its peer is gone for good",
-    (ACCEPTED, WAITING): "it is put to people, and no handler's",
+    (ACCEPTED, WAITING): "it is put to people, and no handler's; or its time has not come",
     (DEAD, ACCEPTED): "somebody had the dead letter redriven",
     (RUNNING, DONE): "a valid result",
     (RUNNING, FAILED): "the handler failed, and no retry is allowed or can help",
@@ -93,6 +95,7 @@ class Attempt:
         "reclaimed_at",
         "seen",
         "slots",
+        "spent",
         "started",
         "started_wall",
         "status",
@@ -121,6 +124,8 @@ class Attempt:
         self.is_resent = False
         self.is_restored = False
         """An earlier custodian sent it: what it has asked for since is not known here."""
+        self.spent: Amounts | None = None
+        """What its outcome says of that, until it is charged."""
         self.reclaimed_at = 0
         """When it was asked back, to run elsewhere."""
 
@@ -138,6 +143,7 @@ class Task:
 
     __slots__ = (
         "accepted_wall",
+        "account",
         "attempts",
         "attempts_before",
         "avoid",
@@ -177,6 +183,7 @@ class Task:
         "steps",
         "suspicions",
         "value",
+        "waits_for",
         "weight_us",
     )
 
@@ -207,7 +214,7 @@ class Task:
         self.is_awaited = False
         self.is_fresh = False
         self.is_aside = False
-        """It waits for its key, in no queue (`exclusive.py`)."""
+        """It waits at the gate or for its key, in no queue (`gate.py`, `exclusive.py`)."""
         self.lease: Lease | None = None
         self.steps: Steps | None = None
         """What its attempts had kept; None where they never had anything."""
@@ -237,6 +244,14 @@ class Task:
         self.by = ""
         """Who had it cancelled, as `records.End` has it."""
         self.signature = b""
+        self.account = UNUSED
+        self.waits_for = ""
+        """Which of its bounds holds it up, in words."""
+
+    @property
+    def bounds(self) -> Bounds:
+        """What it is held to."""
+        return self.envelope.bounds or UNBOUND
 
     def move(self, state: str) -> None:
         """Changes the state along `TRANSITIONS`."""

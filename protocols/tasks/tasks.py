@@ -28,8 +28,10 @@ from protocols.signals import (
     SlotsLost,
     SlotsRecalled,
     SlotsWon,
+    SwapAnswered,
 )
 from protocols.tasks import commands, messages
+from protocols.tasks.cache import Cache
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.claiming import Claiming
 from protocols.tasks.custodian import Custodian, Means
@@ -53,7 +55,8 @@ from protocols.tasks.recovery import Recovery, kept_records
 from protocols.tasks.returning import Returning
 from protocols.tasks.searching import Searching
 from protocols.tasks.shards import Shards
-from protocols.tasks.skills import Compile, fault_of
+from protocols.tasks.skills import Compile, SkillSpec, fault_of
+from protocols.tasks.streams import Streams
 from protocols.tasks.task import keyed_id
 from protocols.tasks.worker import Worker
 from protocols.trust import Trust
@@ -96,9 +99,11 @@ class Tasks:
         self._following = Following(parameters, self._outbox)
         self._errands = Errands(boot, parameters, self._outbox, self._following)
         self._worker = Worker(me, boot, parameters, self._outbox, self._errands)
+        self._cache = Cache(me, boot, self._catalogue, self._outbox)
+        self._streams = Streams(me, self._catalogue, self._worker, self._outbox)
         means = Means(
             keyring, trust, boot, parameters, self._catalogue, compile_schema, rng,
-            self._may_submit, self._worker.holds,
+            self._may_submit, self._worker.holds, self._cache,
         )  # fmt: skip
         self._searching = Searching(keyring, parameters, self._catalogue, self._outbox)
         self._shards = Shards(means, self._outbox, self._searching)
@@ -160,6 +165,8 @@ class Tasks:
         self._searching.wake(now.monotonic_ns)
         self._joining.wake(now)
         self._returning.wake(now.monotonic_ns)
+        self._cache.wake(now.monotonic_ns)
+        self._streams.wake(now.monotonic_ns)
         return self._end_step(now)
 
     def deadline(self) -> Instant | None:
@@ -168,7 +175,7 @@ class Tasks:
             self._shards.deadline(), self._worker.deadline(), self._catalogue.deadline(),
             self._claiming.deadline(), self._following.deadline(), self._errands.deadline(),
             self._reaching.deadline(), self._searching.deadline(), self._joining.deadline(),
-            self._returning.deadline(),
+            self._returning.deadline(), self._cache.deadline(), self._streams.due,
         )  # fmt: skip
         return least if least < NEVER else None
 
@@ -202,6 +209,8 @@ class Tasks:
         self._joining.check()
         self._returning.check()
         self._claiming.check()
+        self._cache.check()
+        self._streams.check()
 
     # Queries.
 
@@ -242,6 +251,10 @@ class Tasks:
         """The JSON Schema of a skill's inputs, as text; None where the skill is not known here."""
         spec = self._catalogue.spec(skill, version)
         return None if spec is None else spec.input_schema or b"{}"
+
+    def spec(self, skill: str, version: str) -> SkillSpec | None:
+        """What a skill is; None where it is not known here."""
+        return self._catalogue.spec(skill, version)
 
     def input_fault(self, skill: str, version: str, value: msgspec.Raw) -> str | None:
         """What is wrong with an encoded input; None too where the skill is not known here yet."""
@@ -388,6 +401,7 @@ class Tasks:
         if before is None or before.boot != command.boot:
             self._keepers.restarted(peer, now.monotonic_ns)
         self._catalogue.up(command, now.monotonic_ns)
+        self._cache.member_changed(peer)
         for custodian in self._shards.all():
             custodian.attempts.cleared(peer)
             custodian.peer_up(command, custodian.clock(now))
@@ -409,6 +423,7 @@ class Tasks:
         shards = self._keepers.kept_by(command.peer)
         self._keepers.down(command.peer)
         self._catalogue.down(command.peer)
+        self._cache.member_changed(command.peer)
         for custodian in self._shards.all():
             custodian.peer_down(command, custodian.clock(now))
         self._joining.member_down(command, shards, now)
@@ -489,6 +504,9 @@ class Tasks:
 
     def _end_step(self, now: Now) -> tuple[Effect, ...]:
         self._stepped_at = now.monotonic_ns
+        if self._cache.has_touched:
+            self._cache.has_touched = False
+            self._shards.all()
         kept = self._shards.end_step(now)
         self._worker.end_step(now)
         self._claiming.look(now.monotonic_ns)
@@ -521,6 +539,11 @@ class Tasks:
         commands.ClaimSeen: _on_claim_seen,
         SlotsGranted: lambda self, command, now: self._worker.lent(command),
         commands.LeaseTold: lambda self, command, now: self._shards.lease_told(command, now),
+        SwapAnswered: lambda self, command, now: self._shards.swapped(command, now),
+        commands.AddPart: lambda self, command, now: self._streams.add(command, now.monotonic_ns),
+        commands.ReadParts: lambda self, command, now: self._streams.read(
+            command, now.monotonic_ns
+        ),
         MemberUp: _on_member_up,
         MemberSuspected: _on_member_suspected,
         MemberDown: _on_member_down,
@@ -608,6 +631,16 @@ class Tasks:
         messages.FollowTasks: _on_follow,
         messages.TasksEnded: _on_ended,
         messages.InShard: _on_in_shard,
+        messages.CacheWanted: lambda self, link, message, now: self._cache.wanted(
+            link, message, now.monotonic_ns
+        ),
+        messages.CacheTold: lambda self, link, message, now: self._cache.told(
+            link, message, now.monotonic_ns
+        ),
+        messages.PartsWanted: lambda self, link, message, now: self._streams.wanted(
+            link, message, now.monotonic_ns
+        ),
+        messages.PartsTold: lambda self, link, message, now: self._streams.told(link, message),
     }
 
 

@@ -660,7 +660,7 @@ def run_of(held: HeldJob, now: int) -> RunJob:
     return RunJob(
         held.custodian, job.task, job.term, job.attempt, spec.name, spec.version, job.input,
         job.timeout_ms, deadline_ms, job.depth, job.traceparent, job.parent, job.space,
-        job.principal, job.fencing_token, job.tracestate, job.steps, job.state,
+        job.principal, job.fencing_token, job.tracestate, job.steps, job.state, job.budget,
     )  # fmt: skip
 
 

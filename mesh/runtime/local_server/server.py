@@ -32,6 +32,7 @@ from mesh.local.messages import (
     Hello,
     Keep,
     LocalMessage,
+    Part,
     Ping,
     Pong,
     Recall,
@@ -40,6 +41,7 @@ from mesh.local.messages import (
     Watch,
     Welcome,
 )
+from mesh.local.streams import PARTS
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.event_log import ANSWERS, pieces, public
 from mesh.runtime.local_server.connection import (
@@ -201,6 +203,8 @@ class LocalServer:
             self._tasks.keep(link, message)
         elif isinstance(message, Recall):
             self._tasks.recall(link, message)
+        elif isinstance(message, Part):
+            self._tasks.add_part(message)
         elif isinstance(message, Ask):
             self._ask_inside(link, message)
 
@@ -208,6 +212,9 @@ class LocalServer:
         arguments = msgspec.msgpack.decode(ask.arguments)
         if ask.verb == WITHDRAW:
             self._withdraw(link, ask.request, arguments)
+            return
+        if ask.verb == PARTS:
+            self._tasks.parts(link, ask.request, arguments)
             return
         answer = self._answers.get(ask.verb)
         assert answer is not None, "handlers inside this process ask what it knows"
@@ -298,6 +305,8 @@ class LocalServer:
                 self._tasks.keep(connection, message)
             case Recall() if connection.role == "worker":
                 self._tasks.recall(connection, message)
+            case Part() if connection.role == "worker":
+                self._tasks.add_part(message)
             case _ if connection.role == "worker":
                 self._workers.received(connection, message)
             case _:
@@ -330,6 +339,8 @@ class LocalServer:
         answer = self._answers.get(ask.verb) or self._answer_of_person(connection, ask.verb)
         if ask.verb == "tasks" and lookup is not None:
             self._tasks.list_tasks(connection, ask.request, arguments, lookup)
+        elif ask.verb == PARTS:
+            self._tasks.parts(connection, ask.request, arguments)
         elif ask.verb == "redrive":
             self._tasks.redrive(connection, ask.request, arguments)
         elif lookup is not None:

@@ -27,6 +27,7 @@ from mesh.local.messages import (
     Keep,
     Kept,
     KeptStep,
+    Part,
     Recall,
     Settled,
     SettledTask,
@@ -41,20 +42,24 @@ from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import MILLISECOND_NS
 from protocols.signals import CustodianKnown
 from protocols.tasks import events
+from protocols.tasks.bounds import Terms
 from protocols.tasks.commands import (
+    AddPart,
     AttachTasks,
     AwaitTasks,
     CancelTasks,
     KeepStep,
     ListTasks,
     LookUpTask,
+    ReadParts,
     RecallSteps,
     RedriveTasks,
     SubmitTasks,
     TaskSpec,
 )
-from protocols.tasks.messages import Step, StepTold
+from protocols.tasks.messages import PartsWanted, Step, StepTold, TaskId
 from protocols.trace_context import carried, continued
+from protocols.wire import CountField
 
 UNANSWERED_LIMIT = 4096
 """Requests of one connection that may wait for an answer."""
@@ -108,6 +113,16 @@ class _Redrive(msgspec.Struct):
     skill: str = ""
     all: bool = False
     everywhere: bool = False
+
+
+class _Parts(msgspec.Struct):
+    """The arguments of the verb ``parts``: what the last answer said, and how many there were."""
+
+    task: TaskId
+    source: Annotated[str, msgspec.Meta(pattern=r"^([0-9a-f]{64})?\Z")] = ""
+    attempt: CountField = 0
+    take: CountField = 0
+    count: CountField = 0
 
 
 class TaskService:
@@ -199,6 +214,33 @@ class TaskService:
         number = self._question(answered)
         command = RecallSteps(number, message.task, message.attempt, message.after)
         self._command(connection, message.request, number, command)
+
+    def add_part(self, part: Part) -> None:
+        """Takes what a handler has yielded."""
+        if part.attempt > 0:
+            self._driver.submit(
+                AddPart(part.task, part.attempt, part.number, part.value, part.replay)
+            )
+
+    def parts(self, connection: Link, request: int, arguments: Any) -> None:
+        """Answers ``parts`` with the next ones of a task; with nothing after a second without."""
+        try:
+            at = checked(arguments, _Parts)
+        except Refused as error:
+            self._refused(connection, request, error)
+            return
+
+        def answered(event: events.PartsRead) -> None:
+            told = event.told
+            value = None if told is None else {
+                "source": event.source.hex(), "attempt": told.attempt, "take": told.take,
+                "first": told.first, "parts": told.parts, "replay": told.is_replay,
+            }  # fmt: skip
+            self._show(connection, request, lambda: value)
+
+        number = self._question(answered)
+        wanted = PartsWanted(number, at.task, at.attempt, at.take, at.count)
+        self._command(connection, request, number, ReadParts(wanted, bytes.fromhex(at.source)))
 
     def cancel(self, connection: Link, message: Cancel) -> None:
         """Cancels a task."""
@@ -403,6 +445,7 @@ class TaskService:
                 | events.TasksRedriven()
                 | events.StepAnswered()
                 | events.StepsRecalled()
+                | events.PartsRead()
             ):
                 answered = self._questions.pop(event.request, None)
                 if answered is not None:
@@ -501,6 +544,8 @@ class TaskService:
         common["requires"] = tuple(message.requires)
         common["submitter"] = submitter
         common["backoff"] = tuple(message.backoff)
+        if message.terms is not None:
+            common["terms"] = checked(msgspec.structs.asdict(message.terms), Terms)
         keys = message.keys or [""] * count
         weights = message.weights_us or [0] * count
         places = message.places or [""] * count

@@ -11,12 +11,14 @@ from typing import Any
 import msgspec
 
 from mesh.core.peer import PeerCore
+from mesh.local.amounts import by_unit
 from mesh.local.sensitive import Marks, is_marked
 from protocols.auction.events import LotCleared
 from protocols.credentials import decode_chain
 from protocols.errors import Malformed
 from protocols.identity import peer_of_text, text_id
 from protocols.machine import SECOND_NS
+from protocols.tasks.bounds import total
 from protocols.tasks.events import AttemptView, BreakerView, ClaimsDecided, StepView, TaskView
 from protocols.tasks.skills import version_order
 
@@ -192,10 +194,13 @@ class Views:
         wanted = msgspec.convert(arguments, _SkillWanted)
         version = wanted.version or self.newest_version(wanted.skill)
         schema = self._core.tasks.input_schema(wanted.skill, version)
+        spec = self._core.tasks.spec(wanted.skill, version)
         return {
             "skill": wanted.skill,
             "version": version,
             "input_schema": None if schema is None else msgspec.json.decode(schema),
+            "description": "" if spec is None else spec.description,
+            "timeout_ms": 0 if spec is None else spec.timeout_ms,
         }
 
     def newest_version(self, skill: str) -> str:
@@ -265,6 +270,14 @@ class Views:
             "copies": view.copies,
             "cancelled_by": self.person(view.cancelled_by),
             "accepted_by": self.name_of(view.shard or view.custodian),
+            "principal": view.principal or None,
+            "budget": None if view.budget is None else by_unit(view.budget),
+            "spent": by_unit(total(view.spent_by.values())),
+            "spent_by": {skill: by_unit(spent) for skill, spent in view.spent_by.items()},
+            "limited_ms": view.limited_ms,
+            "not_before": seconds(view.not_before_wall_ns),
+            "cached": view.is_cached,
+            "schedule": msgspec.to_builtins(view.schedule),
         }
 
     def _runs_at(self, view: TaskView) -> str | None:

@@ -471,6 +471,7 @@ class PeerProcess:
             boot=boot,
             version=installed_version(),
             labels=list(self._entry.labels),
+            terms=True,
         )
         return LocalServer(
             self._driver,

@@ -105,6 +105,7 @@ def local_job(number: int, run: RunJob) -> LocalJob:
         tracestate=carried(run.tracestate),
         steps=run.steps,
         state=run.state,
+        budget=run.budget,
     )
 
 
@@ -131,6 +132,7 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
         end.incomplete,
         job.agent,
         min(max(0, end.retry_after_ms), DURATION_LIMIT_MS),
+        end.spent,
     )
 
 

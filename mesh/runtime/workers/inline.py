@@ -12,6 +12,7 @@ import types
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import structlog
@@ -19,7 +20,8 @@ import trio
 
 from mesh.agent import Agent, Skill
 from mesh.agent.context import Context, Port
-from mesh.agent.execution import clock_ns, end_stopped, end_with_error, end_with_value
+from mesh.agent.current import CURRENT
+from mesh.agent.execution import clock_ns, end_stopped, end_with_error, end_with_value, metered
 from mesh.agent.loading import load_agents
 from mesh.local.messages import (
     Accepted,
@@ -53,6 +55,8 @@ ENDS_LIMIT = 256
 
 class InlinePort:
     """The port of contexts inside the peer's own loop."""
+
+    is_on_loop = True
 
     def __init__(
         self,
@@ -170,6 +174,7 @@ class InlineHost:
         self._slice_ends_ns = 0
         self._scopes: dict[int, tuple[trio.CancelScope, Context | None]] = {}
         self._stops: dict[int, str] = {}
+        self._contexts: dict[int, Context] = {}
         self._nursery: trio.Nursery | None = None
 
     def add(self, agent: Agent) -> list[Skill]:
@@ -241,18 +246,21 @@ class InlineHost:
         started_ns = clock_ns()
         context: Context | None = None
         JOB.set(job.job)
+        CURRENT.set(partial(self._context, job))
         try:
             signature = skill.signature
             inputs = signature.read_input(job.input)
             if signature.takes_context:
-                context = Context(job, self._port)
+                context = self._context(job)
                 value = skill.function(context, **inputs)
             else:
                 value = skill.function(**inputs)
             end = end_with_value(skill, job.job, started_ns, value, context)
         except BaseException as error:  # noqa: BLE001  # it ends its job, not the peer
             end = end_with_error(job.job, started_ns, error, skill.backoff)
-        self._ends.append(end)
+        self._ends.append(
+            metered(end, self._contexts.pop(job.job)) if job.job in self._contexts else end
+        )
 
     async def _drive(self, skill: Skill, job: LocalJob) -> bool:
         """Runs a coroutine handler; True where it waited, so that another runner took over."""
@@ -268,13 +276,14 @@ class InlineHost:
 
         end: JobEnd | None = None
         JOB.set(job.job)
+        CURRENT.set(partial(self._context, job))
         with trio.CancelScope() as scope:
             context: Context | None = None
             try:
                 signature = skill.signature
                 inputs = signature.read_input(job.input)
                 if signature.takes_context:
-                    context = Context(job, self._port)
+                    context = self._context(job)
                     coroutine = skill.function(context, **inputs)
                 else:
                     coroutine = skill.function(**inputs)
@@ -291,11 +300,18 @@ class InlineHost:
         reason = self._stops.pop(job.job, "") if self._stops else ""
         if reason or end is None:
             end = end_stopped(job, started_ns, reason)
-        self._ends.append(end)
+        self._ends.append(
+            metered(end, self._contexts.pop(job.job)) if job.job in self._contexts else end
+        )
         if handed_over:
             # The other runner reports, in the turn that comes.
             self._wanted.set()
         return handed_over
+
+    def _context(self, job: LocalJob) -> Context:
+        if job.job not in self._contexts:
+            self._contexts[job.job] = Context(job, self._port)
+        return self._contexts[job.job]
 
     def _report(self) -> None:
         if self._ends:

@@ -1,0 +1,75 @@
+"""Handlers that yield: each part goes to readers at once, and their list is the result."""
+
+import functools
+import inspect
+from collections.abc import Callable
+from contextlib import aclosing, closing
+from typing import Any
+
+from mesh.agent.current import current_context
+from mesh.agent.outcome import NoRetry
+from mesh.agent.redaction import redactor
+from mesh.agent.signature import InvalidOutput, Signature
+from mesh.local.codec import encode_value
+from mesh.local.messages import INPUT_LIMIT
+from mesh.local.streams import Restart
+from mesh.local.values import decode_value
+
+
+def yields(function: Callable[..., Any]) -> bool:
+    """Whether a handler is a generator."""
+    return inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
+
+
+def collecting(
+    function: Callable[..., Any], signature: Callable[[], Signature]
+) -> Callable[..., Any]:
+    """A handler that runs a generator to its end, and returns its parts."""
+
+    def collect(*context: Any, **inputs: Any) -> list[Any]:
+        parts = _Parts(signature())
+        with closing(function(*context, **inputs)) as generator:
+            for part in generator:
+                parts.add(part)
+                if parts.context.cancelled:
+                    break
+        return parts.values
+
+    async def collect_async(*context: Any, **inputs: Any) -> list[Any]:
+        parts = _Parts(signature())
+        async with aclosing(function(*context, **inputs)) as generator:
+            async for part in generator:
+                parts.add(part)
+        return parts.values
+
+    is_async = inspect.isasyncgenfunction(function)
+    return functools.wraps(function)(collect_async if is_async else collect)
+
+
+class _Parts:
+    """What one attempt has yielded; each part is checked as a result is."""
+
+    def __init__(self, signature: Signature) -> None:
+        context = current_context()
+        assert context is not None, "it runs as a handler"
+        self.context = context
+        self._signature = signature
+        self._size = 0
+        self.values: list[Any] = []
+
+    def add(self, part: Any) -> None:
+        if isinstance(part, Restart):
+            self.values, self._size = [], 0
+            return
+        number = len(self.values)
+        try:
+            raw = self._signature.write_output([part])
+        except InvalidOutput as error:
+            raise NoRetry(f"part {number} does not fit: {error}") from None
+        if found := redactor.found_in(raw, but_inputs=self._signature.may_return_inputs):
+            raise NoRetry(f"part {number} holds {found}, and results are written down")
+        self._size += len(raw)
+        if self._size > INPUT_LIMIT:
+            raise NoRetry(f"its parts are over {INPUT_LIMIT} bytes together: yield ids of blobs")
+        self.values += decode_value(raw)
+        self.context.send_part(number, encode_value(self.values[-1]))

@@ -1,0 +1,66 @@
+"""Budgets on the command line: the options that give one, and the verb for a principal's."""
+
+from typing import Annotated, Any
+
+import typer
+
+from mesh.cli.options import DirOption, JsonOption
+from mesh.cli.output import print_json, print_table
+
+BudgetOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--budget",
+        metavar="UNIT=N",
+        help="The most tokens, usd, calls or seconds; `ask` asks people at its end. May repeat.",
+    ),
+]
+PrincipalOption = Annotated[
+    str | None,
+    typer.Option("--principal", metavar="NAME", help="Whose work it is; they share the --budget."),
+]
+
+
+def budget_given(words: list[str] | None) -> dict[str, Any] | None:
+    """What ``--budget`` says, as the option of a client."""
+    from mesh.local.amounts import budget_of
+
+    if not words:
+        return None
+    given: dict[str, Any] = {}
+    for word in words:
+        unit, _, number = word.partition("=")
+        try:
+            given[unit] = word == "ask" or float(number)
+        except ValueError:
+            text = f"{word!r}: write a unit and a number, such as tokens=20000 or usd=1.5"
+            raise typer.BadParameter(text, param_hint="--budget") from None
+    try:
+        budget_of(given)
+    except (TypeError, ValueError) as error:
+        raise typer.BadParameter(str(error), param_hint="--budget") from None
+    return given
+
+
+def budget(
+    principal: Annotated[str, typer.Argument(metavar="PRINCIPAL", help="As in --principal.")],
+    reset: Annotated[
+        bool, typer.Option("--reset", help="Begin again: nothing is spent or reserved.")
+    ] = False,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Show what a principal has spent of its budget; `mesh task` shows that of a run."""
+    from mesh.client import Client
+
+    with Client(dir=folder) as client:
+        told = client.budget(principal, reset=reset)
+    if as_json:
+        print_json(told)
+        return
+    rows = [
+        {"unit": u, "spent": n, "reserved": told["reserved"][u]} for u, n in told["spent"].items()
+    ]
+    print_table(rows, ["unit", "spent", "reserved"])
+    if reset:
+        print("that was until now: it begins again at nothing")

@@ -1,0 +1,69 @@
+"""What a reader makes of the parts of a stream, and of its result; for clients and handlers.
+
+Invariant: what a reader was given since its last `Restart` is, in the end, the task's result.
+"""
+
+from typing import Any
+
+import msgspec
+
+from mesh.local.options import ReadValue
+
+PARTS = "parts"
+"""The verb that waits for the next parts of a task."""
+
+
+class Restart(msgspec.Struct, frozen=True):
+    """Among the parts of a stream: forget those so far, it begins again."""
+
+    def __str__(self) -> str:
+        return "\n[it begins again]\n"
+
+
+class StreamReader:
+    """Where one reader stands."""
+
+    def __init__(self, task: str, read: ReadValue | None) -> None:
+        """Takes the task, and what makes its result typed."""
+        self._read = read
+        self._given: list[bytes] = []
+        """Encoded, for the reader may change what it was given."""
+        self.wanted = {"task": task, "source": "", "attempt": 0, "take": 0, "count": 0}
+        """The arguments of `PARTS`."""
+
+    def take(self, told: dict[str, Any] | None) -> list[Any]:
+        """What is new in an answer."""
+        if told is None:
+            self.wanted["source"] = ""  # it may run elsewhere by now
+            return []
+        first, parts = told["first"], told["parts"]
+        self.wanted |= {key: told[key] for key in ("source", "attempt", "take")}
+        self.wanted["count"] = first + len(parts)
+        # A workflow that goes through its steps again yields what it has yielded before.
+        if (first or told["replay"]) and self._agrees(first, parts):
+            return self._give(parts[len(self._given) - first :])
+        before = [msgspec.msgpack.decode(each) for each in self._given[:first]]
+        return self._again([*before, *parts])
+
+    def end(self, result: Any) -> list[Any]:
+        """What is left of the plain result; one that is no list is the only part."""
+        if not isinstance(result, list):
+            return [*self._again([]), result if self._read is None else self._read(result)]
+        if len(result) >= len(self._given) and self._agrees(0, result):
+            return self._give(result[len(self._given) :])
+        return self._again(result)
+
+    def _agrees(self, first: int, parts: list[Any]) -> bool:
+        pairs = zip(self._given[first:], parts, strict=False)
+        return first <= len(self._given) and all(
+            given == msgspec.msgpack.encode(part) for given, part in pairs
+        )
+
+    def _again(self, parts: list[Any]) -> list[Any]:
+        restart = [Restart()] if self._given else []
+        self._given = []
+        return [*restart, *self._give(parts)]
+
+    def _give(self, parts: list[Any]) -> list[Any]:
+        self._given += map(msgspec.msgpack.encode, parts)
+        return parts if self._read is None or not parts else list(self._read(parts))

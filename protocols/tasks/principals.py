@@ -1,0 +1,124 @@
+"""What a principal has spent and reserved, in all its runs: a key of the ordered log.
+
+It errs on one side: what is drawn may be drawn twice where an answer is lost, and what is given
+back is given back once at most.
+"""
+
+from itertools import islice
+from typing import NamedTuple
+
+import msgspec
+
+from mesh.limits import BUDGETS_PREFIX
+from protocols.machine import MILLISECOND_NS
+from protocols.tasks.bounds import (
+    NOTHING,
+    Amount,
+    Amounts,
+    Budget,
+    Shortage,
+    minus,
+    plus,
+    shortage_of,
+)
+from protocols.tasks.registers import Register
+from protocols.tasks.task import LEFT, Task
+from protocols.wire import encode
+
+PATIENCE_MS = 60_000
+"""Reservations of which none was settled for so long are not waited for."""
+POLL_NS = 200 * MILLISECOND_NS
+"""How often it is looked whether others have settled."""
+DRAWS_LIMIT = 1024
+"""In one swap."""
+
+
+class Balance(msgspec.Struct, frozen=True):
+    """The value of the key; it was made at `since_ms` of the log."""
+
+    spent: Amounts = NOTHING
+    held: Amounts = NOTHING
+    raised: Amount = 0
+    since_ms: Amount = 0
+    changed_ms: Amount = 0
+
+
+class Draw(msgspec.Struct, eq=False):
+    """What a task wants reserved; once it is answered, `shortage` says why it was not."""
+
+    task: Task
+    budget: Budget
+    need: Amounts
+    is_new: bool
+    shortage: Shortage | None = None
+
+
+class Settlement(NamedTuple):
+    """A task has spent so much more, and holds `released` no longer."""
+
+    task: Task
+    spent: Amounts
+    released: Amounts
+
+
+class Principal(Register):
+    """What one custodian wants of a principal's budget.
+
+    Attributes:
+        raised: how often people here know it to be allowed once more.
+    """
+
+    def __init__(self, name: str, answered: list[Draw]) -> None:
+        """Takes where draws go that are granted, or never will be."""
+        super().__init__(BUDGETS_PREFIX + name)
+        self._answered = answered
+        self.draws: dict[Draw, None] = {}
+        self.settlements: list[Settlement] = []
+        self.raised = 0
+        self._drawn: list[Draw] = []
+        self._settled = 0
+
+    @property
+    def balance(self) -> Balance:
+        """As it was told last."""
+        return self.read(Balance, Balance())
+
+    def propose(self, time_ms: int) -> bytes:
+        """Settles first, then draws what fits."""
+        before = self.balance
+        spent, held, raised = before.spent, before.held, max(before.raised, self.raised)
+        for each in self.settlements:
+            if each.task.state != LEFT:  # else whoever keeps it now may settle the same
+                spent, held = plus(spent, each.spent), minus(held, each.released)
+        self._settled = len(self.settlements)
+        self._drawn = []
+        is_stuck = held == before.held and time_ms - before.changed_ms > PATIENCE_MS
+        for draw in islice(self.draws, DRAWS_LIMIT):
+            draw.shortage = shortage_of(draw.budget, raised, spent, held, draw.need, draw.is_new)
+            if draw.shortage is None:
+                held, is_stuck = plus(held, draw.need), False
+            if draw.shortage is None or draw.shortage.is_final or is_stuck:
+                self._drawn.append(draw)
+        changed_ms = before.changed_ms if (spent, held) == (before.spent, before.held) else time_ms
+        return encode(Balance(spent, held, raised, before.since_ms or time_ms, changed_ms))
+
+    def agreed(self, now: int) -> None:
+        """Answers the draws that wait no longer."""
+        del self.settlements[: self._settled]
+        if self.balance.raised >= self.raised:
+            self.raised = 0
+        for draw in self._drawn:
+            self.draws.pop(draw, None)
+        self._answered += self._drawn
+        if self.draws:
+            self.due = min(self.due, now + POLL_NS)
+
+    def stalled(self, why: str, may_have_changed: bool) -> None:
+        """Of what may have been settled only that is said again which no reservation covered."""
+        if may_have_changed:
+            self.settlements[: self._settled] = [
+                Settlement(each.task, minus(each.spent, each.released), NOTHING)
+                for each in self.settlements[: self._settled]
+            ]
+        for draw in islice(self.draws, DRAWS_LIMIT):
+            draw.task.waits_for = f"the budget of {draw.budget.principal!r}, and for {why}"

@@ -1,0 +1,227 @@
+"""Budgets of runs and principals, with real handlers on production's core."""
+
+import pytest
+
+from mesh import Agent, BudgetExceeded, Context, TaskFailed
+from mesh.testing import LocalMesh
+
+agent = Agent("spenders")
+paid = []
+"""What a provider would bill."""
+
+
+@agent.skill(slots=20)
+async def think(ctx: Context, most: int, used: int, takes: float = 0.3) -> int:
+    async with ctx.reserve(tokens=most):
+        paid.append(used)
+        await ctx.sleep(takes)
+        ctx.spend(tokens=used, usd=0.1)
+    return used
+
+
+@agent.skill(slots=20, reserve={"tokens": 100})
+def priced(ctx: Context, used: int | None) -> None:
+    paid.append(used)
+    ctx.sleep_sync(0.2)
+    if used is not None:
+        with ctx.reserve(tokens=100):  # out of its skill's
+            ctx.spend(tokens=used)
+
+
+@agent.workflow
+async def fan(ctx: Context, skill: str, count: int, inputs: dict) -> list:
+    ends = await ctx.map(skill, [inputs] * count, return_exceptions=True)
+    return [end.kind if isinstance(end, TaskFailed) else end for end in ends]
+
+
+@agent.skill
+async def capped(ctx: Context, cap: int, most: int) -> int:
+    return await ctx.options(budget={"tokens": cap}).call(think, most=most, used=most)
+
+
+@agent.skill
+async def careless(ctx: Context, awaits: bool) -> None:
+    while True:
+        paid.append(30)
+        told = ctx.spend(tokens=30)
+        await (told if awaits else ctx.sleep(1))
+
+
+@agent.skill
+def careless_in_a_thread(ctx: Context) -> str:
+    try:
+        while True:
+            ctx.spend(tokens=30)
+    except BudgetExceeded as error:
+        return error.message
+
+
+@agent.skill
+async def nested(ctx: Context) -> int:
+    async with ctx.reserve(tokens=80):
+        return await ctx.call(think, most=80, used=1)
+
+
+@agent.workflow
+async def frugal(ctx: Context) -> int:
+    rounds = 0
+    try:
+        while True:
+            async with ctx.reserve(tokens=40):
+                rounds += await ctx.step(int, 1)
+                ctx.spend(tokens=30)
+            await ctx.sleep(10)  # it is put away, and replayed
+    except BudgetExceeded:
+        await ctx.sleep(10)
+        return rounds
+
+
+@pytest.fixture
+def mesh():
+    paid.clear()
+    with LocalMesh(peers=3, agents=agent, seed=1) as mesh:
+        yield mesh
+
+
+def run(mesh, budget, skill, /, **inputs):
+    handle = mesh.client.options(budget=budget).submit(skill, **inputs)
+    handle.outcome()
+    return mesh.client.task(handle.id)
+
+
+def test_fifty_calls_at_once_never_end_above_the_budget(mesh):
+    task = run(
+        mesh, {"tokens": 1000}, fan, skill="think", count=50, inputs={"most": 100, "used": 40}
+    )
+    # Those that wait for others to settle get their share: 22 × 40 + 100 still fit.
+    assert task["result"].count(40) == 23
+    assert task["result"].count("BudgetExceeded") == 27
+    assert sum(paid) == task["spent"]["tokens"] == task["spent_by"]["think"]["tokens"] == 920
+    assert (task["spent"]["usd"], task["spent"]["calls"]) == (2.3, 51)
+
+
+@pytest.mark.parametrize(("used", "begun", "spent"), [(50, 9, 450), (None, 5, 500)])
+def test_what_a_skill_reserves_is_there_before_it_begins(mesh, used, begun, spent):
+    task = run(mesh, {"tokens": 500}, fan, skill="priced", count=20, inputs={"used": used})
+    assert (len(paid), task["spent"]["tokens"]) == (begun, spent)
+
+
+def test_without_a_budget_what_is_spent_is_counted_all_the_same(mesh):
+    task = run(mesh, None, fan, skill="think", count=3, inputs={"most": 100, "used": 7})
+    assert (task["budget"], task["spent"]["tokens"]) == (None, 21)
+
+
+@pytest.mark.parametrize(
+    ("whole", "cap", "named"),
+    [(1000, 50, "50 tokens for think"), (60, 500, "60 tokens for capped")],
+)
+def test_the_error_names_the_budget_that_is_at_its_end(mesh, whole, cap, named):
+    task = run(mesh, {"tokens": whole}, capped, cap=cap, most=100)
+    assert (task["state"], task["attempts"], paid) == ("failed", 1, [])
+    assert task["error"]["kind"] == "BudgetExceeded"
+    assert f"the budget of {named}" in task["error"]["message"]
+
+
+def test_calls_are_counted_with_the_first(mesh):
+    task = run(mesh, {"calls": 4}, fan, skill="think", count=5, inputs={"most": 1, "used": 1})
+    assert task["result"] == [1, 1, 1, "BudgetExceeded", "BudgetExceeded"]
+
+
+def test_attempts_are_stopped_when_their_seconds_are_used_up(mesh):
+    inputs = {"most": 1, "used": 1, "takes": 30}
+    task = run(mesh, {"seconds": 8}, fan, skill="think", count=4, inputs=inputs)
+    assert 8 <= task["spent"]["seconds"] < 8.2
+    assert mesh.now < 4
+
+
+@pytest.mark.parametrize(("awaits", "spent"), [(True, 120), (False, 150)])
+def test_a_handler_that_reserves_nothing_is_ended_once_it_is_over(mesh, awaits, spent):
+    task = run(mesh, {"tokens": 100}, careless, awaits=awaits)
+    assert task["error"]["kind"] == "BudgetExceeded"
+    assert sum(paid) == task["spent"]["tokens"] == spent
+
+
+def test_a_plain_handler_can_catch_the_end(mesh):
+    assert "120 tokens spent" in run(mesh, {"tokens": 100}, careless_in_a_thread)["result"]
+
+
+def test_a_child_does_not_wait_for_ever_for_what_its_parent_has_reserved(mesh):
+    assert "80 tokens reserved" in run(mesh, {"tokens": 100}, nested)["error"]["message"]
+
+
+def test_a_replay_spends_nothing_and_is_refused_where_it_was(mesh):
+    task = run(mesh, {"tokens": 100}, frugal)
+    assert (task["result"], task["spent"]["tokens"]) == (3, 90)
+
+
+@pytest.mark.parametrize("principal", [None, "acme"])
+def test_what_was_under_way_at_a_peer_that_died_counts_as_spent(mesh, principal):
+    client = mesh.client.options(budget={"tokens": 1000}, principal=principal)
+    handle = client.submit(think, most=100, used=10, takes=5)
+    mesh.run(3)
+    mesh.kill(mesh.running(handle)[0])
+    assert handle.result() == 10
+    mesh.run(1)
+    told = client.budget(principal) if principal else client.task(handle.id)
+    assert told["spent"]["tokens"] == 110
+
+
+def test_an_account_outlives_a_restart_of_all(mesh):
+    handle = mesh.client.options(budget={"tokens": 100}).submit(frugal)
+    mesh.run(15)
+    for peer in mesh.peers:
+        mesh.kill(peer)
+    for peer in mesh.peers:
+        mesh.restart(peer)
+    assert handle.result() == 3
+
+
+@pytest.mark.parametrize("principal", [None, "acme"])
+def test_at_its_end_people_are_asked_once_for_all_who_wait(mesh, principal):
+    client = mesh.client.options(budget={"tokens": 250, "ask": True}, principal=principal)
+    handle = client.submit(fan, skill="think", count=9, inputs={"most": 100, "used": 100})
+    for spent, answer in ((200, "yes"), (500, "no")):
+        mesh.run(15)
+        (question,) = mesh.questions()
+        assert question["question"].endswith("Allow 250 tokens more?")
+        assert (question["run"], sum(paid)) == (handle.id, spent)
+        mesh.answer(question["id"], answer)
+    assert handle.result().count("BudgetExceeded") == 4
+
+
+def test_the_question_ends_with_its_run(mesh):
+    handle = mesh.client.options(budget={"tokens": 5, "ask": True}).submit(think, most=9, used=9)
+    mesh.run_until(mesh.questions)
+    handle.cancel()
+    mesh.run(1)
+    assert mesh.questions() == []
+
+
+def test_a_principals_runs_share_one_budget_at_all_peers_until_it_is_reset(mesh):
+    terms = {"principal": "acme", "budget": {"tokens": 1000}}
+    clients = [mesh.connect(peer).options(**terms) for peer in mesh.peers]
+    handles = [each.submit(think, most=100, used=40) for each in clients for _ in range(15)]
+    errors = [each.outcome().error for each in handles]
+    assert errors.count(None) == 23
+    assert all("principal 'acme'" in error.message for error in errors if error)
+    mesh.run(1)
+    told = mesh.client.budget("acme", reset=True)
+    assert (told["spent"]["tokens"], told["reserved"]["tokens"]) == (920, 0)
+    assert clients[1].call(think, most=1000, used=1) == 1
+
+
+@pytest.mark.parametrize(
+    ("budget", "said"),
+    [
+        (20, "a dict is wanted"),
+        ({}, "at least one of tokens"),
+        ({"token": 5}, "no unit of a budget"),
+        ({"usd": -1}, "from 0 to"),
+        ({"usd": float("nan")}, "from 0 to"),
+        ({"tokens": "5"}, "a number is wanted"),
+        ({"tokens": 5, "ask": "yes"}, "True or False"),
+    ],
+)
+def test_what_is_no_budget_is_refused_with_the_cause(mesh, budget, said):
+    with pytest.raises((TypeError, ValueError), match=said):
+        mesh.client.options(budget=budget)

@@ -1,0 +1,127 @@
+"""Rate limits across a mesh."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from mesh import Agent, Context, TaskFailed
+from mesh.local.amounts import rate_of
+from mesh.testing import LocalMesh
+from protocols.tasks.bounds import Rate
+from protocols.tasks.rates import ENTRIES_LIMIT, book
+
+agent = Agent("limited")
+
+
+@agent.skill(rate="6/10s")
+async def fetch(ctx: Context, takes: float = 0) -> None:
+    ctx.log("begun")
+    await ctx.sleep(takes)
+
+
+@agent.skill
+async def prompt(ctx: Context, tokens: int, takes: float = 0) -> None:
+    if tokens:
+        await ctx.limit("provider", "1,000 tokens/10s", tokens=tokens)
+        ctx.log("begun")
+    await ctx.sleep(takes)
+
+
+@pytest.fixture
+def mesh():
+    with LocalMesh(peers=3, agents=agent, seed=2) as mesh:
+        yield mesh
+
+
+def busiest(times, window):
+    return max(sum(begin <= each < begin + window for each in times) for begin in times)
+
+
+def begun(mesh):
+    return [line.at for line in mesh.logs]
+
+
+@pytest.mark.parametrize(("skill", "inputs"), [(fetch, {}), (prompt, {"tokens": 160})])
+def test_no_window_has_more_than_the_rate_whichever_peers_are_asked(mesh, skill, inputs):
+    clients = [mesh.connect(peer) for peer in mesh.peers]
+    for handle in [each.submit(skill, **inputs) for each in clients for _ in range(8)]:
+        handle.result()
+    assert busiest(begun(mesh), 10) == 6
+    assert mesh.now < 33
+    assert mesh.client.task(handle.id)["limited_ms"] > 10_000
+
+
+@pytest.mark.parametrize(("skill", "inputs"), [(fetch, {}), (prompt, {"tokens": 160})])
+def test_turns_do_not_pile_up_while_slots_are_taken(skill, inputs):
+    with LocalMesh(peers=1, agents=agent, seed=2) as mesh:
+        each = [{**inputs, "takes": 35 if number == 6 else 0} for number in range(24)]
+        list(mesh.client.map(skill, each))
+        assert busiest(begun(mesh), 10) == 6
+
+
+@pytest.mark.parametrize("home", ["peer-1", "peer-2"])
+def test_a_backlog_keeps_nobody_else_waiting(mesh, home):
+    backlog = [mesh.client.submit(fetch) for _ in range(60)]
+    mesh.connect(home).options(principal="other").call(fetch)
+    assert mesh.now < 12
+    assert mesh.client.task(backlog[-1].id)["waits_for"] == "the rate limit of fetch"
+
+
+def test_waiting_holds_no_slot(mesh):
+    there = mesh.client.options(to="peer-2")
+    there.call(prompt, tokens=1000)
+    waiting = there.submit(prompt, tokens=1000)
+    there.call(prompt, tokens=0)
+    assert mesh.now < 2
+    assert mesh.client.task(waiting.id)["waits_for"] == "the rate limit 'provider'"
+
+
+def test_cancelled_tasks_use_no_turns_and_an_idle_limit_leaves_no_key(mesh):
+    for handle in [mesh.client.submit(fetch) for _ in range(40)]:
+        handle.cancel()
+    list(mesh.client.map(fetch, [{}] * 6))
+    assert mesh.now < 13
+    key = "mesh/rates/skill/fetch/requests/10000"
+    assert mesh.client.board.strong.get(key)
+    mesh.run(30)
+    assert mesh.client.board.strong.get(key) is None
+
+
+def test_exclusive_tasks_keep_to_the_rate_too(mesh):
+    list(mesh.client.options(exclusive="one").map(fetch, [{"takes": 0.5}] * 14))
+    assert busiest(begun(mesh), 10) == 6
+
+
+def test_without_a_quorum_tasks_wait_and_say_why(mesh):
+    mesh.kill("peer-2")
+    mesh.kill("peer-3")
+    mesh.run(10)
+    handle = mesh.client.submit(fetch)
+    mesh.run(3)
+    assert "1 of 3 electors are alive" in mesh.client.task(handle.id)["waits_for"]
+    mesh.restart("peer-2")
+    handle.result()
+
+
+def test_what_never_fits_is_refused(mesh):
+    with pytest.raises(TaskFailed, match="1001 tokens never fit"):
+        mesh.client.call(prompt, tokens=1001)
+
+
+@given(st.integers(5, 500), st.lists(st.tuples(st.integers(0, 30), st.integers(0, 5)), min_size=80))
+def test_bookings_keep_their_order_and_the_rate_though_times_are_merged(most, wanted):
+    entries, turns, now = [], [], 0
+    for pause, amount in wanted:
+        now += pause
+        turns.append((book(entries, Rate(most, "tokens", 1000), amount, now), amount))
+        assert turns[-1][0] >= max(now, *[at for at, _ in turns])
+        assert sum(amount for at, amount in turns if at > turns[-1][0] - 1000) <= most
+        assert len(entries) <= ENTRIES_LIMIT
+
+
+def test_rates_as_people_write_them():
+    assert rate_of("60/min") == rate_of("60 Requests per minute") == (60, "requests", 60_000)
+    assert rate_of("90_000 tokens / 2 hours") == (90_000, "tokens", 7_200_000)
+    for text in ("60", 60, "0/min", "1.5/s", "1,5/s", "5/0s", "5/ms", "5 apples/min"):
+        with pytest.raises(ValueError, match="is no rate"):
+            rate_of(text)
