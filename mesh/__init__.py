@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from mesh.local.options import Backoff as Backoff
     from mesh.local.sensitive import Sensitive as Sensitive
     from mesh.local.streams import Restart as Restart
+    from mesh.models import Model as Model
 
 _HOMES = {
     "Agent": "mesh.agent",
@@ -58,6 +59,7 @@ _HOMES = {
     "Escalate": "mesh.local.escalating",
     "MeshError": "mesh.local.errors",
     "Missing": "mesh.agent",
+    "Model": "mesh.models",
     "NoPeer": "mesh.local.errors",
     "NoRetry": "mesh.agent",
     "Offer": "mesh.agent",

@@ -175,6 +175,9 @@ class CoroutineScript(Script):
 class ThreadScript(Script):
     """The run of a plain handler that takes a context."""
 
+    _thread: threading.Thread | None = None
+    """None where the handler is simply called."""
+
     def start(self, function: Callable[[], Any]) -> None:
         """Runs the function until it waits for something, or ends."""
         self._wanted: Coroutine[Any, Any, Any] | None = None
@@ -223,7 +226,7 @@ class ThreadScript(Script):
     def close(self) -> None:
         """Unwinds the thread, should it still wait."""
         super().close()
-        if self._thread.is_alive():
+        if self._thread is not None and self._thread.is_alive():
             self._abandoned = True
             self._to_thread.release()
             self._thread.join(UNWINDING_S)

@@ -115,6 +115,32 @@ class PartsRead(msgspec.Struct, frozen=True, tag="tasks.parts-read"):
     told: PartsTold | None = None
 
 
+class Timing(msgspec.Struct, frozen=True):
+    """How long a task took from when it could begin: accepted, redriven, or its delay over.
+
+    `skill` is ``name@version``; `target_ms` and `not_before_wall_ns` are 0 where it has none.
+    """
+
+    task: str
+    skill: str
+    target_ms: int
+    took_us: int
+    not_before_wall_ns: int
+
+
+class TasksTimed(msgspec.Struct, frozen=True, tag="tasks.timed"):
+    """Tasks with a latency target or a delay have ended; told once, unlike `TasksSettled`."""
+
+    tasks: tuple[Timing, ...]
+
+
+class TaskLimited(msgspec.Struct, frozen=True, tag="tasks.limited"):
+    """A task has its turn under a rate limit, after so long."""
+
+    task: str
+    waited_ms: int
+
+
 class CacheHit(msgspec.Struct, frozen=True, tag="tasks.cache-hit"):
     """A task is done without an attempt: it has the result of an equal one."""
 

@@ -14,6 +14,7 @@ import msgspec
 from protocols.machine import Now
 from protocols.tasks.bounds import UNUSED
 from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.events import TaskLimited
 from protocols.tasks.exclusive import Exclusion
 from protocols.tasks.messages import DONE, StepsTold, StepsWanted, StepTold
 from protocols.tasks.parameters import NEVER
@@ -93,6 +94,11 @@ class Gate:
         """Changes a task's account; that is written with this step."""
         task.account = msgspec.structs.replace(task.account, **changes)
         self._unwritten[task] = None
+
+    def note_limited(self, task: Task, waited_ms: int) -> None:
+        """A task has waited so long for a rate limit, until now."""
+        self.note(task, limited_ms=task.account.limited_ms + waited_ms)
+        self._outbox.emit(TaskLimited(task.id, waited_ms))
 
     def write(self) -> None:
         """Records the accounts that have changed."""

@@ -24,7 +24,14 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.breakers import Breakers
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.copying import CustodianOutbox
-from protocols.tasks.events import AttemptsFailed, CacheHit, Settled, TasksSettled
+from protocols.tasks.events import (
+    AttemptsFailed,
+    CacheHit,
+    Settled,
+    TasksSettled,
+    TasksTimed,
+    Timing,
+)
 from protocols.tasks.exclusive import Exclusion
 from protocols.tasks.gate import Gate
 from protocols.tasks.messages import (
@@ -96,11 +103,12 @@ class Change(NamedTuple):
 class _Ended:
     """What ended in this step: of tasks that are kept alone, or of copied ones."""
 
-    __slots__ = ("ended_wall", "endings", "ends", "failed", "settled", "settled_wall")
+    __slots__ = ("ended_wall", "endings", "ends", "failed", "settled", "settled_wall", "timed")
 
     def __init__(self) -> None:
         self.ends: list[End] = []
         self.settled: list[Settled] = []
+        self.timed: list[Timing] = []
         self.settled_wall = 0
         self.endings: list[Ending] = []
         self.ended_wall = 0
@@ -235,6 +243,10 @@ class Outcomes:
         ended.ends.append(end)
         ended.settled_wall = task.settled_wall = now.wall_ns
         ended.settled.append(told_of(task))
+        known = task.pool.known or self._catalogue.remembered(task.pool.skill, task.pool.version)
+        target_ms = 0 if known is None else known.target_ms
+        if target_ms or task.bounds.not_before_wall_ns:
+            ended.timed.append(_timing(task, target_ms))
         # A dead letter may be redriven. Its input points into all that it came with.
         task.input = task.input.copy() if task.state == DEAD else NIL
         store = self._store
@@ -528,6 +540,9 @@ class Outcomes:
             record = EndsRecorded(ended.settled_wall, tuple(ended.ends))
             outbox.persist(record, is_copied=is_copied)
             ended.ends.clear()
+        if ended.timed:
+            outbox.emit(TasksTimed(tuple(ended.timed)))
+            ended.timed.clear()
         settled = tuple(ended.settled)
         if settled:
             outbox.emit(TasksSettled(settled))
@@ -667,6 +682,13 @@ class Suspicions:
         is_convicted = _elsewhere(task, peer)
         _suspect(task, peer)
         return task if is_convicted else None
+
+
+def _timing(task: Task, target_ms: int) -> Timing:
+    not_before = task.bounds.not_before_wall_ns
+    took_ns = task.settled_wall - max(task.accepted_wall, task.redriven_wall, not_before)
+    skill = f"{task.pool.skill}@{task.pool.version}"
+    return Timing(task.id, skill, target_ms, max(0, took_ns) // 1000, not_before)
 
 
 def _elsewhere(task: Task, peer: bytes) -> bool:

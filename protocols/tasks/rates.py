@@ -232,7 +232,7 @@ class Rates:
                 self._again(turn)  # this process was stopped
             else:
                 waited_ms = (now - turn.since) // MILLISECOND_NS
-                self._gate.note(task, limited_ms=task.account.limited_ms + waited_ms)
+                self._gate.note_limited(task, waited_ms)
                 if turn.request is None:
                     self._gate.turn_ends[task] = ends
                     self._gate.touch(task)

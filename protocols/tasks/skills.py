@@ -76,7 +76,15 @@ ANYTHING = (b"{}", b"true")
 class KnownSkill:
     """A spec, and its checks; None where anything is valid."""
 
-    __slots__ = ("backoff", "check_input", "check_output", "is_workflow", "spec", "terms")
+    __slots__ = (
+        "backoff",
+        "check_input",
+        "check_output",
+        "is_workflow",
+        "spec",
+        "target_ms",
+        "terms",
+    )
 
     def __init__(self, spec: SkillSpec, compile_schema: Compile) -> None:
         """Compiles the schemas.
@@ -88,6 +96,8 @@ class KnownSkill:
         self.check_input = _compiled(spec.input_schema, compile_schema)
         self.check_output = _compiled(spec.output_schema, compile_schema)
         self.is_workflow, self.backoff, self.terms = _kind_of(spec.input_schema)
+        schema = spec.input_schema
+        self.target_ms = target_of(json.loads(schema)) if KIND in schema else 0
 
 
 KIND = b'"x-mesh"'
@@ -117,6 +127,14 @@ def _kind_of(schema: bytes) -> tuple[bool, tuple[int, ...], SkillTerms]:
     except msgspec.ValidationError as error:
         raise ValueError(f"x-mesh: {error}") from None
     return said.get("workflow") is True, tuple(backoff), terms
+
+
+def target_of(schema: object) -> int:
+    """The latency target that an input schema names, in ms; 0 for none that makes sense."""
+    match schema:
+        case {"x-mesh": {"target_ms": int(target_ms)}} if 0 < target_ms <= DURATION_LIMIT_MS:
+            return int(target_ms)
+    return 0
 
 
 def fault_of_backoff(backoff: tuple[object, ...]) -> str:
