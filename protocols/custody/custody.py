@@ -207,7 +207,11 @@ class Custody:
         """Campaigns and heartbeats that are due."""
         self._start(now)
         for group in tuple(self._groups.values()):
-            if group.deadline() <= now.monotonic_ns:
+            if group.deadline() > now.monotonic_ns:
+                continue
+            if self._is_half_founded(group):
+                self._drop(group, now)  # it is founded anew, with whoever is there
+            else:
                 group.wake(now)
                 self._conclude(group, now)
         if self._tick_at <= now.monotonic_ns:
@@ -270,6 +274,15 @@ class Custody:
         """Whether somebody knows of another holder of the own shard, who may come back."""
         _, holders = self.known.of_own(self._me)
         return any(peer != self._me and not self._peers.is_gone(peer) for peer in holders)
+
+    def _is_half_founded(self, group: Group) -> bool:
+        """Whether the own shard's second voter fell silent before anything could be copied."""
+        return (
+            group.shard == self._me
+            and group.role != LEADER
+            and not group.may_hold
+            and self.known.of(self._me) is None
+        )
 
     def _found(self, now: Now) -> None:
         since = now.monotonic_ns - self._parameters.settle_ns
@@ -502,9 +515,12 @@ class Custody:
         if group is not None and told.term > group.term and group.role == LEADER:
             group.outvoted(told.term, now)
             self._conclude(group, now)
-        self._know(CustodianKnown(told.shard, told.term, told.custodian, told.copies, told.holders))
-        if group is not None and told.custodian and self._me not in told.holders:
-            group.report(told.custodian)
+        custodian = told.custodian
+        if custodian == self._me and told.shard not in self._keeping:
+            custodian = NOBODY  # it was, before it stepped down or was started again
+        self._know(CustodianKnown(told.shard, told.term, custodian, told.copies, told.holders))
+        if group is not None and custodian and self._me not in told.holders:
+            group.report(custodian)
 
     def _knows_nothing(self, shard: bytes) -> bool:
         """Whether there is nobody whom this peer could believe alone."""
@@ -573,6 +589,9 @@ class Custody:
         if message.term > group.term + LEAP_LIMIT:
             self._out.blame(link, IMPOSSIBLE)
             return
+        if isinstance(message, Append | SnapshotPart) and group.is_contradicted(message):
+            # An older copy of a disk has voted. Whoever held on would never be of use again.
+            group = self._begin_anew(group, now)
         group.receive(link, message, now)  # type: ignore[arg-type]
         self._conclude(group, now)
 
@@ -590,12 +609,17 @@ class Custody:
             # A former holder may say so, too. The custodian says it again.
             self._ask(group.shard, now)
             return
-        holders = group.members.all
-        self._drop(group, now)
         if group.shard == self._me:
             # Nobody founds another group for it; those who hold it give it back.
-            first = _newcomer(self._me, group.founded, now)
-            self._join(msgspec.structs.replace(first, members=Members((), holders)), now)
+            self._begin_anew(group, now)
+        else:
+            self._drop(group, now)
+
+    def _begin_anew(self, group: Group, now: Now) -> Group:
+        """Forgets all of a shard but who holds it, and has no vote before it has caught up."""
+        self._drop(group, now)
+        life, holders = max(group.life + 1, now.wall_ns), Members((), group.members.all)
+        return self._join(GroupRecord(group.shard, group.founded, life, True, holders), now)
 
     # The next life.
 

@@ -188,8 +188,20 @@ class Group:
     def may_hold(self) -> bool:
         """Whether a custodian may have written anything: it does once an open group counts."""
         log = self.log
-        is_open = log.members_at(self.counted).is_open
+        # After a restart it is not known what counts; the change before the newest one does.
+        is_open = log.members_at(max(self.counted, log.members_since - 1)).is_open
         return is_open or (self.members.is_open and log.last > log.members_since)
+
+    def is_contradicted(self, said: Append | SnapshotPart) -> bool:
+        """Whether the leader of a newer term has an entry in the place of one that counts here."""
+        if isinstance(said, Append):
+            index, term = said.before, said.before_term
+            overlap = said.entries[: max(0, self.counted - index)]
+            term = overlap[-1].term if overlap else term
+        else:
+            index, term = said.index, said.index_term
+        is_newer = index <= self.counted and term > (self.log.term_at(self.counted) or 0)
+        return is_newer and self.counted > 0 and said.term >= max(self.term, term)
 
     def records(self) -> tuple[bytes, ...]:
         """What custodians wrote, as far as it counts."""

@@ -361,7 +361,8 @@ class Joining:
             sought.silent and now < sought.since + self._parameters.lookup_ns
         ):
             return True
-        if now < self._strange_until and any(map(_is_from_here, sought.orders)):
+        is_expected = now < self._strange_until or self._is_changing(now)
+        if is_expected and any(map(_is_from_here, sought.orders)):
             return True
         return any(
             now < sought.since + self._patience(sought, home)

@@ -472,3 +472,47 @@ def test_a_wiped_peer_begins_anew_once_all_who_held_its_shard_are_revoked():
     mesh.run(1)
     others = [peer for peer in mesh.peers if peer.is_running]
     assert all(peer.machine.known.of(first.id).custodian == first.id for peer in others)
+
+
+def test_a_wiped_peer_does_not_believe_that_it_still_keeps_its_shard():
+    mesh = settled()
+    first = mesh.peers[0]
+    told = ShardTold(first.id, 1, first.id, 3, tuple(peer.id for peer in mesh.peers))
+    first.stop()
+    first.disk = []
+    first.start()
+    for other in mesh.peers[1:]:
+        first.machine.receive(other.id, other.id, told, first.now())
+    view = first.machine.listed()[0]
+    assert (view.term, view.custodian) == (1, b"")
+
+
+def test_a_shard_whose_second_voter_is_lost_at_its_founding_is_founded_anew():
+    mesh = Mesh(4)
+    first = mesh.peers[0]
+    mesh.run_until(lambda: (group := first.machine.group(first.id)) and group.members.is_open)
+    _, second = first.machine.group(first.id).members.voters
+    mesh.kill(mesh.by_id[second])
+    mesh.run_until(lambda: first.machine.listed()[0].copies == 3)
+
+
+def test_a_holder_that_an_older_copy_outvoted_catches_up_anew():
+    mesh = settled()
+    first, second, third = mesh.peers
+    copy = list(second.disk)
+    mesh.kill(third)
+    for record in (b"x", b"y"):
+        first.write(first.id, record)
+    mesh.run(0.1)
+    first.paused = True
+    mesh.kill(second)
+    second.disk = copy
+    mesh.told.clear()  # neither of the two can know of these
+    second.start()
+    third.start()
+    mesh.run_until(lambda: mesh.custodian(first.id))
+    mesh.custodian(first.id).write(first.id, b"z")
+    first.paused = False
+    mesh.run(15)
+    assert first.keepers[first.id].records == [b"z"]
+    assert first.machine.listed()[0].copies == 3
