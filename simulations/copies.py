@@ -8,7 +8,7 @@ show to people.
 
 from collections.abc import Iterator
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from protocols.machine import SECOND_NS, Instant
 from protocols.tasks.events import ChildrenSettled, TasksAccepted, TasksSettled
@@ -31,6 +31,14 @@ def is_keyed(task: str) -> bool:
     return len(task) == KEYED_ID_LENGTH
 
 
+class _Reached(NamedTuple):
+    """How far a holder has come: its term, the term and index of its last entry, and who votes."""
+
+    term: int = 0
+    last: tuple[int, int] = (0, 0)
+    voters: tuple[bytes, ...] = ()
+
+
 class _Shard:
     """One shard, as it is shown."""
 
@@ -42,13 +50,15 @@ class _Shard:
         self.forgot: dict[bytes, Instant] = {}
         """Disks that forgot, and since when; until all copies are whole again."""
         self.forgot_at: Instant = 0
+        self.reached: dict[bytes, _Reached] = {}
+        """Of each peer, when its last process ended."""
         self.whole_at: Instant = 0
         """When its custodian showed last that all disks have everything."""
         self.is_alone_forgotten = False
         self.is_forgotten = False
         self.has_moved = False
         self.keeper = b""
-        self.term = 0
+        self.term = self.forgotten_term = 0
 
 
 class Copies:
@@ -121,9 +131,10 @@ class Copies:
         """Whether a disk that held it forgot something, and not all copies are whole again."""
         return bool(self._of(shard).forgot)
 
-    def is_outvoted(self, shard: bytes) -> bool:
-        """Whether disks may have voted against what they had forgotten: an older copy, or two."""
-        return len(self._of(shard).forgot) > 1
+    def is_outvoted(self, shard: bytes, term: int) -> bool:
+        """Whether disks may have voted twice in a term: an older copy, or two that forgot."""
+        known = self._of(shard)
+        return len(known.forgot) > 1 or term <= known.forgotten_term
 
     def moved(self, shard: bytes) -> None:
         """Another peer than its own speaks in its name."""
@@ -148,13 +159,32 @@ class Copies:
                 continue
             shard.forgot[peer.peer] = min(since, shard.forgot.get(peer.peer, since))
             shard.forgot_at = world.now
-            if not is_noticed and shard.whole_at + 2 * LOOKED_EVERY_NS < peer.stopped_at:
+            if not is_noticed and self._was_ahead(world, peer, owner.peer):
                 shard.forgot[b""] = max(since, shard.whole_at - SURE_NS)
             if owner is peer and self._wanted > 1:
                 shard.is_alone_forgotten = True
                 world.observe(owner, ShardForgot(since, shard.copied))
             if self._wanted == 1 or len(shard.forgot) > 1:
                 self._lost(world, owner, shard)
+
+    def stops(self, world: "World", peer: "SimulatedPeer") -> None:
+        """A process is about to end: notes how far it has come with each shard."""
+        for owner in world.peers:
+            self._of(owner.peer).reached[peer.peer] = self._reached(peer, owner.peer)
+
+    def _reached(self, peer: "SimulatedPeer", shard: bytes) -> _Reached:
+        if peer.core is None:
+            return self._of(shard).reached.get(peer.peer, _Reached())
+        group = peer.core.custody.group(shard)
+        if group is None:
+            return _Reached()
+        return _Reached(group.term, (group.log.last_term, group.log.last), group.members.voters)
+
+    def _was_ahead(self, world: "World", peer: "SimulatedPeer", shard: bytes) -> bool:
+        """Whether a holder that is down had a term or an entry that another voter lacks."""
+        had = self._reached(peer, shard)
+        others = (self._reached(world.by_id[each], shard) for each in had.voters)
+        return any(other.term < had.term or other.last < had.last for other in others)
 
     def _lost(self, world: "World", owner: "SimulatedPeer", shard: _Shard) -> None:
         """Two disks forgot: nothing binds that neither remembers."""
@@ -164,16 +194,25 @@ class Copies:
             if any(each and world.by_id[each].is_gone for each in shard.forgot):
                 since = 0  # the third may wait for ever
         shard.is_forgotten = True
+        terms = [reached.term for reached in shard.reached.values()]
+        shard.forgotten_term = max([shard.forgotten_term, *terms])
         world.observe(owner, ShardForgot(since))
 
     # What is shown.
 
-    def shows_end(self, world: "World", task: str) -> bool:
-        """Whether a peer shows, to whoever asks, that a task has ended."""
+    def shows_end(self, world: "World", shard: bytes, task: str) -> bool:
+        """Whether a peer shows, to whoever asks, that a task of a shard has ended."""
         if self._wanted == 1:
             return False
         views = (peer.core.tasks.view(task) for peer in world.peers if peer.core is not None)
-        return any(view is not None and view.state in SETTLED for view in views)
+        keeper = self._of(shard).keeper
+        return any(
+            view.state in SETTLED
+            # Of two with one key that it keeps, for itself and for another, a peer shows one.
+            and (shard == (view.shard or view.custodian) or view.custodian == keeper)
+            for view in views
+            if view is not None
+        )
 
     def is_led(self, world: "World", shard: bytes, asker: bytes) -> bool:
         """Whether somebody whom a peer reaches keeps a shard now, and knows what was in it."""

@@ -84,7 +84,6 @@ class SimulatedPeer:
         self.steps = 0
         self.starts = 0
         self.is_gone = False
-        self.stopped_at: Instant = 0
         self._is_doubted = False
         """The machine lost power, or the log was damaged: its next process is told so."""
         self.links: dict[bytes, FrameWriter] = {}
@@ -183,9 +182,9 @@ class SimulatedPeer:
             world.coverage["crash with handlers running"] += 1
         if self.core.tasks.undecided:
             world.coverage["crash with tasks undecided"] += 1
+        world.copies.stops(world, self)
         self.core = None
         self.workers = None
-        self.stopped_at = world.now
         world.observe(self, PeerStopped(why))
         if why == "power":
             self._is_doubted = not self.disk.always_sync

@@ -329,6 +329,9 @@ class Run:
         peace = world.now
         self._serve()
         world.run(max(QUIET_NS, peace + CONVERGED_NS - world.now))
+        if self._is_busy():  # with the tasks of a shard that nobody led at first
+            self._serve()
+            world.run(QUIET_NS)
         return self._report(world.finish())
 
     def _start_peers(self) -> None:
@@ -362,11 +365,16 @@ class Run:
         clients, others, ended = self.clients, self.home_clients, -1
 
         def are_served() -> bool:
-            return clients.are_served and others.are_served
+            return not self._is_busy() and clients.are_served and others.are_served
 
         while not are_served() and ended != clients.told:
             ended = clients.told
             self.world.run_until(are_served, STALLED_NS, 250 * MILLISECOND_NS)
+
+    def _is_busy(self) -> bool:
+        """Whether tasks go on: no client waits for those that a disk may have forgotten."""
+        cores = (peer.core for peer in self.world.honest if peer.core is not None)
+        return any(core.tasks.kept_undecided for core in cores)
 
     def _report(self, digest: str) -> Report:
         world, ends = self.world, self.clients.ends

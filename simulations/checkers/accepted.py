@@ -133,7 +133,7 @@ class AcceptedTasksEnd:
         honest = [peer.peer for peer in world.honest]
         untold = [key for key in self.accepted if key not in self._told and key[0] in honest]
         # Whoever kept it may have been lost when its end counted, and nobody had asked for it.
-        lost = [key for key in untold if not world.copies.shows_end(world, key[1])]
+        lost = [key for key in untold if not world.copies.shows_end(world, *key)]
         if lost:
             names = [f"{world.by_id[custodian].name} {task}" for custodian, task in lost[:5]]
             raise Violation(f"no-accepted-task-lost: {len(lost)} of {len(self.accepted)}: {names}")

@@ -38,6 +38,8 @@ class AcknowledgedResultsCount:
         """Attempts by custodian, worker, task and number."""
         self._settled: dict[tuple[bytes, str], str] = {}
         """How tasks ended, by custodian."""
+        self._shown: dict[tuple[bytes, str], None] = {}
+        """Ends that were there when acknowledged: who loses a shard may never tell them."""
         self._exclusive: dict[tuple[bytes, str], None] = {}
         """Their results may come when their leases have ended; see `exclusive.py`."""
 
@@ -102,11 +104,13 @@ class AcknowledgedResultsCount:
                 if is_plain and (is_known or not may_be_forgotten):
                     noted = (peer.starts, world.now)
                     self._acknowledged.setdefault((peer.peer, task), noted)
+                    if world.copies.shows_end(world, peer.peer, task):
+                        self._shown[peer.peer, task] = None
 
     def _ended(self, world: World, peer: SimulatedPeer, task: str, state: str) -> None:
         key = (peer.peer, task)
         boot, at = self._acknowledged.get(key, (0, 0))
-        is_late = key not in self._settled and at + AT_ONCE_NS < world.now
+        is_late = not (key in self._settled or key in self._shown) and at + AT_ONCE_NS < world.now
         if is_late and boot == peer.starts and not world.copies.is_twofold(*key):
             raise Violation(f"acknowledged-counts: {peer.name} threw away a result of {task}")
         self._settled[key] = state

@@ -346,6 +346,8 @@ class ChildrenFollow:
             return
         stopped_at = max(each.ended_at for each in self._above(custodian, task))
         if max(stopped_at, since) + FOLLOWED_NS < world.now:
+            if world.copies.shows_end(world, custodian, task):
+                return  # its custodian lost the shard before it could tell
             rule = "shared-stops-last" if kept.is_shared else "children-follow"
             raise Violation(f"{rule}: {task} goes on, and {list(kept.parents)} were stopped")
 

@@ -65,7 +65,7 @@ class OneCustodianATerm:
                 if peer.liar is not None:
                     return
                 before = self._custodians.setdefault((told.shard, told.term), peer.peer)
-                if before != peer.peer and not world.copies.is_outvoted(told.shard):
+                if before != peer.peer and not world.copies.is_outvoted(told.shard, told.term):
                     names = [world.by_id[each].name for each in (told.shard, before, peer.peer)]
                     raise Violation(
                         f"one-custodian: in term {told.term} the tasks of {names[0]} are kept by "

@@ -79,4 +79,18 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("everyday", 12000001),
     # Two are left, and the clock of one is an hour ahead: entries that have not ended are dropped.
     ("everything-at-once", 13000016),
+    # A task goes on that disks may have forgotten, and the run does not wait for it.
+    ("custody-brief", 32),
+    # An end counts, and its custodian loses the shard before it can tell.
+    ("custody-brief", 47),
+    ("custody-brief", 802),
+    # A holder that an older copy of a disk outvoted never follows the new custodian.
+    ("custody-brief", 154),
+    # The second voter of a shard leaves while it is founded, and nothing is ever copied.
+    ("custody-brief", 173),
+    # A peer with a wiped disk is told that it keeps its shard, and denies its tasks.
+    ("custody-brief", 295),
+    # An older copy votes with a holder that is behind; once for a second custodian of one term.
+    ("custody-brief", 424),
+    ("custody-brief", 792),
 )
