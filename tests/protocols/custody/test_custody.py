@@ -499,8 +499,9 @@ def test_a_shard_whose_second_voter_is_lost_at_its_founding_is_founded_anew():
 def test_a_holder_that_an_older_copy_outvoted_catches_up_anew():
     mesh = settled()
     first, second, third = mesh.peers
-    copy = list(second.disk)
     mesh.kill(third)
+    mesh.run(1)
+    copy = list(second.disk)
     for record in (b"x", b"y"):
         first.write(first.id, record)
     mesh.run(0.1)
