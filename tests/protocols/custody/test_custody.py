@@ -514,6 +514,9 @@ def test_a_holder_that_an_older_copy_outvoted_catches_up_anew():
     mesh.run_until(lambda: mesh.custodian(first.id))
     mesh.custodian(first.id).write(first.id, b"z")
     first.paused = False
+    for other in (second, third):
+        mesh.meet(first, other)
+        mesh.meet(other, first)
     mesh.run(15)
     assert first.keepers[first.id].records == [b"z"]
     assert first.machine.listed()[0].copies == 3
