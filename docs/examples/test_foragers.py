@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from pathlib import Path
+from statistics import mean
 
 import foragers
 import pytest
@@ -34,8 +35,11 @@ def test_all_is_harvested_though_a_forager_dies_and_nobody_notices():
 
 
 def test_marks_save_most_of_the_double_work():
-    assert foragers.visits(seed=1, marks=True, patches=18) < 18 + 4
-    assert foragers.visits(seed=1, marks=False, patches=18) > 18 + 4
+    def visits(marks):
+        return mean(foragers.visits(seed, marks, patches=18) for seed in range(5))
+
+    assert visits(marks=True) < 18 + 4
+    assert visits(marks=False) > 18 + 8
 
 
 @pytest.mark.slow
