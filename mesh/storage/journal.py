@@ -53,6 +53,8 @@ _INSERT_CHECKPOINT = "INSERT INTO checkpoint VALUES (?, ?)"
 _SET_META = "UPDATE meta SET value = ? WHERE key = ?"
 _MACHINE = "machine"
 """In which start of the machine the journal was open last; empty where it was closed in order."""
+_STAMP = "stamp"
+"""What the file system said of the journal and its stamp file at the last start."""
 _PUT_META = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
 _MACHINE_START = Path("/proc/sys/kernel/random/boot_id")
 
@@ -76,6 +78,8 @@ class Journal:
     Attributes:
         has_lost_power: whether the machine stopped while it was open, so that records which
             were not synced may be gone; until `remember_machine`.
+        is_copy: whether its files are others than at the last start, so that it may be an older
+            copy; until `remember_machine`.
     """
 
     def __init__(
@@ -103,6 +107,7 @@ class Journal:
             StorageFailed: the disk refused.
         """
         self.path = path
+        self._stamp_file = path.with_suffix(".stamp")
         self._always_sync = durability == "disk"
         self._watchdog = watchdog or Watchdog("an unwatched journal", lambda message: None)
         self._calls = 0
@@ -153,8 +158,15 @@ class Journal:
         self._journal_bytes = int(size or 0)
         noted = self._execute("SELECT value FROM meta WHERE key = ?", (_MACHINE,)).fetchone()
         self.has_lost_power = noted is not None and noted[0] not in ("", machine_start())
+        noted = self._execute("SELECT value FROM meta WHERE key = ?", (_STAMP,)).fetchone()
+        self.is_copy = noted is not None and noted[0] != self._stamp()
         self._notes_machine = False
         self._set_sync(self._always_sync)
+
+    @property
+    def may_have_forgotten(self) -> bool:
+        """Whether records may be gone that `append` returned for."""
+        return self.has_lost_power or self.is_copy
 
     @property
     def synced(self) -> bool:
@@ -182,18 +194,34 @@ class Journal:
         return self.boot
 
     def remember_machine(self) -> None:
-        """Notes that it is open, so that the next start knows whether the machine stopped.
+        """Notes that it is open, so that the next start notices a stopped machine, or a copy.
 
         Raises:
             StorageFailed: the disk refused.
         """
         self._refuse_after_failure()
         try:
+            self._renew_stamp()
             self._note_machine("" if self._always_sync else machine_start())
         except (sqlite3.Error, OSError) as error:
             raise self._fail("note a start in", error) from error
-        self.has_lost_power = False
+        self.has_lost_power = self.is_copy = False
         self._notes_machine = not self._always_sync
+
+    def _renew_stamp(self) -> None:
+        """From now on no journal of an earlier start fits the stamp file."""
+        self._stamp_file.touch(0o600)
+        with self._stamp_file.open("rb") as file:
+            os.fsync(file.fileno())
+        self._execute(_PUT_META, (_STAMP, self._stamp()))
+
+    def _stamp(self) -> str:
+        """What no program can give to a copy: inode numbers, and the time of an inode's change."""
+        try:
+            stamp = self._stamp_file.stat()
+        except FileNotFoundError:
+            return ""
+        return f"{self.path.stat().st_ino} {stamp.st_ino} {stamp.st_ctime_ns}"
 
     def _note_machine(self, start: str) -> None:
         self._set_sync(True)

@@ -1,5 +1,6 @@
 """Peers that keep tasks are killed for good, or stopped: others go on with what was on record."""
 
+import shutil
 import signal
 from collections.abc import Iterator
 from pathlib import Path
@@ -144,3 +145,30 @@ def test_whoever_submitted_at_a_lost_peer_has_the_results_by_way_of_another(
         assert (plain.result(TAKEN_S), keyed.result(TAKEN_S)) == (1, 2)
         assert [until_ended(five.client, task.id) for task in (plain, keyed)] == [1, 2]
     assert sorted(marks(path)) == ["1 peer-4", "2 peer-5"]
+
+
+@pytest.mark.slow
+def test_an_older_copy_of_a_folder_outvotes_nobody(tmp_path: Path) -> None:
+    def kill(*names: str) -> None:
+        for name in names:
+            mesh.signal(name, signal.SIGKILL)
+        until(lambda: not any(map(mesh.pid, names)), "them to be gone")
+
+    path, gate = tmp_path / "marks", tmp_path / "gate"
+    inputs = {"path": str(path), "gate": str(gate), "number": 7}
+    with local_mesh(tmp_path / "three", 3, [KEPT]) as mesh:
+        folder = mesh.folder.peer_folder("peer-2").path
+        with mesh.client("peer-1") as client:
+            until_kept(mesh.client, client.submit("numbered", **inputs).id)
+            kill("peer-2", "peer-3")
+            shutil.copytree(folder, tmp_path / "backup")
+            launcher.start(mesh.folder, ["peer-2"])
+            task = client.submit("numbered", **inputs).id
+            until(lambda: row(mesh.client, task).get("copies") == 2, "a second disk", TAKEN_S)
+        kill("peer-1", "peer-2")
+        shutil.copytree(tmp_path / "backup", folder, dirs_exist_ok=True)
+        launcher.start(mesh.folder, ["peer-2", "peer-3"])
+        assert not row(mesh.client, task), "neither of the two has it"
+        launcher.start(mesh.folder, ["peer-1"])
+        gate.touch()
+        assert until_ended(mesh.client, task) == 7

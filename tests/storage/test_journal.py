@@ -94,6 +94,25 @@ def test_a_machine_that_stops_while_it_is_open_may_have_cost_records(
     assert not lost_after(machine="four", in_order=True)
 
 
+def test_a_journal_notices_that_it_is_a_copy(tmp_path: Path) -> None:
+    def is_copy(folder: str) -> bool:
+        journal = open_journal(tmp_path / folder / "journal.db")
+        noticed = journal.may_have_forgotten
+        journal.remember_machine()
+        journal.close()
+        return noticed
+
+    (tmp_path / "first").mkdir()
+    assert not is_copy("first")
+    (tmp_path / "first").rename(tmp_path / "moved")
+    assert not is_copy("moved")
+    shutil.copytree(tmp_path / "moved", tmp_path / "copy")
+    assert is_copy("copy")
+    assert not is_copy("copy"), "it is noticed once"
+    (tmp_path / "copy" / "journal.stamp").unlink()
+    assert is_copy("copy")
+
+
 def test_a_hole_between_records_is_a_bug(path: Path) -> None:
     journal = open_journal(path)
     journal.append(records(1, b"a"))

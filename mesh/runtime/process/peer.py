@@ -198,7 +198,7 @@ class PeerProcess:
 
         with reading_back():
             now = self._clock.now()
-            doubts = [POWER_LOST] if self._journal.has_lost_power else []
+            doubts = [POWER_LOST] if self._journal.may_have_forgotten else []
             records = itertools.chain(self._journal.read(), doubts)
             self._core, aside = restored_core(make_core, records, now)
         self._issuer = Issuer(self._folder, self._core, self._keyring, self._me)
@@ -229,7 +229,7 @@ class PeerProcess:
             self._log.warning("journal-set-aside", reason=each.why, file=file)
             event = {"event": "journal.set-aside", "machines": list(each.machines)}
             self._events.write({**event, "reason": each.why, "file": file})
-        if aside or self._journal.has_lost_power:
+        if aside or self._journal.may_have_forgotten:
             self._journal.checkpoint(self._core.snapshot())
         self._journal.remember_machine()
 
