@@ -170,7 +170,10 @@ class Copies:
     def stops(self, world: "World", peer: "SimulatedPeer") -> None:
         """A process is about to end: notes how far it has come with each shard."""
         for owner in world.peers:
-            self._of(owner.peer).reached[peer.peer] = self._reached(peer, owner.peer)
+            shard = self._of(owner.peer)
+            reached = shard.reached[peer.peer] = self._reached(peer, owner.peer)
+            if peer.peer in reached.voters:  # perhaps since nobody looked
+                shard.holders[peer.peer] = world.now
 
     def _reached(self, peer: "SimulatedPeer", shard: bytes) -> _Reached:
         if peer.core is None:

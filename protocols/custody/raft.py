@@ -530,7 +530,9 @@ class Group:
 
     def _put(self, before: int, entries: tuple[Entry, ...]) -> None:
         self.log.append(before, entries)
-        self._out.persist(EntriesRecord(self.shard, before, entries))
+        # No power cut takes from a peer who holds its shard: it would not know whom to believe.
+        sync = self._me == self.shard and self.log.members_since > before and self.members.is_open
+        self._out.persist(EntriesRecord(self.shard, before, entries), sync=sync)
 
     def _meet_members(self, now: Instant) -> None:
         """Begins to know those that are new, and forgets those that are members no more."""

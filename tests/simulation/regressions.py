@@ -93,4 +93,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     # An older copy votes with a holder that is behind; once for a second custodian of one term.
     ("custody-brief", 424),
     ("custody-brief", 792),
+    # A power cut takes from a peer who holds its shard, and only one is left who could tell it.
+    ("custody-brief", 1099),
+    # All disks of a shard lose power before anybody has looked who holds it.
+    ("custody-brief", 1623),
 )
