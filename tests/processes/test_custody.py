@@ -25,6 +25,7 @@ from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, until
 PAGES = 4
 TASKS = 1_000
 HELD = 12
+ELECTIONS_S = 8
 DECIDED = ("state", "result", "producer", "attempts", "settled")
 
 
@@ -159,7 +160,8 @@ def test_an_older_copy_of_a_folder_outvotes_nobody(tmp_path: Path) -> None:
     with local_mesh(tmp_path / "three", 3, [KEPT]) as mesh:
         folder = mesh.folder.peer_folder("peer-2").path
         with mesh.client("peer-1") as client:
-            until_kept(mesh.client, client.submit("numbered", **inputs).id)
+            first = client.submit("numbered", **inputs).id
+            until_kept(mesh.client, first)
             kill("peer-2", "peer-3")
             shutil.copytree(folder, tmp_path / "backup")
             launcher.start(mesh.folder, ["peer-2"])
@@ -168,7 +170,8 @@ def test_an_older_copy_of_a_folder_outvotes_nobody(tmp_path: Path) -> None:
         kill("peer-1", "peer-2")
         shutil.copytree(tmp_path / "backup", folder, dirs_exist_ok=True)
         launcher.start(mesh.folder, ["peer-2", "peer-3"])
-        assert not row(mesh.client, task), "neither of the two has it"
+        with pytest.raises(AssertionError, match="a custodian"):
+            until(lambda: row(mesh.client, first), "a custodian", ELECTIONS_S)
         launcher.start(mesh.folder, ["peer-1"])
         gate.touch()
         assert until_ended(mesh.client, task) == 7
