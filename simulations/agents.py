@@ -202,6 +202,8 @@ class Workers:
                 | StepAnswered() | StepsRecalled()
             ) if event.request in self._asked:  # fmt: skip
                 self._asked.pop(event.request)(event)
+            case TasksSettled() if event.shard:
+                pass  # kept for another peer: handlers hear of it as they do anywhere else
             case TasksSettled() | ChildrenSettled() if self._children:
                 # Of one key each custodian may keep a task, under one id.
                 keeper = event.custodian if isinstance(event, ChildrenSettled) else self._peer.peer

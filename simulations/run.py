@@ -328,7 +328,11 @@ class Run:
         self.injector.make_peace(world)
         peace = world.now
         self._serve()
-        world.run(max(QUIET_NS, peace + CONVERGED_NS - world.now))
+        left_ns = peace + CONVERGED_NS - world.now
+        if scenario.ends_early:
+            world.run_until(self._is_whole, left_ns - QUIET_NS, SECOND_NS)
+            left_ns = 0
+        world.run(max(QUIET_NS, left_ns))
         if self._is_busy():  # with the tasks of a shard that nobody led at first
             self._serve()
             world.run(QUIET_NS)
@@ -370,6 +374,21 @@ class Run:
         while not are_served() and ended != clients.told:
             ended = clients.told
             self.world.run_until(are_served, STALLED_NS, 250 * MILLISECOND_NS)
+
+    def _is_whole(self) -> bool:
+        """Whether all peers run idle, see each other, and show all copies of each shard."""
+        world = self.world
+        peers = [peer for peer in world.peers if peer.core is not None]
+        return all(
+            peer.is_running
+            and not peer.is_gone
+            and not (peer.workers and peer.workers.handlings)
+            and {*peer.core.gossip.alive(), peer.peer} == {each.peer for each in peers}
+            and world.copies.keeps_its_own(peer)
+            and not any(view.why for view in peer.core.custody.listed())
+            for peer in world.peers
+            if peer.core is not None
+        )
 
     def _is_busy(self) -> bool:
         """Whether tasks go on: no client waits for those that a disk may have forgotten."""

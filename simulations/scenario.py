@@ -146,6 +146,8 @@ class Scenario(
     """The peers are on so many machines, in turn; 0: each has its own."""
     duration_s: Annotated[float, msgspec.Meta(gt=0)] = 15.0
     """How long load and faults last; peace follows."""
+    ends_early: bool = False
+    """Peace ends soon after work has, once all see each other and have all their copies."""
     start: Start = Start()
     load: Load = Load()
     agents: AgentLoad = AgentLoad()

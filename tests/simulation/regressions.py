@@ -97,4 +97,6 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody-brief", 1099),
     # All disks of a shard lose power before anybody has looked who holds it.
     ("custody-brief", 1623),
+    # A modelled handler takes the end of a task of another shard, with one key, for its child's.
+    ("custody", 1),
 )
