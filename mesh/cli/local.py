@@ -334,11 +334,17 @@ def _kept(shard: dict[str, Any] | None, away: set[str]) -> dict[str, Any]:
     Whoever kept them last may be away, and nobody has taken over yet: then there are 0 copies.
     """
     if shard is None:
-        return {"copies": None, "kept_by": None, "holders": []}
+        return {"copies": None, "kept_by": None, "holders": [], "copies_why": None}
     if shard["custodian"] is None or shard["custodian"] in away:
-        return {"copies": 0, "kept_by": None, "holders": shard["holders"]}
+        why = shard["why"] if shard["custodian"] is None else f"{shard['custodian']} is away"
+        return {"copies": 0, "kept_by": None, "holders": shard["holders"], "copies_why": why}
     keeper = shard["custodian"] if shard["custodian"] != shard["name"] else None
-    return {"copies": shard["copies"], "kept_by": keeper, "holders": shard["holders"]}
+    return {
+        "copies": shard["copies"],
+        "kept_by": keeper,
+        "holders": shard["holders"],
+        "copies_why": shard["why"],
+    }
 
 
 def _why_silent(states: set[str]) -> str:
@@ -373,6 +379,8 @@ def _print_peers(rows: list[dict[str, Any]]) -> None:
     shown = [_for_people(row) for row in rows]
     print_table(shown, ["name", "id", "address", "pid", "state", "alive", "copies", "skills"])
     for row in rows:
+        if row["copies_why"] and len(rows) > 2:  # smaller meshes have no copies to miss
+            print(f"{row['name']}: too few copies of its tasks: {row['copies_why']}")
         if row["labels"]:
             print(f"{row['name']}: labels {' '.join(row['labels'])}")
         if row["standing"] and row["standing"]["state"] in STANDINGS:

@@ -20,7 +20,7 @@ from tests.processes.keepers import (
     until_ended,
     until_kept,
 )
-from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, until
+from tests.processes.rig import PATIENCE_S, LocalMesh, finish, local_mesh, start_cli, until
 
 PAGES = 4
 TASKS = 1_000
@@ -167,6 +167,8 @@ def test_an_older_copy_of_a_folder_outvotes_nobody(tmp_path: Path) -> None:
             launcher.start(mesh.folder, ["peer-2"])
             task = client.submit("numbered", **inputs).id
             until(lambda: row(mesh.client, task).get("copies") == 2, "a second disk", TAKEN_S)
+        shown = finish(start_cli("peers", "--dir", str(mesh.path))).out
+        assert "peer-1: too few copies of its tasks: " in shown
         kill("peer-1", "peer-2")
         shutil.copytree(tmp_path / "backup", folder, dirs_exist_ok=True)
         launcher.start(mesh.folder, ["peer-2", "peer-3"])
