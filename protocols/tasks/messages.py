@@ -94,7 +94,8 @@ class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
 
     `reason`: ``no-slot`` | ``no-skill`` | ``busy`` | ``sick`` | ``suspect`` (it has another
     suspect of poison now) | ``lease-over`` (by its clock the attempt's lease has ended) |
-    ``returned`` (it had not begun when its custodian wanted it back).
+    ``returned`` (it had not begun when its custodian wanted it back, or another custodian has an
+    attempt of that task and number there).
     """
 
     lot: Annotated[str, msgspec.Meta(max_length=64)]

@@ -310,6 +310,7 @@ class Worker:
         hosted = self._hosted.get((message.skill, version))
         reason = reason_against(hosted, message, grant, self.is_draining)
         jobs = self._jobs.get(link, {})
+        serves_others = len(self._jobs) > (link in self._jobs)
         refused: dict[str, list[JobKey]] = {}
         for job in message.jobs:
             key = (job.task, job.attempt)
@@ -329,6 +330,10 @@ class Worker:
                 refused.setdefault(LEASE_OVER, []).append(JobKey(job.task, job.attempt))
             elif job.is_suspect and holds_suspect((*self._jobs.values(), jobs)):
                 refused.setdefault(SUSPECT, []).append(JobKey(job.task, job.attempt))
+            elif serves_others and job.attempt and self.running(*key):
+                # Of one key two custodians may keep a task. Handlers name their attempt by task
+                # and number alone, so this one is to come again under the next number.
+                refused.setdefault(RETURNED, []).append(JobKey(job.task, job.attempt))
             else:
                 held = HeldJob(link, key, job, hosted, message.lot, now)
                 jobs[key] = held

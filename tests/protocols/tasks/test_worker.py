@@ -94,6 +94,17 @@ def test_of_two_suspects_of_poison_one_is_taken_whoever_sends_the_other() -> Non
     assert peer.started[-1].task == "2"
 
 
+def test_attempts_of_two_custodians_at_one_task_never_have_one_number() -> None:
+    _, peer = worker(slots=4)
+    other = peer_id("b")
+    peer.command(SlotsGranted("lot-b", other, "echo", "1", 2))
+    assign(peer, job("0"))
+    effects = peer.receive(other, Assign("lot-b", "echo", "1", (job("0"),)))
+    assert sent(effects, Rejected) == [Rejected("lot-b", (JobKey("0", 1),), "returned")]
+    peer.receive(other, Assign("lot-b", "echo", "1", (job("0", 2),)))
+    assert [run.attempt for run in peer.started] == [1, 2]
+
+
 def test_a_suspect_that_awaits_a_child_does_not_keep_the_child_out() -> None:
     _, peer = worker(slots=1)
     assign(peer, suspect("0"))
@@ -204,10 +215,10 @@ def test_results_leave_in_one_batch_for_each_custodian() -> None:
     peer.command(SlotsGranted("theirs", peer_id("b"), "echo", "1", 2))
     made.by_id[peer_id("b")] = made["a"]
     assign(peer, job("x"), job("y"))
-    peer.receive(peer_id("b"), Assign("theirs", "echo", "1", (job("x"),)))
+    peer.receive(peer_id("b"), Assign("theirs", "echo", "1", (job("x", 2),)))
     ends = tuple(
-        (boss, Outcome(task, 1, "ok", raw(1), 5))
-        for boss, task in ((BOSS, "x"), (peer_id("b"), "x"), (BOSS, "y"))
+        (boss, Outcome(task, attempt, "ok", raw(1), 5))
+        for boss, task, attempt in ((BOSS, "x", 1), (peer_id("b"), "x", 2), (BOSS, "y", 1))
     )
     results = [
         (e.to, len(e.message.outcomes))
