@@ -45,6 +45,9 @@ class _Shard:
     def __init__(self) -> None:
         self.copied: dict[str, None] = {}
         """Tasks that are on two disks at least, as those were told who submitted them."""
+        self.alone: dict[str, None] = {}
+        self.promoted: dict[str, None] = {}
+        """Tasks that were accepted on one disk, and those of them that were copied later."""
         self.holders: dict[bytes, Instant] = {}
         """Who was shown as a holder, and when last."""
         self.forgot: dict[bytes, Instant] = {}
@@ -92,6 +95,8 @@ class Copies:
         if event.copies > 1:
             world.coverage["a task is on two disks"] += 1
             self._of(shard).copied.update(dict.fromkeys(event.tasks))
+        else:
+            self._of(shard).alone.update(dict.fromkeys(event.tasks))
 
     def ends(self, event: ChildrenSettled) -> Iterator[TasksSettled]:
         """What others than its client's peer are told of a task's end is told in its owner's name.
@@ -155,7 +160,8 @@ class Copies:
         for owner in world.peers:
             shard = self._of(owner.peer)
             is_held = shard.holders.get(peer.peer, -HELD_NS) + HELD_NS > world.now
-            if owner is not peer and not is_held:
+            is_voter = peer.peer in self._reached(peer, owner.peer).voters
+            if owner is not peer and not is_held and not is_voter:
                 continue
             shard.forgot[peer.peer] = min(since, shard.forgot.get(peer.peer, since))
             shard.forgot_at = world.now
@@ -163,17 +169,27 @@ class Copies:
                 shard.forgot[b""] = max(since, shard.whole_at - SURE_NS)
             if owner is peer and self._wanted > 1:
                 shard.is_alone_forgotten = True
+                self._forgot_copying(peer, since)
                 world.observe(owner, ShardForgot(since, shard.copied))
             if self._wanted == 1 or len(shard.forgot) > 1:
                 self._lost(world, owner, shard)
 
+    def _forgot_copying(self, peer: "SimulatedPeer", since: Instant) -> None:
+        """A disk still has tasks as kept alone that its peer had copied afterwards."""
+        shard = self._of(peer.peer)
+        for task in shard.promoted if since else ():
+            if peer.disk.has(task.encode()):
+                self._twofold[peer.peer, task] = None
+
     def stops(self, world: "World", peer: "SimulatedPeer") -> None:
         """A process is about to end: notes how far it has come with each shard."""
         for owner in world.peers:
-            shard = self._of(owner.peer)
-            reached = shard.reached[peer.peer] = self._reached(peer, owner.peer)
-            if peer.peer in reached.voters:  # perhaps since nobody looked
-                shard.holders[peer.peer] = world.now
+            self._of(owner.peer).reached[peer.peer] = self._reached(peer, owner.peer)
+        assert peer.core is not None, "it is about to end"
+        shard = self._of(peer.peer)
+        group = peer.core.custody.group(peer.peer)
+        written = b"".join(group.log.records(group.log.last)) if group and shard.alone else b""
+        shard.promoted.update({task: None for task in shard.alone if task.encode() in written})
 
     def _reached(self, peer: "SimulatedPeer", shard: bytes) -> _Reached:
         if peer.core is None:
@@ -186,7 +202,9 @@ class Copies:
     def _was_ahead(self, world: "World", peer: "SimulatedPeer", shard: bytes) -> bool:
         """Whether a holder that is down had a term or an entry that another voter lacks."""
         had = self._reached(peer, shard)
-        others = (self._reached(world.by_id[each], shard) for each in had.voters)
+        reached = {each.peer: self._reached(each, shard) for each in world.peers}
+        # Who was replaced while it was away still takes itself for a voter.
+        others = (its for each, its in reached.items() if each in (*had.voters, *its.voters))
         return any(other.term < had.term or other.last < had.last for other in others)
 
     def _lost(self, world: "World", owner: "SimulatedPeer", shard: _Shard) -> None:

@@ -649,7 +649,7 @@ class Custody:
     def tell_restored(self) -> tuple[Effect, ...]:
         """Says after a restart which shards are held here, before anything else happens."""
         for group in self._groups.values():
-            if group.members.is_open:
+            if group.may_hold:
                 members = group.members.all
                 known = CustodianKnown(group.shard, group.term, NOBODY, 0, members)
                 self.known.put(known)

@@ -150,7 +150,8 @@ class ChildrenFollow:
             case AttemptsStarted():
                 for key in event.attempts:
                     kept = self._of(peer.peer, key.task)
-                    self._may_begin(key.task, kept)
+                    if not world.copies.is_twofold(peer.peer, key.task):
+                        self._may_begin(key.task, kept)
                     kept.attempt, kept.started_at = key.attempt, world.now
                     kept.peer = event.peer
             case JobFinished() if event.status == SPENT:

@@ -99,4 +99,12 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody-brief", 1623),
     # A modelled handler takes the end of a task of another shard, with one key, for its child's.
     ("custody", 1),
+    # A restarted holder speaks of a group that was never founded, and the shard's peer awaits it.
+    ("custody-brief", 2553),
+    # An older copy votes with a holder that missed its replacement.
+    ("custody-brief", 2883),
+    # A power cut takes from a peer that it had a task copied, and it runs it alone as well.
+    ("custody-brief", 2837),
+    # Two custodians of one key send one worker attempt 1, and a child goes to the wrong one.
+    ("custody-brief", 2940),
 )
