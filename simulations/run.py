@@ -328,7 +328,14 @@ class Run:
         self.injector.make_peace(world)
         peace = world.now
         self._serve()
-        world.run(max(QUIET_NS, peace + CONVERGED_NS - world.now))
+        left_ns = peace + CONVERGED_NS - world.now
+        if scenario.ends_early:
+            world.run_until(self._is_whole, left_ns - QUIET_NS, SECOND_NS)
+            left_ns = 0
+        world.run(max(QUIET_NS, left_ns))
+        if self._is_busy():  # with the tasks of a shard that nobody led at first
+            self._serve()
+            world.run(QUIET_NS)
         return self._report(world.finish())
 
     def _start_peers(self) -> None:
@@ -362,11 +369,31 @@ class Run:
         clients, others, ended = self.clients, self.home_clients, -1
 
         def are_served() -> bool:
-            return clients.are_served and others.are_served
+            return not self._is_busy() and clients.are_served and others.are_served
 
         while not are_served() and ended != clients.told:
             ended = clients.told
             self.world.run_until(are_served, STALLED_NS, 250 * MILLISECOND_NS)
+
+    def _is_whole(self) -> bool:
+        """Whether all peers run idle, see each other, and show all copies of each shard."""
+        world = self.world
+        peers = [peer for peer in world.peers if peer.core is not None]
+        return all(
+            peer.is_running
+            and not peer.is_gone
+            and not (peer.workers and peer.workers.handlings)
+            and {*peer.core.gossip.alive(), peer.peer} == {each.peer for each in peers}
+            and world.copies.keeps_its_own(peer)
+            and not any(view.why for view in peer.core.custody.listed())
+            for peer in world.peers
+            if peer.core is not None
+        )
+
+    def _is_busy(self) -> bool:
+        """Whether tasks go on: no client waits for those that a disk may have forgotten."""
+        cores = (peer.core for peer in self.world.honest if peer.core is not None)
+        return any(core.tasks.kept_undecided for core in cores)
 
     def _report(self, digest: str) -> Report:
         world, ends = self.world, self.clients.ends

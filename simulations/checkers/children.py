@@ -150,7 +150,8 @@ class ChildrenFollow:
             case AttemptsStarted():
                 for key in event.attempts:
                     kept = self._of(peer.peer, key.task)
-                    self._may_begin(key.task, kept)
+                    if not world.copies.is_twofold(peer.peer, key.task):
+                        self._may_begin(key.task, kept)
                     kept.attempt, kept.started_at = key.attempt, world.now
                     kept.peer = event.peer
             case JobFinished() if event.status == SPENT:
@@ -346,6 +347,8 @@ class ChildrenFollow:
             return
         stopped_at = max(each.ended_at for each in self._above(custodian, task))
         if max(stopped_at, since) + FOLLOWED_NS < world.now:
+            if world.copies.shows_end(world, custodian, task):
+                return  # its custodian lost the shard before it could tell
             rule = "shared-stops-last" if kept.is_shared else "children-follow"
             raise Violation(f"{rule}: {task} goes on, and {list(kept.parents)} were stopped")
 

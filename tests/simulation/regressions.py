@@ -79,4 +79,32 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("everyday", 12000001),
     # Two are left, and the clock of one is an hour ahead: entries that have not ended are dropped.
     ("everything-at-once", 13000016),
+    # A task goes on that disks may have forgotten, and the run does not wait for it.
+    ("custody-brief", 32),
+    # An end counts, and its custodian loses the shard before it can tell.
+    ("custody-brief", 47),
+    ("custody-brief", 802),
+    # A holder that an older copy of a disk outvoted never follows the new custodian.
+    ("custody-brief", 154),
+    # The second voter of a shard leaves while it is founded, and nothing is ever copied.
+    ("custody-brief", 173),
+    # A peer with a wiped disk is told that it keeps its shard, and denies its tasks.
+    ("custody-brief", 295),
+    # An older copy votes with a holder that is behind; once for a second custodian of one term.
+    ("custody-brief", 424),
+    ("custody-brief", 792),
+    # A power cut takes from a peer who holds its shard, and only one is left who could tell it.
+    ("custody-brief", 1099),
+    # All disks of a shard lose power before anybody has looked who holds it.
+    ("custody-brief", 1623),
+    # A modelled handler takes the end of a task of another shard, with one key, for its child's.
+    ("custody", 1),
+    # A restarted holder speaks of a group that was never founded, and the shard's peer awaits it.
+    ("custody-brief", 2553),
+    # An older copy votes with a holder that missed its replacement.
+    ("custody-brief", 2883),
+    # A power cut takes from a peer that it had a task copied, and it runs it alone as well.
+    ("custody-brief", 2837),
+    # Two custodians of one key send one worker attempt 1, and a child goes to the wrong one.
+    ("custody-brief", 2940),
 )
