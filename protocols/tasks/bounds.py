@@ -178,7 +178,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         fired_wall_ns: a schedule has fired all that was due until then, `fired` tasks in all.
     """
 
-    spent_by: dict[str, Amounts] = {}
+    spent_by: tuple[tuple[str, Amounts], ...] = ()
     held: Amounts = NOTHING
     raised: Amount = 0
     tab: Tab | None = None
@@ -193,7 +193,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     @property
     def spent(self) -> Amounts:
         """Of all skills."""
-        return total(self.spent_by.values())
+        return total([spent for _, spent in self.spent_by])
 
 
 UNUSED = Account()

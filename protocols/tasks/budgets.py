@@ -336,11 +336,12 @@ class Budgets:
         if spent == NOTHING and released == held:
             return
         for each in self._charged(task):
-            by, skill = each.account.spent_by, task.envelope.skill
+            by, skill = dict(each.account.spent_by), task.envelope.skill
             if skill not in by and len(by) >= SKILLS_LIMIT:
                 skill = OTHERS
-            by = {**by, skill: plus(by.get(skill, NOTHING), spent)}
-            self._gate.note(each, spent_by=by, held=plus(minus(each.account.held, released), held))
+            by[skill] = plus(by.get(skill, NOTHING), spent)
+            now_held = plus(minus(each.account.held, released), held)
+            self._gate.note(each, spent_by=tuple(by.items()), held=now_held)
             if each.id in self._waiting:
                 self._changed[each.id] = None
 

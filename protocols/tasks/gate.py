@@ -55,7 +55,7 @@ class Gate:
 
     def touch(self, task: Task) -> None:
         """A task, or the attempt at it, has begun, paused or ended."""
-        if task.envelope.bounds is not None or task.account is not UNUSED:
+        if task.envelope.bounds is not None or task.account != UNUSED:
             self.touched[task] = None
 
     def open(self, task: Task) -> None:

@@ -321,7 +321,7 @@ def kept_of(task: Task, store: TaskStore) -> KeptTask:
         () if steps is None else steps.awaited,
         task.due_wall,
         tuple(store.askers.get(task.id, ())),
-        None if task.account is UNUSED else task.account,
+        None if task.account == UNUSED else task.account,
     )
 
 

@@ -222,7 +222,7 @@ def view_of(task: Task, me: bytes, store: TaskStore, with_value: bool = True) ->
         result_bytes=len(task.value) if task.state == DONE else 0,
         elapsed_us=task.elapsed_us,
         budget=task.bounds.limits,
-        spent_by=task.account.spent_by,
+        spent_by=dict(task.account.spent_by),
         limited_ms=task.account.limited_ms,
         not_before_wall_ns=task.bounds.not_before_wall_ns if schedule is None else task.due_wall,
         is_held=bool(held_by),

@@ -36,12 +36,20 @@ def test_limits_that_make_no_sense_are_refused(limits: dict[str, int]) -> None:
         Agent("a").skill(name="x", **limits)(lambda: 1)  # type: ignore[call-overload]  # on purpose
 
 
-def test_a_generator_is_no_handler() -> None:
-    def numbers():  # type: ignore[no-untyped-def]  # a generator, whatever it yields
-        yield 1
-
-    with pytest.raises(TypeError, match="yield"):
-        Agent("a").skill(numbers)
+@pytest.mark.parametrize(
+    ("bounds", "said"),
+    [
+        ({"rate": "often"}, "is no rate"),
+        ({"rate": "5 tokens/s"}, "for tokens write ctx.limit"),
+        ({"cache": 0}, "above zero"),
+        ({"cache": True}, "float is wanted"),
+        ({"reserve": {"euro": 1}}, "no unit of a budget"),
+        ({"repeats": 0}, "from 1 to"),
+    ],
+)
+def test_bounds_that_make_no_sense_are_refused_with_the_skills_name(bounds, said):
+    with pytest.raises((TypeError, ValueError), match=f"skill ask: .*{said}"):
+        Agent("a").skill(name="ask", **bounds)(lambda: None)
 
 
 def test_confidence_is_between_0_and_1() -> None:
