@@ -27,8 +27,8 @@ from protocols.wire import encode
 
 PATIENCE_MS = 60_000
 """Reservations of which none was settled for so long are not waited for."""
-POLL_NS = 200 * MILLISECOND_NS
-"""How often it is looked whether others have settled."""
+POLL_LEAST_MS, POLL_MOST_MS = 250, 4_000
+"""How soon it is looked whether others have settled: after as long as nobody has."""
 DRAWS_LIMIT = 1024
 """In one swap."""
 
@@ -111,7 +111,8 @@ class Principal(Register):
             self.draws.pop(draw, None)
         self._answered += self._drawn
         if self.draws:
-            self.due = min(self.due, now + POLL_NS)
+            quiet_ms = min(max(self.time_ms - self.balance.changed_ms, POLL_LEAST_MS), POLL_MOST_MS)
+            self.due = min(self.due, now + quiet_ms * MILLISECOND_NS)
 
     def stalled(self, why: str, may_have_changed: bool) -> None:
         """Of what may have been settled only that is said again which no reservation covered."""
