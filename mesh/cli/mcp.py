@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from mesh.cli.budgets import BudgetOption, PrincipalOption, budget_given
 from mesh.cli.metrics import LOOPBACK
 from mesh.cli.options import DirOption, JsonOption, duration_option
 from mesh.cli.output import USAGE, fail, print_json, say
@@ -37,6 +38,8 @@ def mcp(
     wait: Annotated[
         float, duration_option("--wait", "How long a call waits before it answers with its run.")
     ] = WAIT_S,
+    budget: BudgetOption = None,
+    principal: PrincipalOption = None,
     no_answers: Annotated[
         bool, typer.Option("--no-answers", help="Clients see questions and cannot answer them.")
     ] = False,
@@ -56,6 +59,7 @@ def mcp(
     A short skill is a tool. A workflow, or another long skill, is started by
     start_SKILL, and followed by status, answer and cancel. Over HTTP clients
     need a token: $MESH_MCP_TOKEN, or else a new one, which is printed.
+    A --budget is for each call, or with --principal for all together.
     """
     import anyio
 
@@ -63,7 +67,14 @@ def mcp(
 
     if not http and (port is not None or host or no_token):
         fail("--port, --host and --no-token are for HTTP: add --http", USAGE)
-    Client(dir=folder).close()  # that no peer runs is told before the SDK's slow import
+    limits = budget_given(budget)
+    if limits and limits.get("ask") and not no_answers:
+        fail("with --budget ask a client could allow itself more: add --no-answers", USAGE)
+    with Client(dir=folder) as trial:  # what cannot work is told before the SDK's slow import
+        try:
+            trial.options(budget=limits, principal=principal)
+        except ValueError as error:
+            fail(str(error), USAGE)
     try:
         from mesh.integrations.mcp.offer import Offer, hosted, matches
         from mesh.integrations.mcp.server import MeshServer
@@ -81,7 +92,8 @@ def mcp(
                 if not any(matches(name, [pattern]) for name in names):
                     say(f"mesh: no skill fits {pattern!r} yet; there are {', '.join(names)}")
             say(f"offering {', '.join(filter(offer.includes, names)) or 'no skill yet'}")
-            server = MeshServer(client, offer, wait_s=wait, answers=not no_answers)
+            bounded = client.options(budget=limits, principal=principal)
+            server = MeshServer(bounded, offer, wait_s=wait, answers=not no_answers)
             async with anyio.create_task_group() as group:
                 group.start_soon(server.watch)
                 await transport(server)

@@ -39,7 +39,7 @@ def served(mesh, *words, **environ):
 
 @pytest.fixture(scope="module")
 def url(office):
-    with served(office, "--skill", "[!v]*") as told:
+    with served(office, "--skill", "[!v]*", "--budget", "tokens=100") as told:
         yield told["url"]
 
 
@@ -106,6 +106,8 @@ async def test_a_short_skill_is_a_tool_with_its_schema(url, mode):
         assert tools["add"].input_schema["required"] == ["a"]
         kinds = tools["answer"].input_schema["properties"]["value"]["anyOf"]
         assert {"type": "array", "items": {}} in kinds
+        assert tools["add"].description == "Adds two numbers."
+        assert "start_archive" in tools, "long by its timeout"
         assert "x-mesh" not in tools["start_publish"].input_schema
         assert await value(client, "add", a=2, b=3) == {"result": 5}
         said = await client.call_tool("call_status", {"text": '007 "ü" {x}'})
@@ -135,6 +137,14 @@ async def test_a_short_skill_that_asks_answers_with_its_run(url):
         assert "InvalidAnswer" in await error(client, "answer", question=question, value="maybe")
         await value(client, "answer", question=question, value=False)
         assert (await value(client, "status", run=status["run"]))["result"] is False
+
+
+@on_asyncio
+async def test_each_call_has_a_budget_of_its_own(url):
+    async with connect(url) as client:
+        await value(client, "think", tokens=80)
+        await value(client, "think", tokens=80)
+        assert "BudgetExceeded" in await error(client, "think", tokens=101)
 
 
 @on_asyncio
@@ -215,6 +225,8 @@ def test_a_token_is_given_or_done_without(office):
 @pytest.mark.slow
 def test_wrong_usage_says_what_to_try(office, url, monkeypatch):
     assert "add --http" in office.cli("mcp", "--port", "0", expect=2).err
+    asking = ("--budget", "usd=1", "--budget", "ask")
+    assert "add --no-answers" in office.cli("mcp", *asking, expect=2).err
     taken = str(urlsplit(url).port)
     assert "another --port" in office.cli("mcp", "--http", "--port", taken, expect=2).err
     assert "no skill fits 'ad' yet; there are add" in office.cli("mcp", "--skill", "ad").err

@@ -186,7 +186,7 @@ def test_a_server_at_a_url_takes_a_secret_header_and_may_be_killed(tmp_path):
         with mesh_with(tmp_path, 1, url, "trio", headers=headers) as mesh, mesh.client() as client:
             check_a_kill_half_way(client, tmp_path, start)
             stack.close()
-            listener.shutdown(socket.SHUT_RDWR)
+            listener.close()
             with pytest.raises(TaskFailed, match="3 attempts: ServerUnavailable"):
                 client.call("about")
 

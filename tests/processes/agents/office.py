@@ -38,6 +38,12 @@ async def hold(ctx: Context, gate: str) -> str:
     return "let through"
 
 
+@agent.skill
+async def think(ctx: Context, tokens: int) -> None:
+    async with ctx.reserve(tokens=tokens):
+        ctx.spend(tokens=tokens)
+
+
 @agent.skill(timeout=600)
 def archive() -> None:
     pass
