@@ -3,6 +3,8 @@
 from pathlib import Path
 from typing import Any
 
+from mesh.cli.bounds import bounds_lines, latency
+
 DECISIONS = "decisions"
 """Where in the mesh folder certificates are kept."""
 FILE_DIGITS = 16
@@ -44,6 +46,7 @@ def task_lines(story: dict[str, Any]) -> list[str]:
         lines.append(f"  so far: {story['state']}{progress(story)}")
         if story.get("waits_for"):
             lines.append(f"  waits for {story['waits_for']}")
+    lines += [f"  {line}" for line in bounds_lines(story)]
     for breaker in story.get("breakers", ()):
         if breaker["state"] != "closed":
             lines.append(
@@ -128,7 +131,7 @@ def disks(count: int) -> str:
 
 def _ending(story: dict[str, Any]) -> str:
     if story["state"] == "done":
-        return f" by {story['producer']}" + _incomplete(story)
+        return (f" by {story['producer']}" if story["producer"] else "") + _incomplete(story)
     error = story["error"]
     by = f" by {story['cancelled_by']}" if story.get("cancelled_by") else ""
     return f"{by}: {error['kind']}: {error['message'].partition(chr(10))[0]}" if error else by
@@ -168,6 +171,7 @@ def spent(folder: Path, story: dict[str, Any]) -> dict[str, Any]:
     steps = costs.path(whole, lots, children)
     names = Names({entry.id: entry.name for entry in read_mesh(folder).peers})
     return {
+        **latency(story, found.tasks.values()),
         "whole_ms": costs.whole_us(whole) / 1000,
         "costs": {name: took / 1000 for name, took in costs.sums(steps).items()},
         "path": [

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from mesh.cli.bounds import bounds_lines, target_lines
 from mesh.cli.interrupts import on_interrupt, one_goes_on
 from mesh.cli.local_peers import (
     LISTED_LIMIT,
@@ -115,6 +116,10 @@ def task(
         where = f" at {row['peer']}" if row.get("peer") else ""
         print(line_of(f"{row['state']}, attempt {row['attempts']}{where}{progress(row)}"))
         print(line_of(f"kept by {row['custodian']}, on {disks(row.get('copies', 1))}"))
+        if row.get("waits_for"):
+            print(line_of(f"waits for {row['waits_for']}"))
+    for line in [] if as_json else bounds_lines(row):
+        say(line_of(line))  # a pipe gets the result alone
     if row["state"] in FAILURES:
         raise SystemExit(FAILED)
     if wait and row["state"] != "done":
@@ -184,6 +189,7 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
     """
     from mesh.client import Client
     from mesh.local.discovery import find_folder
+    from protocols.tasks.skills import target_of
 
     home = find_folder(folder)
     if ballot := ballot_of(home, task_id):
@@ -193,13 +199,17 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
         story = client.why(task_id)
         if story["custodian"] != client.home:
             story = _from_custodian(home, story)
+        name, _, version = story["skill"].partition("@")
+        skill = client.ask("skill", {"skill": name, "version": version})
+    story["target_ms"] = target_of(skill["input_schema"]) or None
     story.update(spent(home, story))
     if story.get("strategy") == "board":
         story["claims"] = _claims(home, story)
     if as_json:
         print_json(story)
         return
-    for line in [*task_lines(story), *spending_lines(story)]:
+    targets = [f"  {line}" for line in target_lines(story)]
+    for line in [*task_lines(story), *spending_lines(story), *targets]:
         print(line_of(line))
 
 

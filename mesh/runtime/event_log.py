@@ -50,6 +50,7 @@ from protocols.tasks.events import (
     TasksLeft,
     TasksListed,
     TasksSettled,
+    TasksTimed,
 )
 from protocols.voting.events import BallotDecided, PutInOrderDone
 
@@ -232,6 +233,7 @@ _BATCHES: dict[type[msgspec.Struct], str] = {
     AttemptsFailed: "attempts",
     TasksSettled: "settled",
     TasksLeft: "tasks",
+    TasksTimed: "tasks",
 }
 """The field of an event that names many tasks."""
 

@@ -19,11 +19,13 @@ from mesh.telemetry.stories import AttemptStory, LotStory, Ran, TaskStory
 RECORDING, QUEUEING, AUCTION = "recording", "queueing", "auction"
 SENDING, WAITING, HANDING, RUNNING = "sending", "waiting for a slot", "handing over", "running"
 RETURNING, PAUSING, ELSEWHERE = "returning", "pausing", "at its peer and on the way"
-PUT_AWAY = "put away"
+PUT_AWAY, DELAYED, LIMITED = "put away", "delayed", "waiting for a rate limit"
 STEPS = (
-    RECORDING, QUEUEING, AUCTION, SENDING, WAITING, HANDING, RUNNING, RETURNING, PAUSING,
-    PUT_AWAY, ELSEWHERE,
+    RECORDING, DELAYED, LIMITED, QUEUEING, AUCTION, SENDING, WAITING, HANDING, RUNNING, RETURNING,
+    PAUSING, PUT_AWAY, ELSEWHERE,
 )  # fmt: skip
+MAY_BE_HELD = (QUEUEING, AUCTION, RUNNING, PAUSING, PUT_AWAY, ELSEWHERE)
+"""Steps out of which a delay, and waits for rate limits, are cut."""
 WITHOUT_MEASURE = ("crashed", "timeout", "cancelled", "lost")
 DEPTH_LIMIT = 32
 ORDERLY_US = 2_000
@@ -91,14 +93,25 @@ class _Path:
         self._lots = lots
         self._children = children
         self._clock = 0
+        self._holds: dict[str, list[tuple[int, int, str]]] = {}
+        """By task: from where to where on the path it was held back, and by what; in order."""
 
     def _add(
         self, name: str, took: int, story: TaskStory, peer: str, number: int, depth: int
     ) -> None:
-        if took > 0:
-            step = Step(name, self._clock, took, story.task, story.skill, peer, number, depth)
-            self.steps.append(step)
-            self._clock += took
+        end = self._clock + took
+
+        def until(moment: int, what: str) -> None:
+            part = min(moment, end) - self._clock
+            if part > 0:
+                step = Step(what, self._clock, part, story.task, story.skill, peer, number, depth)
+                self.steps.append(step)
+                self._clock += part
+
+        for first, last, hold in self._holds[story.task] if name in MAY_BE_HELD else ():
+            until(first, name)
+            until(last, hold)
+        until(end, name)
 
     def task(self, story: TaskStory, at: int, depth: int) -> None:
         """All steps of one task, which begins `at` microseconds into the path."""
@@ -106,6 +119,11 @@ class _Path:
         home = story.custodian
         here = story.begin_us
         end = _end_of(story)
+        holds = [(here, story.not_before_us, DELAYED)]
+        holds += [(first, last, LIMITED) for first, last in sorted(story.limited)]
+        self._holds[story.task] = [
+            (at + first - here, at + last - here, hold) for first, last, hold in holds
+        ]
 
         def until(moment: int, name: str, number: int = 0) -> None:
             # A wall clock that was set back would make time that there never was.

@@ -112,6 +112,15 @@ def _settled(event: Event, names: Names) -> str:
     return f"{states}: {_tasks({'tasks': tasks, 'count': event['count']})}"
 
 
+def _timed(event: Event, names: Names) -> str:
+    rows = event["tasks"]
+    slowest = max(rows, key=lambda row: row["took_us"])
+    target = f" of {slowest['target_ms']} ms" if slowest["target_ms"] else ""
+    among = f", the slowest of {len(rows)}" if len(rows) > 1 else ""
+    took = f"{slowest['took_us'] / 1000:.1f} ms"
+    return f"{slowest['skill']}: {slowest['task']} took {took}{target}{among}"
+
+
 def _cleared(event: Event, names: Names) -> str:
     won = [
         f"{names.of(bid['bidder'])} {bid['slots_won']}" for bid in event["bids"] if bid["slots_won"]
@@ -149,6 +158,7 @@ _TOLD = {
     "tasks.attempts-ran": _ran,
     "tasks.attempts-failed": _failed,
     "tasks.settled": _settled,
+    "tasks.timed": _timed,
     "auction.lot-cleared": _cleared,
     "agent.log": _logged,
     "custody.known": _kept,

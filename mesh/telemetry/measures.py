@@ -5,6 +5,7 @@ from collections import deque
 
 import msgspec
 
+from mesh.telemetry import targets
 from mesh.telemetry.reading import LoggedEvent
 from mesh.telemetry.stories import MICROS, Stories, TaskStory
 
@@ -27,6 +28,8 @@ class Measures(msgspec.Struct):
     lots: int = 0
     lots_failed: int = 0
     warnings: int = 0
+    limited_s: float = 0.0
+    tallies: dict[str, targets.Tally] = {}
     classes: list[int] = msgspec.field(default_factory=lambda: [0] * (len(BOUNDS_S) + 1))
     seconds: float = 0.0
     latencies: deque[tuple[float, float]] = msgspec.field(
@@ -74,6 +77,10 @@ class Gauge:
                     for row in event["attempts"]:
                         _add(measures.failed, str(row["status"]), 1)
                         measures.retried += bool(row["retried"])
+                case targets.TIMED:
+                    targets.count(measures.tallies, entry)
+                case "tasks.limited":
+                    measures.limited_s += event["waited_ms"] / 1000
                 case "auction.lot-cleared":
                     measures.lots += 1
                 case "auction.lot-failed":

@@ -41,6 +41,7 @@ COUNTERS = (
     ("retried", "mesh_attempts_retried", "Of these, tried again.", ""),
     ("lots", "mesh_lots_cleared", "Auctions that a peer held.", ""),
     ("lots_failed", "mesh_lots_failed", "Auctions in which nobody took anything.", ""),
+    ("limited_s", "mesh_rate_limited_seconds", "What a peer's tasks waited for rate limits.", ""),
     ("warnings", "mesh_warnings", "Events that are warnings.", ""),
 )
 
@@ -101,6 +102,7 @@ class MeshCollector(Collector):
             measured = {entry.name: self._gauge.of(entry.name) for entry in peers}
             yield from _counters(measured)
             yield _latencies(measured)
+            yield from _targets(measured)
         with self._asking:
             yield from _states(self._folder, peers, self._spent)
 
@@ -130,6 +132,21 @@ def _latencies(measured: dict[str, Measures]) -> Metric:
             buckets.append(("+Inf" if bound == float("inf") else str(float(bound)), total))
         family.add_metric([peer], buckets, measures.seconds)
     return family
+
+
+def _targets(measured: dict[str, Measures]) -> Iterator[Metric]:
+    labels = ["peer", "skill"]
+    target = GaugeMetricFamily("mesh_target_seconds", "A skill's latency target.", labels=labels)
+    ended = CounterMetricFamily(
+        "mesh_target_tasks", "Tasks with a latency target that came to their end.", labels=labels
+    )
+    missed = CounterMetricFamily("mesh_target_missed", "Of these, too late.", labels=labels)
+    for peer, measures in measured.items():
+        for skill, tally in measures.tallies.items():
+            target.add_metric([peer, skill], tally.target_ms / 1000)
+            ended.add_metric([peer, skill], tally.ended)
+            missed.add_metric([peer, skill], tally.missed)
+    yield from (target, ended, missed)
 
 
 def _states(folder: Path, peers: list[PeerEntry], spent: dict[str, Spent]) -> Iterator[Metric]:

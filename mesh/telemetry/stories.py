@@ -16,6 +16,8 @@ from mesh.telemetry.reading import Event, LoggedEvent
 STORIES_LIMIT = 50_000
 """Tasks that are remembered; the oldest make room."""
 LOTS_LIMIT = 10_000
+WAITS_LIMIT = 1_000
+"""Waits of one task for rate limits that are remembered: the first."""
 PUT_AWAY = ("away", "anew")
 MICROS = 1_000_000
 TOLD = (b'"tasks.', b'"auction.lot-cleared"')
@@ -67,6 +69,13 @@ class TaskStory(msgspec.Struct):
     is_sampled: bool = True
     """Whether whoever began its trace wants spans of it."""
     tracestate: str = ""
+    not_before_us: int = 0
+    """The end of its delay."""
+    limited: list[tuple[int, int]] = []
+    """From when to when it waited for rate limits."""
+    target_ms: int = 0
+    took_us: int = 0
+    """What its custodian held against that target."""
 
     @property
     def begin_us(self) -> int:
@@ -187,6 +196,18 @@ class Stories:
                     last.ended_us = at
                     last.status = "ok" if row["state"] == "done" else row["state"]
 
+    def _timed(self, writer: str, at: int, event: Event) -> None:
+        for row in event["tasks"]:
+            story = self.tasks.get(row["task"])
+            if story is not None:
+                story.target_ms, story.took_us = int(row["target_ms"]), int(row["took_us"])
+                story.not_before_us = row["not_before_wall_ns"] // 1000
+
+    def _limited(self, writer: str, at: int, event: Event) -> None:
+        story = self.tasks.get(event["task"])
+        if story is not None and len(story.limited) < WAITS_LIMIT:
+            story.limited.append((at - int(event["waited_ms"]) * 1000, at))
+
     def _redriven(self, writer: str, at: int, event: Event) -> None:
         for task in event["tasks"]:
             story = self.tasks.get(task)
@@ -212,6 +233,8 @@ class Stories:
         "tasks.attempts-started": _started,
         "tasks.attempts-ran": _ran,
         "tasks.attempts-failed": _failed,
+        "tasks.limited": _limited,
+        "tasks.timed": _timed,
         "tasks.redriven": _redriven,
         "tasks.settled": _settled,
         "auction.lot-cleared": _cleared,
@@ -291,6 +314,8 @@ def from_view(view: Mapping[str, Any], logged: TaskStory | None) -> TaskStory:
         asked_us=asked,
         settled_us=_micros(view["settled"]),
         state=view["state"],
+        not_before_us=_micros(view.get("not_before")),
+        limited=[] if logged is None else logged.limited,
     )
     if logged is not None and logged.settled_us and story.settled_us:
         story.settled_us = max(story.settled_us, logged.settled_us)

@@ -20,6 +20,7 @@ from mesh.testing.executor import HandlerExecutor
 from mesh.testing.faults import Deaths, Faults
 from mesh.testing.invariants import Invariants
 from mesh.testing.recording import Recording
+from mesh.testing.targets import Targets
 from protocols.machine import SECOND_NS
 from simulations.world import World
 
@@ -78,6 +79,7 @@ class LocalMesh(Faults):
             raise ValueError("a test records, or it replays")
         self.seed = _seed() if seed is None else seed
         self._invariants = Invariants()
+        self._targets = Targets()
         self._patience = patience
         names = [f"peer-{index + 1}" for index in range(peers)]
         self._record = None if record is None else Recording(Path(record), [])
@@ -96,7 +98,7 @@ class LocalMesh(Faults):
             self.seed,
             peers,
             settings,
-            checkers=(*self._invariants.checkers(), deaths, Voters()),
+            checkers=(*self._invariants.checkers(), deaths, Voters(), self._targets),
             make_executor=partial(HandlerExecutor, self._agents),
         )
         super().__init__(world, deaths)
@@ -181,6 +183,19 @@ class LocalMesh(Faults):
             if isinstance(peer.workers, HandlerExecutor)
             and any(wanted in (None, key[1]) for key in peer.workers.handlings)
         ]
+
+    def assert_targets(self, run: Handle[Any] | None = None) -> None:
+        """Demands that tasks ended within their skills' ``target``, in virtual time.
+
+        Args:
+            run: is waited for, and judged with all below it; without it, all that has ended is.
+
+        Raises:
+            AssertionError: names those that were late; or none of them has a target.
+        """
+        if run is not None:
+            self.run_until(run)
+        self._targets.demand("" if run is None else run.id)
 
     # People.
 

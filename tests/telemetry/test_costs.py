@@ -13,7 +13,7 @@ from mesh.cli.stories import spending_lines, spent
 from mesh.cli.trace import drawn, trace
 from mesh.telemetry import costs, finding
 from mesh.telemetry.reading import LoggedEvent
-from mesh.telemetry.stories import AttemptStory, LotStory, Ran, Stories, TaskStory
+from mesh.telemetry.stories import WAITS_LIMIT, AttemptStory, LotStory, Ran, Stories, TaskStory
 from tests.telemetry import recorded
 
 MS = 1000
@@ -265,3 +265,25 @@ def test_a_dead_letter_that_was_redriven_ends_a_second_time() -> None:
     story = stories.tasks["t"]
     assert (story.state, story.settled_us, story.error) == ("done", 5_000_000, "")
     assert [attempt.status for attempt in story.attempts.values()] == ["dead", "ok"]
+
+
+def test_delays_and_rate_limits_are_apart_from_work_and_from_waiting_for_a_slot() -> None:
+    story = task("a", 100, 200, attempt(150, 200, ran(200, 10, 40, 40)))
+    story.not_before_us = 120 * MS
+    story.limited = [(120 * MS, 145 * MS), (175 * MS, 190 * MS), (170 * MS, 180 * MS)]
+    assert costs.sums(costs.path(story, {}, {})) == {
+        "delayed": 20 * MS,
+        "waiting for a rate limit": 45 * MS,  # two at once count once
+        "queueing": 5 * MS,
+        "waiting for a slot": 10 * MS,
+        "running": 20 * MS,
+    }
+
+
+def test_so_many_waits_of_a_task_are_remembered() -> None:
+    stories = Stories()
+    stories.tasks["a"] = task("a", 100, 200)
+    event = {"event": "tasks.limited", "task": "a", "waited_ms": 5}
+    for _ in range(WAITS_LIMIT + 1):
+        stories.take(LoggedEvent(time=1.0, writer="home", level="info", event=event))
+    assert stories.tasks["a"].limited == [(995 * MS, 1000 * MS)] * WAITS_LIMIT

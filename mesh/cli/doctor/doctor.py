@@ -47,6 +47,7 @@ def examine(at: Path | None) -> Iterator[Finding]:
     from mesh.cli.doctor import folder as folder_checks
     from mesh.cli.doctor import machine as machine_checks
     from mesh.cli.doctor import peers as peer_checks
+    from mesh.cli.doctor import targets as target_checks
     from mesh.local.discovery import find_folder
     from mesh.local.errors import NoPeer
     from mesh.storage.folder import MeshFolder
@@ -67,6 +68,7 @@ def examine(at: Path | None) -> Iterator[Finding]:
     yield from machine_checks.look(path, _size_of(peers), not peer_checks.elsewhere(peers))
     yield from folder_checks.look(folder)
     yield from peer_checks.look(folder, peers)
+    yield from target_checks.look(path)
 
 
 def _size_of(peers: list[Any]) -> int:

@@ -1,0 +1,89 @@
+"""What `mesh task` and `mesh why` tell of a task's bounds: budget, limits, delay, cache, target.
+
+Peers of earlier releases tell none of it.
+"""
+
+import time
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from mesh.telemetry.stories import TaskStory
+
+ROWS_SHOWN = 10
+"""Of skills that spent, and of tasks that were late."""
+
+
+def bounds_lines(task: Mapping[str, Any]) -> list[str]:
+    """What held a task back and what it spent; nothing for one without bounds, tokens or money."""
+    lines = []
+    if task.get("not_before"):
+        when = datetime.fromtimestamp(task["not_before"], UTC).astimezone()
+        what = "fires next at" if task.get("schedule") else "delayed until"
+        lines.append(f"{what} {when:%Y-%m-%d %H:%M:%S %Z}")
+    if task.get("limited_ms"):
+        lines.append(f"waited {task['limited_ms'] / 1000:.3f} s for rate limits")
+    if task.get("cached"):
+        lines.append("from the cache: an equal task had this result")
+    spent, budget = task.get("spent") or {}, task.get("budget") or {}
+    if budget:
+        whose = f" (principal {task['principal']})" if task.get("principal") else ""
+        lines.append(f"budget: {_amounts(budget)}{whose}")
+    if budget or spent.get("tokens") or spent.get("usd"):
+        lines.append(f"spent: {_spent(spent)}")
+        lines += _by_skill(task["spent_by"])
+    return lines
+
+
+def _by_skill(spent_by: Mapping[str, Mapping[str, float]]) -> list[str]:
+    if len(spent_by) < 2:
+        return []
+    units = ("usd", "tokens", "calls")
+    dearest = sorted(spent_by, key=lambda skill: [-spent_by[skill][unit] for unit in units])
+    return _first([f"{skill}: {_spent(spent_by[skill])}" for skill in dearest])
+
+
+def _spent(amounts: Mapping[str, float]) -> str:
+    return _amounts({unit: amount for unit, amount in amounts.items() if amount}) or "nothing"
+
+
+def _amounts(amounts: Mapping[str, float]) -> str:
+    return ", ".join(
+        f"{amount:,.6f}".rstrip("0").rstrip(".") + " " + (unit.rstrip("s") if amount == 1 else unit)
+        for unit, amount in amounts.items()
+    )
+
+
+def _first(rows: list[str]) -> list[str]:
+    more = [f"… ({len(rows) - ROWS_SHOWN} more; --json has all)"] if rows[ROWS_SHOWN:] else []
+    return [f"  {row}" for row in [*rows[:ROWS_SHOWN], *more]]
+
+
+def latency(task: Mapping[str, Any], family: Iterable["TaskStory"]) -> dict[str, Any]:
+    """How long a task took or has taken, its delay aside, and which below it were late."""
+    begin = max(task.get(key) or 0 for key in ("accepted", "redriven", "not_before"))
+    late = [
+        {"task": each.task, "skill": each.skill, "target_ms": each.target_ms,
+         "latency_ms": each.took_us / 1000}
+        for each in sorted(family, key=lambda each: -each.took_us)
+        if each.task != task["task"] and 0 < each.target_ms * 1000 < each.took_us
+    ]  # fmt: skip
+    took_s = max(0, (task["settled"] or time.time()) - begin)
+    return {"latency_ms": round(took_s * 1000, 3), "late": late}
+
+
+def target_lines(story: Mapping[str, Any]) -> list[str]:
+    """Whether a task has met its skill's target, and which below it have not."""
+    lines = []
+    if story["target_ms"]:
+        verdict = "missed" if story["latency_ms"] > story["target_ms"] else "met"
+        lines.append(f"target {verdict}: {_against(story)}{'' if story['settled'] else ' so far'}")
+    if story["late"]:
+        lines.append("targets missed below it:")
+        lines += _first([f"{row['skill']} {row['task']}: {_against(row)}" for row in story["late"]])
+    return lines
+
+
+def _against(row: Mapping[str, Any]) -> str:
+    return f"{row['latency_ms'] / 1000:.3f} s of {row['target_ms'] / 1000:g} s"
