@@ -47,7 +47,7 @@ async def outcome_of(
     failures = 0
     while True:
         try:
-            return _noted(await run(), write)
+            return noted_value(await run(), write)
         except Exception as error:  # kept, and raised again in every replay
             if isinstance(error, Timeout) and not options.repeatable:
                 raise
@@ -64,7 +64,8 @@ async def outcome_of(
         await pause(seconds)
 
 
-def _noted(value: Any, write: WriteOutput) -> Noted:
+def noted_value(value: Any, write: WriteOutput) -> Noted:
+    """The end of a function that returned; a failure where its value may not be kept."""
     try:
         raw = write(value)
     except InvalidOutput as error:

@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from functools import partial
 from heapq import heapify, heappop, heappush
 from itertools import count
+from threading import get_ident
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 import msgspec
@@ -33,7 +34,7 @@ from mesh.agent.notes import (
     refused,
 )  # fmt: skip
 from mesh.agent.outcome import Cancelled, WorkflowChanged
-from mesh.agent.places import BRANCH, STEP, Branch, branch_of, keyed
+from mesh.agent.places import BRANCH, LANE, STEP, Branch, branch_of, keyed
 from mesh.local.errors import Refused
 from mesh.local.messages import NIL, KeptStep, LocalJob, SettledTask
 
@@ -132,6 +133,8 @@ class Journal:
         """How many branches wait, by how long it may take."""
         self._will_look = False
         self._will_park = False
+        self.thread = get_ident()
+        """That of its loop."""
         self.awaited: list[str] = []
         """The places that it waits for, once it is put away."""
         self.changed: WorkflowChanged | None = None
@@ -157,13 +160,40 @@ class Journal:
 
     @property
     def branch(self) -> Branch:
+        """Where steps are counted here: the branch that asks, or the lane that it is in."""
+        branch, lane = self.asking, LANE.get()
+        return lane[1]() if lane is not None and lane[0] is branch else branch
+
+    @property
+    def asking(self) -> Branch:
         """The branch that asks, also where it does so from a task that it started by itself."""
         return self._current or BRANCH.get() or self._root
 
+    @contextmanager
+    def in_lane(self, find: Callable[[], Branch]) -> Iterator[None]:
+        """Steps stand in the lane that `find` gives, also those of tasks that are started here."""
+        self._check_open("a framework's step")
+        reset = LANE.set((self.asking, find))
+        try:
+            yield
+        finally:
+            LANE.reset(reset)
+
     @property
     def is_catching_up(self) -> bool:
-        """Whether what is said here was said by an earlier attempt: its next step was begun."""
-        return bool(self._begun) and not STEP.get() and self.branch.following in self._begun
+        """Whether what is said here was said by an earlier attempt: its next step was begun.
+
+        After the last step of a branch, that is the next one of the branch that opened it.
+        """
+        if not self._begun or STEP.get():
+            return False
+        branch = self.branch
+        while branch.following not in self._begun:
+            is_new = branch.count and f"{branch.place}{branch.count}" not in self._begun
+            if is_new or branch.parent is None:
+                return False
+            branch = branch.parent
+        return True
 
     @contextmanager
     def step(self, what: str, key: str = "") -> Iterator[str]:
@@ -556,7 +586,7 @@ class Journal:
 
     def _waits(self) -> list[Wait] | None:
         """What the branches wait for, if that is steps alone."""
-        waits = [branch.waits for branch in (self._root, *self._branches)]
+        waits = [branch.waits for branch in (self._root, *self._branches) if not branch.blocked]
         if None in waits:
             return None
         found = [wait for wait in waits if wait.patience != "branches"]

@@ -29,7 +29,7 @@ from mesh.agent.notes import (
     refused,
 )  # fmt: skip
 from mesh.agent.outcome import GoOn, OutcomeUnknown, StepFailed, Unanswered
-from mesh.agent.places import STEP
+from mesh.agent.places import LANE, STEP
 from mesh.agent.questions import NOTHING, body_of, question_of
 from mesh.agent.shared import Asking, Shared
 from mesh.agent.signature import returned_by
@@ -265,9 +265,11 @@ class Steps(Shared):
     def idempotency_key(self) -> str:
         """The same for every attempt at this task: pass it to services that take one.
 
-        In a function that is a step it names the step.
+        In a function that is a step it names the step, in a framework's tool or node that call.
         """
         place = STEP.get()
+        if not place and self._journal is not None and LANE.get() is not None:
+            place = self._journal.branch.place.removesuffix(".")
         return self._key_of(place) if place else self.task
 
     def _key_of(self, place: str) -> str:
@@ -424,6 +426,11 @@ class Steps(Shared):
 
     def _wall(self) -> float:
         return time.time()
+
+
+def journal_of(context: Steps | None) -> Journal | None:
+    """For integrations: the journal that takes steps here; None in plain skills and in steps."""
+    return None if context is None or STEP.get() else context._journal  # noqa: SLF001
 
 
 async def _in_thread(call: Callable[[], Any]) -> Any:

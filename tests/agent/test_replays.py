@@ -95,3 +95,18 @@ def places(asked: list[Any]) -> Iterator[str]:
             yield message.place
         elif isinstance(message, Submit):
             yield from message.places
+
+
+async def test_the_end_of_a_branch_says_nothing_again_once_the_handler_had_gone_on() -> None:
+    async def branch(ctx: Context, name: str) -> None:
+        await ctx.now()
+        ctx.log(name)
+
+    async def handler(ctx: Context) -> None:
+        await ctx.gather(branch(ctx, "a"), ctx.gather(branch(ctx, "b")))
+        await ctx.now()
+
+    custody = Custody(handler)
+    await custody.value()
+    await custody.value()
+    assert sorted(custody.told) == ["a", "b"]
