@@ -4,13 +4,17 @@ Nothing is imported for it; an object counts by the methods that it has. One tha
 whole input as its first parameter (``invoke(input)``, ``kickoff(inputs)``, ``run(data)``) is
 handed the skill's inputs as one dict; others are called by keyword. The schema comes from type
 hints where they say something that travels, else anything is taken.
+
+What an integration makes durable becomes a workflow, whose handler is that integration's.
 """
 
 import dataclasses
 import functools
 import inspect
+import sys
 import typing
 from collections.abc import Callable
+from importlib import import_module
 from typing import Any
 
 import msgspec
@@ -27,6 +31,9 @@ WHOLE = frozenset({"input", "inputs", "data", "state"})
 """Names of a first parameter that takes the whole input."""
 TO_PLAIN = ("to_dict", "dict", "_asdict", "tolist")
 """Methods that make a framework's objects plain, after pydantic's ``model_dump``."""
+
+OPTED_IN = ("mesh.integrations.pydantic_ai", "mesh.integrations.langgraph")
+"""Integrations of which a durable thing holds an object, so that they are imported already."""
 
 Parameters = list[inspect.Parameter]
 
@@ -46,6 +53,11 @@ def handler_of(thing: Any, name: str, *, loop: str, method: str, argument: str) 
     """
     if inspect.isclass(thing):
         raise TypeError(f"skill {name}: {thing.__name__} is a class: add an object of it")
+    durable = None if method else _durable_call(thing)
+    if durable is not None:
+        if loop != "asyncio":
+            raise TypeError(f"skill {name}: its framework needs asyncio: leave out loop={loop!r}")
+        return _workflow_of(durable, name, argument)
     call, is_foreign = _callable_of(thing, loop, method)
     if inspect.isfunction(call) and not argument:
         return call
@@ -79,6 +91,28 @@ def description_of(thing: Any) -> str | None:
         return None
     described = getattr(thing, "description", None)
     return described if isinstance(described, str) else ""
+
+
+def _durable_call(thing: Any) -> Callable[[Any], Any] | None:
+    """The coroutine function by which an integration runs a thing in a workflow, if one does."""
+    # By name: integrations stand on agents, and are installed apart from them.
+    names = [name for name in OPTED_IN if name in sys.modules]
+    is_of_sdk = any(kind.__module__ == "agents.agent" for kind in type(thing).__mro__)
+    runs_itself = callable(thing) or any(hasattr(thing, name) for name in (*COROUTINES, *PLAIN))
+    if is_of_sdk and not runs_itself:
+        names.append("mesh.integrations.openai_agents")
+    return next(filter(None, (import_module(name).durable_call(thing) for name in names)), None)
+
+
+def _workflow_of(call: Callable[[Any], Any], name: str, argument: str) -> Any:
+    (first,) = inspect.signature(call).parameters.values()
+    if first.name not in WHOLE:
+        argument = argument or first.name
+    handler = _taking_all(call, name, first, _hints(call), argument)
+    context = inspect.Parameter("ctx", inspect.Parameter.POSITIONAL_ONLY, annotation=Context)
+    _sign(handler, [context, *handler.__signature__.parameters.values()], Any)
+    handler.__mesh_workflow__ = True
+    return handler
 
 
 def _callable_of(thing: Any, loop: str, method: str) -> tuple[Callable[..., Any], bool]:

@@ -1,0 +1,153 @@
+"""A framework's request to a model, within the budget of the running task.
+
+The most that it can cost is reserved before it is sent, and what the provider reports is spent
+afterwards. Where the provider reports nothing, all that was reserved is spent.
+"""
+
+import math
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+
+from genai_prices import Usage, calc_price
+
+from mesh.agent import Context, Refused
+from mesh.agent.places import STEP
+from mesh.integrations.durable.failures import status_of
+from mesh.models.bounds import answer_bound
+
+MILLION = 1_000_000
+_prices: dict[str, tuple[float, float]] = {}
+
+
+def set_price(model: str, *, input: float, output: float) -> None:
+    """Says what a model costs, in US dollars a million tokens; it goes before the list price.
+
+    Raises:
+        ValueError: a price is negative or not finite.
+    """
+    if not all(0 <= price < math.inf for price in (input, output)):
+        raise ValueError(f"prices are finite and not negative; those of {model}: {input}, {output}")
+    _prices[model] = (input, output)
+
+
+def is_limited(ctx: Context) -> bool:
+    """Whether a budget applies that requests draw from."""
+    return "tokens" in ctx.budget or "usd" in ctx.budget
+
+
+@contextmanager
+def _no_replay() -> Iterator[None]:
+    """A request that is no step, such as a stream, is sent again in a replay, and costs again."""
+    reset = STEP.set(STEP.get() or "request")
+    try:
+        yield
+    finally:
+        STEP.reset(reset)
+
+
+class Meter:
+    """One request.
+
+    Args:
+        ctx: of the task that pays.
+        model: its name, by which its price is found.
+        provider: who serves it, as genai-prices has them; "" where that is not known.
+        prompt: gives the most tokens that the prompt can have.
+        max_tokens: the user's limit of an answer, if any.
+        answers: how many answers are asked for.
+
+    Attributes:
+        cap: the ``max_tokens`` that the request has to be given; None where it needs none.
+
+    Raises:
+        Refused: a budget of money applies, and the model's price is not known.
+    """
+
+    def __init__(
+        self,
+        ctx: Context,
+        model: str,
+        provider: str,
+        prompt: Callable[[], int],
+        max_tokens: int | None,
+        answers: int = 1,
+    ) -> None:
+        self._ctx, self._model, self._provider = ctx, model, provider
+        self._most_tokens, self._most_usd = 0, 0.0
+        self.cap: int | None = None
+        if not is_limited(ctx):
+            return
+        usd_per_token = self._usd(Usage(input_tokens=0, output_tokens=1))
+        if usd_per_token is None and "usd" in ctx.budget:
+            raise Refused(
+                "UnknownPrice",
+                f"a budget in usd applies, and the price of {model} is not known: call "
+                f"`{__name__}.set_price({model!r}, input=…, output=…)`, or limit tokens instead",
+            )
+        if max_tokens is None or max_tokens <= 0:
+            max_tokens = self.cap = answer_bound(ctx.budget, usd_per_token or 0)
+        read, written = prompt(), max_tokens * answers
+        self._most_tokens = read + written
+        # Some providers charge more for a prompt that they write to their cache.
+        self._most_usd = max(
+            self._usd(Usage(input_tokens=read, output_tokens=written, cache_write_tokens=each)) or 0
+            for each in (0, read)
+        )
+
+    @asynccontextmanager
+    async def reserved(self) -> AsyncIterator[None]:
+        """The request is sent within it, and `spend` called.
+
+        Raises:
+            BudgetExceeded: the budget does not cover it.
+        """
+        async with AsyncExitStack() as stack:
+            with _no_replay():
+                reservation = self._ctx.reserve(tokens=self._most_tokens, usd=self._most_usd)
+                await stack.enter_async_context(reservation)
+            with self._settling():
+                yield
+
+    @contextmanager
+    def reserved_sync(self) -> Iterator[None]:
+        """`reserved`, for threads."""
+        with self._ctx.reserve(tokens=self._most_tokens, usd=self._most_usd), self._settling():
+            yield
+
+    def spend(self, read: int, written: int, cache_read: int = 0, cache_write: int = 0) -> None:
+        """Spends what the provider reported; tokens of its cache are part of those read."""
+        if not read + written:
+            self._pay(tokens=self._most_tokens, usd=self._most_usd)
+            return
+        cache_read = min(cache_read, read)
+        usage = Usage(
+            input_tokens=read,
+            output_tokens=written,
+            cache_read_tokens=cache_read,
+            cache_write_tokens=min(cache_write, read - cache_read),
+        )
+        self._pay(tokens=read + written, usd=self._usd(usage) or 0)
+
+    def _pay(self, tokens: int, usd: float) -> None:
+        with _no_replay():
+            self._ctx.spend(tokens=tokens, usd=usd)
+
+    @contextmanager
+    def _settling(self) -> Iterator[None]:
+        try:
+            yield
+        except Exception as error:
+            status = status_of(error)
+            if status in (503, 529) or (400 <= status < 500 and status != 408):
+                self._pay(tokens=0, usd=0)  # the provider turned it away
+            raise
+
+    def _usd(self, usage: Usage) -> float | None:
+        if self._model in _prices:
+            read, written = _prices[self._model]
+            total = read * int(usage.input_tokens or 0) + written * int(usage.output_tokens or 0)
+            return total / MILLION
+        for provider in dict.fromkeys((self._provider or None, None)):
+            with suppress(LookupError):
+                return float(calc_price(usage, self._model, provider_id=provider).total_price)
+        return None

@@ -1,0 +1,239 @@
+"""A checkpointer on the journal of the running workflow.
+
+Each change is a step, in one numbered log a run. An attempt begins by applying the log to
+LangGraph's own saver in memory, which answers all reads.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, TypeVar
+
+from langchain_core.runnables import RunnableConfig
+from langgraph.checkpoint.base import (
+    BaseCheckpointSaver,
+    ChannelVersions,
+    Checkpoint,
+    CheckpointMetadata,
+    CheckpointTuple,
+    get_checkpoint_metadata,
+)
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.checkpoint.serde.types import INTERRUPT, RESUME
+from langgraph.types import Interrupt
+
+from mesh.agent import Refused
+from mesh.agent.notes import DONE, NOTE
+from mesh.integrations.durable import units
+from mesh.integrations.langgraph.records import StrictSerializer, Types
+from mesh.local.values import decode_value
+
+T = TypeVar("T")
+LABEL = "checkpoint"
+
+
+class Log:
+    """The checkpoints of one run.
+
+    Attributes:
+        memory: what the changes so far have come to.
+        latest: the newest checkpoint by thread and namespace. Ids do not tell: they follow the
+            clock, and a run moves between hosts.
+        resumed: the interrupts whose answers their nodes have taken.
+    """
+
+    def __init__(self, serde: StrictSerializer) -> None:
+        self.serde = serde
+        self.memory = InMemorySaver(serde=serde)
+        self.latest: dict[str, dict[str, str]] = {}
+        self.resumed: set[str] = set()
+        self._interrupts: dict[str, set[str]] = {}
+        _, self._journal = units.workflow()
+        self._lane = self._journal.branch.lane(LABEL)
+        self._loop = asyncio.get_running_loop()
+        self._lock = asyncio.Lock()
+        while step := self._journal.recorded(self._lane.following, NOTE, LABEL):
+            self._apply(decode_value(step.value))
+
+    async def append(self, *change: Any) -> None:
+        """Has a change kept, and applies it.
+
+        Raises:
+            Refused: it is too large, or holds a secret or a type that is not allowed.
+        """
+        record = self.serde.dump(list(change))
+        noted = units.noted_plain(record)
+        if noted.state != DONE:
+            raise Refused(noted.error_kind, f"a checkpoint is not kept: {noted.error_message}")
+        async with self._lock:
+            found = None
+            while found != record:  # a write that was cancelled may have taken the place
+                step = await self._journal.keep(self._lane.following, NOTE, LABEL, noted.body())
+                found = decode_value(step.value)
+                self._apply(found)
+
+    def from_thread(self, work: Coroutine[Any, Any, T]) -> T:
+        """Runs a coroutine on the workflow's loop, for a node that is a plain function.
+
+        Raises:
+            Refused: this is a loop's thread.
+        """
+        if is_on_loop():
+            work.close()
+            raise blocking()
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
+
+    def _apply(self, record: str) -> None:
+        match self.serde.load(record):
+            case ["put", where, checkpoint, metadata, versions]:
+                self.memory.put({"configurable": where}, checkpoint, metadata, versions)
+                thread = self.latest.setdefault(where["thread_id"], {})
+                thread[where["checkpoint_ns"]] = checkpoint["id"]
+            case ["writes", where, writes, task, path]:
+                self.memory.put_writes({"configurable": where}, writes, task, path)
+                self._note_interrupts(task, dict(writes))
+            case ["delete", thread_id]:
+                self.memory.delete_thread(thread_id)
+                self.latest.pop(thread_id, None)
+            case _:
+                raise Refused("InvalidStep", f"step {self._lane.following} is no checkpoint")
+        self._lane.count += 1
+
+    def _note_interrupts(self, task: str, writes: dict[str, Any]) -> None:
+        if RESUME in writes:
+            self.resumed |= self._interrupts.pop(task, set())
+        if isinstance(raised := writes.get(INTERRUPT), list):
+            self._interrupts[task] = {each.id for each in raised if isinstance(each, Interrupt)}
+            self.resumed -= self._interrupts[task]
+
+
+LOG: ContextVar[Log | None] = ContextVar("mesh_checkpoints", default=None)
+"""Of the graph that runs here."""
+
+
+class MeshSaver(BaseCheckpointSaver[str]):
+    """Keeps a graph's checkpoints as steps of the workflow that runs it.
+
+    Args:
+        types: classes that checkpoints may hold besides those that the graph's schemas name.
+    """
+
+    def __init__(self, *, types: Types = ()) -> None:
+        self._types = tuple(types)
+        super().__init__(serde=StrictSerializer(self._types))
+
+    @contextmanager
+    def opened(self, types: Types = ()) -> Iterator[Log]:
+        """For `run_graph`: within it, this saver reads and writes a log of the running workflow."""
+        log = Log(StrictSerializer([*self._types, *types]))
+        reset = LOG.set(log)
+        try:
+            yield log
+        finally:
+            LOG.reset(reset)
+
+    async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
+        """The checkpoint that is named, or else the newest."""
+        log, where = _log(), _where(config)
+        if not where["checkpoint_id"]:
+            thread = log.latest.get(where["thread_id"], {})
+            where["checkpoint_id"] = thread.get(where["checkpoint_ns"])
+        return log.memory.get_tuple({"configurable": where})
+
+    async def alist(
+        self, config: RunnableConfig | None, **which: Any
+    ) -> AsyncIterator[CheckpointTuple]:
+        """Checkpoints, the newest first; by ``filter``, ``before`` and ``limit``."""
+        for each in tuple(_log().memory.list(config, **which)):
+            yield each
+
+    async def aput(
+        self,
+        config: RunnableConfig,
+        checkpoint: Checkpoint,
+        metadata: CheckpointMetadata,
+        new_versions: ChannelVersions,
+    ) -> RunnableConfig:
+        """Keeps a checkpoint, with the channels that have changed."""
+        values, where = checkpoint["channel_values"], _where(config)
+        changed = {name: values[name] for name in new_versions if name in values}
+        metadata = get_checkpoint_metadata(config, metadata)
+        await _log().append(
+            "put", where, {**checkpoint, "channel_values": changed}, metadata, new_versions
+        )
+        return {"configurable": {**where, "checkpoint_id": checkpoint["id"]}}
+
+    async def aput_writes(
+        self,
+        config: RunnableConfig,
+        writes: Sequence[tuple[str, Any]],
+        task_id: str,
+        task_path: str = "",
+    ) -> None:
+        """Keeps what a node wrote."""
+        await _log().append("writes", _where(config), list(writes), task_id, task_path)
+
+    async def adelete_thread(self, thread_id: str) -> None:
+        """Forgets a thread. Its steps stay on record as long as the run."""
+        await _log().append("delete", thread_id)
+
+    def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
+        """`aget_tuple`, for a subgraph that a plain node invokes."""
+        return _log().from_thread(self.aget_tuple(config))
+
+    def put(self, *args: Any, **kwargs: Any) -> RunnableConfig:
+        """`aput`, for a subgraph that a plain node invokes."""
+        return _log().from_thread(self.aput(*args, **kwargs))
+
+    def put_writes(
+        self,
+        config: RunnableConfig,
+        writes: Sequence[tuple[str, Any]],
+        task_id: str,
+        task_path: str = "",
+    ) -> None:
+        """`aput_writes`, for a subgraph that a plain node invokes."""
+        _log().from_thread(self.aput_writes(config, writes, task_id, task_path))
+
+    def get_next_version(self, current: str | None, channel: None) -> str:
+        """The version of a channel that has changed."""
+        return _log().memory.get_next_version(current, channel)
+
+
+def is_on_loop() -> bool:
+    """Whether this thread runs a loop, and so may not wait."""
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+def blocking() -> Refused:
+    """The error of a plain call that would wait for the loop that it holds up."""
+    return Refused(
+        "Blocking",
+        "`invoke` or `stream` in a coroutine holds up the loop that it has to wait for: use "
+        "`ainvoke` or `astream`, or make the node a plain function",
+    )
+
+
+def _log() -> Log:
+    log = LOG.get()
+    if log is None:
+        raise Refused(
+            "NoWorkflow",
+            "a graph with a MeshSaver keeps its checkpoints in a workflow: give it to "
+            "`agent.add`, or `await run_graph(graph, input)` in an `@agent.workflow`",
+        )
+    return log
+
+
+def _where(config: RunnableConfig) -> dict[str, Any]:
+    given = config["configurable"]
+    return {
+        "thread_id": given["thread_id"],
+        "checkpoint_ns": given.get("checkpoint_ns", ""),
+        "checkpoint_id": given.get("checkpoint_id"),
+    }

@@ -1,0 +1,8 @@
+"""Agents of OpenAI's Agents SDK, made durable: see docs/how-to/frameworks.md."""
+
+from mesh.integrations.durable.extras import needs_extra
+
+with needs_extra("openai-agents"):
+    from mesh.integrations.openai_agents.running import durable_call, run_agent
+
+__all__ = ["durable_call", "run_agent"]

@@ -1,0 +1,84 @@
+"""Runs an agent of the SDK in a workflow, and asks people wherever it stops for approval.
+
+The SDK has no interface for durable engines: its hooks can watch a request or a tool call, but
+not answer it. So the two internal functions by which its run loop finds models and calls tools
+are wrapped, and the extra names the versions that have them. That reaches handoffs, agents as
+tools, guardrails and the tools of MCP servers, without copies of the user's agents.
+"""
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from agents import Agent, Runner, RunResult, ToolApprovalItem, TResponseInputItem
+from agents.run_internal import run_loop, tool_execution
+from pydantic_core import to_json
+
+from mesh.agent import Refused
+from mesh.integrations.durable import units
+from mesh.integrations.durable.approvals import ToolCall, approved
+from mesh.integrations.openai_agents.models import find_model
+from mesh.integrations.openai_agents.tools import call_tool
+
+for _module, _name, _wrapper in (
+    (run_loop, "get_model", find_model),
+    (tool_execution, "_invoke_function_tool_with_metadata", call_tool),
+):
+    if not hasattr(_module, _name):
+        raise ImportError(f"this version of openai-agents has no {_module.__name__}.{_name}")
+    setattr(_module, _name, _wrapper)
+
+
+async def run_agent(
+    agent: Agent[Any], input: str | list[TResponseInputItem], *, who: str = "", **how: Any
+) -> RunResult:
+    """`Runner.run` in a workflow: model requests and tool calls are steps, approvals questions.
+
+    Args:
+        agent: the one that begins.
+        input: a prompt, or the items of a conversation.
+        who: the role that a peer must have to approve a tool call.
+        **how: as for `Runner.run`: ``context``, ``max_turns``, ``run_config`` and so on.
+
+    Raises:
+        Refused: this is not in a workflow, or a session is given.
+    """
+    if how.get("session") is not None:
+        raise Refused(
+            "NotDurable",
+            "each replay would add its items to the session again: pass the conversation as "
+            "input, such as `result.to_input_list()`",
+        )
+
+    async def first_input() -> Any:
+        return input
+
+    with units.run(agent.name, repr(input)):
+        # Requests go by their first item, which has to be the same in each replay.
+        given = await units.kept(f"{agent.name}.input", "", first_input)
+        result = await Runner.run(agent, given, **how)
+        how.pop("context", None)  # the state has it
+        while items := result.interruptions:
+            answers = await approved([_call_of(item) for item in items], who)
+            state = result.to_state()
+            for item, is_allowed in zip(items, answers, strict=True):
+                if is_allowed:
+                    state.approve(item)
+                else:
+                    state.reject(item)
+            result = await Runner.run(agent, state, **how)
+        return result
+
+
+def durable_call(thing: Any) -> Callable[[str], Awaitable[Any]] | None:
+    """For `Agent.add`: what runs an agent of the SDK; None for other things."""
+
+    async def call(prompt: str) -> Any:
+        return (await run_agent(thing, prompt)).final_output
+
+    return call if isinstance(thing, Agent) else None
+
+
+def _call_of(item: ToolApprovalItem) -> ToolCall:
+    # Calls of shells and patches have no arguments, but an action.
+    arguments = item.arguments or to_json(item.raw_item, fallback=str).decode()
+    return ToolCall(item.agent.name, item.name or "a tool", item.call_id or "", arguments)

@@ -1,0 +1,212 @@
+"""A durable engine for `pydantic_ai.durable_exec`: its operations are steps of the workflow."""
+
+import json
+from collections.abc import Awaitable, Callable, Mapping
+from contextvars import ContextVar
+from typing import Any
+
+from pydantic_ai import (
+    AgentRunResult,
+    DeferredToolRequests,
+    DeferredToolResults,
+    RunContext,
+    ToolCallPart,
+    ToolDefinition,
+    UserError,
+)
+from pydantic_ai.agent import AbstractAgent, EventStreamHandler
+from pydantic_ai.capabilities import ValidatedToolArgs, WrapRunHandler, WrapToolExecuteHandler
+from pydantic_ai.durable_exec import (
+    JSON_CODEC,
+    BaseDurabilityCapability,
+    DurabilityEngineSpec,
+    DurableOperationId,
+    JournalCallableOperationBackend,
+    ModelRequestId,
+    RoleBasedOperationConfig,
+    conversation_id_from_run_id,
+    record_durable_unit,
+    replay_scope,
+)
+from pydantic_ai.models import Model
+from pydantic_ai.tools import AgentDepsT
+
+from mesh.agent import WorkflowChanged, current_context
+from mesh.agent.functions import RETRIES
+from mesh.agent.places import Branch
+from mesh.integrations.durable import units
+from mesh.integrations.durable.approvals import ToolCall, approved
+from mesh.integrations.pydantic_ai.models import as_json, metered
+
+_RUN: ContextVar[Branch | None] = ContextVar("mesh_pydantic_ai_run", default=None)
+"""The lane of the run here, unless that is within another."""
+
+
+class MeshDurability(BaseDurabilityCapability[AgentDepsT]):
+    """Makes an agent's model requests and tool calls steps, and its approvals questions.
+
+    In a plain skill it only draws from the budget; outside handlers it does nothing.
+
+    Args:
+        name: what its steps are called by; the agent's name otherwise.
+        models: by id, model objects that runs use besides the agent's own.
+        event_stream_handler: is given the events of each run, within steps.
+        retries: how often a model request is sent again after an error that may pass.
+        who: the role that a peer must have to approve a tool call.
+    """
+
+    engine_spec = DurabilityEngineSpec(
+        engine_name="stigmesh",
+        durable_unit_noun="step",
+        durable_container_noun="workflow",
+        codec=JSON_CODEC,
+        serialization_failure=lambda error: UserError(f"a step's value must be JSON: {error}"),
+        toolset_lifecycles={
+            "function": "enter-always",
+            "mcp": "enter-in-durable-unit",
+            "dynamic": "enter-never",
+        },
+        unsupported_runtime_toolset_kinds=frozenset({"function", "mcp", "dynamic"}),
+        nondeterminism_error_types=(WorkflowChanged,),
+    )
+
+    def __init__(
+        self,
+        *,
+        name: str | None = None,
+        models: Mapping[str, Model] | None = None,
+        event_stream_handler: EventStreamHandler[AgentDepsT] | None = None,
+        retries: int = RETRIES,
+        who: str = "",
+    ) -> None:
+        super().__init__(name=name, models=models, event_stream_handler=event_stream_handler)
+        self._retries = retries
+        self._who = who
+
+    @property
+    def in_durable_context(self) -> bool:
+        """Whether this is in a workflow."""
+        return units.in_workflow()
+
+    def get_durable_operation_backend(self) -> "_Backend":
+        """What runs this agent's operations."""
+        return _Backend(
+            agent_name=self.name,
+            default_model_id=self.default_model_id,
+            config=RoleBasedOperationConfig(
+                model={"retries": self._retries}, event={}, capability={}, tool={}
+            ),
+        )
+
+    def get_default_run_id(self) -> str | None:
+        """The same in each replay."""
+        if not self.in_durable_context:
+            return None
+        with units.lane("run id"):
+            return units.workflow()[0].idempotency_key
+
+    def get_default_conversation_id(self, run_id: str) -> str | None:
+        """The same in each replay."""
+        return conversation_id_from_run_id(run_id) if self.in_durable_context else None
+
+    def get_wrapper_model(self, model: Model) -> Model | None:
+        """Has requests draw from the task's budget."""
+        ctx = current_context()
+        return None if ctx is None else metered(model, ctx)
+
+    async def durable_sleep(self, seconds: float) -> None:
+        """A wait that a replay does not repeat."""
+        with units.lane("sleep"):
+            await units.workflow()[0].sleep(max(seconds, 0))
+
+    async def wrap_run(
+        self, ctx: RunContext[AgentDepsT], *, handler: WrapRunHandler
+    ) -> AgentRunResult[Any]:
+        """Gives the run its place in the workflow."""
+        if not self.in_durable_context:
+            return await handler()
+        is_nested = units.in_run()
+        with units.run(self.name, json.dumps(as_json(ctx.prompt))) as lane, replay_scope():
+            reset = _RUN.set(None if is_nested else lane)
+            try:
+                return await super().wrap_run(ctx, handler=handler)
+            finally:
+                _RUN.reset(reset)
+
+    async def wrap_tool_execute(
+        self,
+        ctx: RunContext[AgentDepsT],
+        *,
+        call: ToolCallPart,
+        tool_def: ToolDefinition,
+        args: ValidatedToolArgs,
+        handler: WrapToolExecuteHandler,
+    ) -> Any:
+        """Gives each call a lane, for calls run side by side."""
+        if not self.in_durable_context:
+            return await handler(args)
+        with units.lane(f"{call.tool_name}/{call.tool_call_id}/{call.args_as_json_str()}"):
+            return await super().wrap_tool_execute(
+                ctx, call=call, tool_def=tool_def, args=args, handler=handler
+            )
+
+    async def handle_deferred_tool_calls(
+        self, ctx: RunContext[AgentDepsT], *, requests: DeferredToolRequests
+    ) -> DeferredToolResults | None:
+        """Asks people for the approvals that no other capability gave, all at once."""
+        if not self.in_durable_context or not requests.approvals:
+            return None
+        calls = [
+            ToolCall(
+                self.name,
+                call.tool_name,
+                call.tool_call_id,
+                call.args_as_json_str(),
+                as_json(requests.metadata.get(call.tool_call_id)),
+            )
+            for call in requests.approvals
+        ]
+        # Within a tool call, other calls may still be at work.
+        is_alone = units.workflow()[1].branch is _RUN.get()
+        answers = await approved(calls, self._who, blocks=is_alone)
+        return requests.build_results(
+            approvals={call.id: answer for call, answer in zip(calls, answers, strict=True)}
+        )
+
+
+class _Backend(JournalCallableOperationBackend[dict[str, int]]):
+    async def execute(
+        self,
+        *,
+        operation_id: DurableOperationId,
+        name: str,
+        body: Callable[[], Awaitable[object]],
+        cache_key: tuple[object, ...],
+        config: dict[str, int],
+    ) -> object:
+        has_run = False
+
+        async def run() -> object:
+            nonlocal has_run
+            has_run = True
+            return await body()
+
+        calls = (each.tool_call_id for each in cache_key if isinstance(each, RunContext))
+        identity = next(calls, None) or ""
+        try:
+            if isinstance(operation_id, ModelRequestId):
+                return await units.kept_request(name, identity, run, config["retries"])
+            return await units.kept(name, identity, run)
+        finally:
+            record_durable_unit(executed=has_run)
+
+
+def durable_call(thing: Any) -> Callable[[str], Awaitable[Any]] | None:
+    """For `Agent.add`: what runs an agent that has `MeshDurability`; None for other things."""
+    if not isinstance(thing, AbstractAgent) or MeshDurability.from_agent(thing) is None:
+        return None
+
+    async def call(prompt: str) -> Any:
+        return (await thing.run(prompt)).output
+
+    return call

@@ -1,0 +1,92 @@
+"""Models of pydantic-ai whose requests draw from a task's budget."""
+
+import copy
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager
+from typing import Any
+
+from pydantic_ai import ModelMessage, ModelResponse, ModelSettings, RunContext
+from pydantic_ai.models import Model, ModelRequestParameters, StreamedResponse
+from pydantic_ai.models.fallback import FallbackModel
+from pydantic_ai.models.wrapper import WrapperModel
+from pydantic_core import to_jsonable_python
+
+from mesh.agent import Context
+from mesh.integrations.durable.metering import Meter
+from mesh.models.bounds import prompt_bound
+
+
+def metered(model: Model, ctx: Context) -> Model:
+    """The same model, within the budget. Of several that fall back, each pays for itself."""
+    if isinstance(model, FallbackModel):
+        chain = copy.copy(model)
+        chain.models = [metered(each, ctx) for each in model.models]
+        return chain
+    return _Metered(model, ctx)
+
+
+class _Metered(WrapperModel):
+    def __init__(self, wrapped: Model, ctx: Context) -> None:
+        super().__init__(wrapped)
+        self._ctx = ctx
+
+    async def request(
+        self,
+        messages: list[ModelMessage],
+        model_settings: ModelSettings | None,
+        model_request_parameters: ModelRequestParameters,
+    ) -> ModelResponse:
+        meter, settings = self._meter(messages, model_settings, model_request_parameters)
+        async with meter.reserved():
+            response = await super().request(messages, settings, model_request_parameters)
+            _spend(meter, response)
+        return response
+
+    @asynccontextmanager
+    async def request_stream(
+        self,
+        messages: list[ModelMessage],
+        model_settings: ModelSettings | None,
+        model_request_parameters: ModelRequestParameters,
+        run_context: RunContext[Any] | None = None,
+    ) -> AsyncGenerator[StreamedResponse]:
+        meter, settings = self._meter(messages, model_settings, model_request_parameters)
+        request = super().request_stream(messages, settings, model_request_parameters, run_context)
+        async with meter.reserved(), request as stream:
+            yield stream
+            _spend(meter, stream.get())
+
+    def _meter(
+        self,
+        messages: list[ModelMessage],
+        settings: ModelSettings | None,
+        parameters: ModelRequestParameters,
+    ) -> tuple[Meter, ModelSettings | None]:
+        def prompt() -> int:
+            parts = [part for message in messages for part in message.parts]
+            instructions: Any = parameters.instruction_parts or getattr(
+                messages[-1], "instructions", None
+            )
+            schemas: list[Any] = [
+                [tool.name, tool.description, tool.parameters_json_schema, tool.return_schema]
+                for tool in (*parameters.function_tools, *parameters.output_tools)
+            ]
+            if parameters.output_object is not None:
+                schemas.append([parameters.output_object, parameters.prompted_output_template])
+            return prompt_bound(as_json([instructions, *parts]), as_json(schemas))
+
+        merged: ModelSettings = {**(self.settings or {}), **(settings or {})}
+        meter = Meter(self._ctx, self.model_name, self.system, prompt, merged.get("max_tokens"))
+        return meter, {**(settings or {}), "max_tokens": meter.cap} if meter.cap else settings
+
+
+def as_json(value: Any) -> Any:
+    """Any value as JSON data, to be measured or shown."""
+    return to_jsonable_python(value, bytes_mode="base64", exclude_none=True, fallback=str)
+
+
+def _spend(meter: Meter, response: ModelResponse) -> None:
+    usage = response.usage
+    meter.spend(
+        usage.input_tokens, usage.output_tokens, usage.cache_read_tokens, usage.cache_write_tokens
+    )

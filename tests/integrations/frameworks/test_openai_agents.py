@@ -1,0 +1,110 @@
+"""Agents of OpenAI's SDK, replayed."""
+
+import json
+
+import pytest
+from agents import (
+    Agent,
+    GuardrailFunctionOutput,
+    Model,
+    ModelResponse,
+    RunContextWrapper,
+    Runner,
+    Usage,
+    function_tool,
+    input_guardrail,
+)
+from openai.types.responses import Response
+from pydantic import BaseModel
+
+from mesh.agent import Refused
+from mesh.integrations.openai_agents import run_agent
+from tests.integrations.frameworks.attempts import Workflow
+
+
+class Calling(Model):
+    """Makes its calls at once, and then says what they gave."""
+
+    def __init__(self, *calls):
+        self.calls = {f"{call[0]}{number}": call for number, call in enumerate(calls)}
+        self.asked = 0
+
+    async def get_response(self, input, **_):
+        self.asked += 1
+        told = [each for each in input if "output" in each and each["call_id"] in self.calls]
+        output = [
+            {"type": "function_call", "call_id": id, "name": name, "arguments": json.dumps(given)}
+            for id, (name, given) in self.calls.items()
+        ]
+        if told or not output:
+            text = {"type": "output_text", "text": " ".join(each["output"] for each in told)}
+            output = [{"type": "message", "id": "m", "role": "assistant", "content": [text]}]
+        return ModelResponse(Response.construct(output=output).output, Usage(requests=1), None)
+
+    def stream_response(self, *_, **__):
+        raise AssertionError("it does not stream")
+
+
+def workflow_of(agent, **how):
+    async def body(ctx):
+        return (await run_agent(agent, "go", **how)).final_output
+
+    return Workflow(body)
+
+
+def test_handoffs_guardrails_and_agents_as_tools_are_asked_once_across_approvals():
+    paid = []
+
+    @function_tool(needs_approval=True)
+    def pay(run: RunContextWrapper[str], cents: int) -> str:
+        paid.append(cents)
+        return f"{run.context} paid {cents}"
+
+    @input_guardrail
+    async def check(run, agent, input):
+        await Runner.run(guard, input)
+        return GuardrailFunctionOutput(None, tripwire_triggered=False)
+
+    guard = Agent("guard", model=Calling())
+    till = Agent("till", model=Calling(("pay", {"cents": 1}), ("pay", {"cents": 2})), tools=[pay])
+    clerk = Agent(
+        "clerk", model=Calling(("till", {"input": "x"})), tools=[till.as_tool("till", "")]
+    )
+    desk = Agent(
+        "desk", model=Calling(("transfer_to_clerk", {})), handoffs=[clerk], input_guardrails=[check]
+    )
+
+    def answer(text, about):
+        assert text == "May till call pay?"
+        return "yes" if about["arguments"] == {"cents": 2} else "no"
+
+    workflow = workflow_of(desk, context="Ada")
+    said = workflow.finish(answer)
+    assert "Ada paid 2" in said
+    assert workflow.run() == said
+    assert paid == [2]
+    assert [each.model.asked for each in (guard, desk, clerk, till)] == [1, 1, 2, 2]
+    assert set(workflow.finish_from_each_step(answer)) == {said}
+
+
+class Weather(BaseModel):
+    city: str
+
+
+@pytest.mark.parametrize("value", [Weather(city="Oslo"), [Weather(city="Oslo")], {"a": 1}, (1,), 2])
+def test_the_model_is_told_of_a_tool_what_it_would_be_without_the_mesh(value):
+    tool = function_tool(lambda: value, name_override="look")
+    workflow = workflow_of(Agent("a", model=Calling(("look", {})), tools=[tool]))
+    assert set(workflow.finish_from_each_step(None)) == {str(value)}
+
+
+def test_a_session_is_refused():
+    with pytest.raises(Refused, match="to_input_list"):
+        workflow_of(Agent("a", model=Calling()), session=object()).run()
+
+
+def test_a_stream_is_refused():
+    inner = Agent("b", model=Calling())
+    tool = inner.as_tool("b", "", on_stream=lambda event: None, failure_error_function=None)
+    with pytest.raises(Exception, match="a stream is not kept"):
+        workflow_of(Agent("a", model=Calling(("b", {"input": "x"})), tools=[tool])).run()

@@ -1,0 +1,128 @@
+"""Agents of pydantic-ai, replayed."""
+
+import asyncio
+
+import pytest
+from pydantic_ai import Agent, ModelHTTPError, ModelResponse, TextPart, ToolCallPart
+from pydantic_ai.models.fallback import FallbackModel
+from pydantic_ai.models.function import FunctionModel
+
+import mesh
+from mesh.agent import Refused, current_context
+from mesh.integrations.pydantic_ai import MeshDurability
+from tests.integrations.frameworks.attempts import AWAY, Workflow
+
+
+def agent_of(*calls, asked=None, name="clerk"):
+    """One that makes these calls at once, and then says what it was told last."""
+
+    async def respond(messages, info):
+        if asked is not None:
+            asked.append(name)
+        if calls and len(messages) == 1:
+            return ModelResponse([ToolCallPart(*call) for call in calls])
+        return ModelResponse([TextPart(" ".join(str(p.content) for p in messages[-1].parts))])
+
+    return Agent(FunctionModel(respond), name=name, capabilities=[MeshDurability()])
+
+
+async def output(agent, prompt="go"):
+    return (await agent.run(prompt)).output
+
+
+def test_parallel_tools_call_skills_and_agents_and_go_on_from_any_step():
+    asked, keys = [], set()
+    agent = agent_of(("look", {"at": "a"}), ("look", {"at": "b"}), asked=asked)
+    inner = agent_of(asked=asked, name="inner")
+
+    @agent.tool_plain
+    async def look(at: str) -> str:
+        keys.add(current_context().idempotency_key)
+        return await output(inner, await current_context().call("upper", text=at))
+
+    workflow = Workflow(lambda ctx: output(agent), upper=lambda text: text.upper())
+    assert workflow.run() == workflow.run() == "A B"
+    assert sorted(asked) == ["clerk", "clerk", "inner", "inner"]
+    assert len(keys) == 2
+    assert set(workflow.finish_from_each_step(None)) == {"A B"}
+
+
+def test_approvals_are_asked_at_once_and_the_handler_is_put_away():
+    agent, paid = agent_of(("pay", {"cents": 1}), ("pay", {"cents": 2})), []
+    agent.tool_plain(name="pay", requires_approval=True)(lambda cents: paid.append(cents) or "paid")
+    workflow = Workflow(lambda ctx: output(agent))
+    assert workflow.run() is AWAY
+    assert [each.text for each in workflow.questions().values()] == ["May clerk call pay?"] * 2
+    said = workflow.finish(lambda text, about: "yes" if about["arguments"]["cents"] == 2 else "no")
+    assert "denied" in said
+    assert paid == [2]
+
+
+def test_a_run_beside_one_that_asks_is_not_stopped():
+    asks, works, asked = agent_of(("pay", {})), agent_of(("work", {})), []
+    asks.tool_plain(name="pay", requires_approval=True)(lambda: "paid")
+
+    @works.tool_plain
+    async def work() -> str:
+        while not workflow.questions():  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        asked.append("work")
+        return "worked"
+
+    workflow = Workflow(lambda ctx: ctx.gather(output(asks), output(works)))
+    assert workflow.run() is AWAY
+    assert asked == ["work"]
+    assert workflow.finish(lambda *_: "yes") == ["paid", "worked"]
+    assert asked == ["work"]
+
+
+def test_runs_side_by_side_need_the_gather_of_the_context():
+    agent = agent_of()
+    with pytest.raises(Refused, match=r"ctx\.gather"):
+        Workflow(lambda ctx: asyncio.gather(output(agent), output(agent))).run()
+
+
+def failing(*statuses):
+    left = list(statuses)
+
+    async def respond(messages, info):
+        if left:
+            raise ModelHTTPError(left.pop(0), "some-model", {"why": "no"})
+        return ModelResponse([TextPart("fine")])
+
+    return FunctionModel(respond)
+
+
+def test_an_error_that_may_pass_is_tried_again_and_a_final_one_replayed_with_its_type():
+    agent = Agent(failing(503, 400), name="a", capabilities=[MeshDurability()])
+    workflow = Workflow(lambda ctx: output(agent))
+    for _ in range(2):
+        with pytest.raises(ModelHTTPError) as caught:
+            workflow.run()
+        assert (caught.value.status_code, caught.value.body) == (400, {"why": "no"})
+
+
+def test_models_fall_back():
+    agent = Agent(FallbackModel(failing(400), failing()), name="a", capabilities=[MeshDurability()])
+    assert Workflow(lambda ctx: output(agent)).run() == "fine"
+
+
+def test_the_ids_of_runs_differ_and_stay():
+    agent = agent_of()
+
+    async def body(ctx):
+        return [(await agent.run("go")).run_id for _ in range(2)]
+
+    workflow = Workflow(body)
+    ids = workflow.run()
+    assert ids == workflow.run()
+    assert len(set(ids)) == 2
+
+
+def test_outside_handlers_it_is_the_agent_that_it_was():
+    assert asyncio.run(output(agent_of(), "hello")) == "hello"
+
+
+def test_it_is_not_added_under_trio():
+    with pytest.raises(TypeError, match="needs asyncio"):
+        mesh.Agent("a", loop="trio").add(agent_of())
