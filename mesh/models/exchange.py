@@ -122,6 +122,13 @@ class Exchange:
         self.likely_tokens = self._prompt // BYTES_A_TOKEN + (self._length or USUAL_ANSWER_TOKENS)
         self._begin()
 
+    def _begin(self) -> None:
+        self._parts: list[str] = []
+        self._characters = 0
+        self._counts = _Counts()
+        self._finish = ""
+        self._has_declined = False
+
     @contextlib.contextmanager
     def trying(self) -> Iterator[None]:
         """Around one try, inside its reservation: spends what it cost, and checks the answer.
@@ -181,13 +188,6 @@ class Exchange:
         if self.context:
             self.context.log(f"{reason}; trying again in {seconds:g} s", level="warning")
         return seconds * random.uniform(1, 1.25)
-
-    def _begin(self) -> None:
-        self._parts: list[str] = []
-        self._characters = 0
-        self._counts: _Counts = _Counts()
-        self._finish: str = ""
-        self._has_declined: bool = False
 
     def _check(self, text: str) -> None:
         if self._has_declined or self._finish == "content_filter":

@@ -12,13 +12,15 @@ from typing import Any, TypeVar, overload
 from urllib.parse import urlsplit
 
 from mesh.agent import Cancelled, Context, current_context
+from mesh.agent.notes import LABEL_LIMIT
 from mesh.agent.places import BRANCH, STEP
 from mesh.agent.redaction import redactor
 from mesh.agent.vault import vault
+from mesh.local.amounts import rate_of
 from mesh.local.options import checked_seconds, typed
 from mesh.models.errors import need
 from mesh.models.exchange import LENGTHS, Exchange, Reply
-from mesh.models.hosting import LocalServer
+from mesh.models.hosting import POLL_S, LocalServer
 from mesh.models.structured import Structure
 from mesh.models.transport import Endpoint, Failure, send, send_sync
 
@@ -84,6 +86,9 @@ class Model:
         self._host = "local" if url is None else _host_of(url)
         self._prices = prices or ((0, 0) if url is None else None)
         self._rates = [rate] if isinstance(rate, str) else list(rate)
+        for each in self._rates:
+            rate_of(each)
+        self._limit = f"{self._host}/{os.path.basename(self.name)}"[-LABEL_LIMIT:]
         self._retries = typed("retries", retries, int)
         self._timeout = checked_seconds("timeout", timeout)
         self._settings = _checked(settings)
@@ -201,8 +206,8 @@ class Model:
         context, server = exchange.context, self._server()
         while exchange.reply is None:
             if context:
-                for name, rate, amount in self._limits(exchange):
-                    await context.limit(name, rate, **amount)
+                for rate in self._rates:
+                    await context.limit(self._limit, rate, tokens=exchange.likely_tokens)
             try:
                 with server.in_use() if server else nullcontext():
                     endpoint = await anyio.to_thread.run_sync(
@@ -230,8 +235,8 @@ class Model:
             if context:
                 if context.cancelled:
                     raise Cancelled("the task was stopped, so the model is not asked")
-                for name, rate, amount in self._limits(exchange):
-                    context.limit_sync(name, rate, **amount)
+                for rate in self._rates:
+                    context.limit_sync(self._limit, rate, tokens=exchange.likely_tokens)
             try:
                 with server.in_use() if server else nullcontext():
                     endpoint = self._find(server, context)
@@ -242,12 +247,7 @@ class Model:
                     ):
                         yield from filter(None, map(exchange.take, chunks))
             except Failure as failure:
-                time.sleep(exchange.pause_after(failure))
-
-    def _limits(self, exchange: Exchange) -> list[tuple[str, str, dict[str, int]]]:
-        tokens = {"tokens": exchange.likely_tokens}
-        name = f"{self._host}/{os.path.basename(self.name)}"
-        return [(name, rate, tokens if "token" in rate else {}) for rate in self._rates]
+                _pause(exchange.pause_after(failure), context)
 
     def _server(self) -> LocalServer | None:
         need("models" if self._url else "local-models")
@@ -268,6 +268,13 @@ class Model:
 def _is_between_steps() -> bool:
     """Whether this is a workflow's own code, which every replay runs again."""
     return BRANCH.get() is not None and not STEP.get()
+
+
+def _pause(seconds: float, context: Context | None) -> None:
+    """Ends early where the task is stopped: its worker would be killed for sleeping on."""
+    end = time.monotonic() + seconds
+    while (left := end - time.monotonic()) > 0 and not (context and context.cancelled):
+        time.sleep(min(left, POLL_S))
 
 
 def _tell(context: Context | None, text: str) -> None:

@@ -4,7 +4,6 @@
 neither counts against a worker's memory or ends with the worker.
 """
 
-import contextlib
 import os
 import secrets
 import socket
@@ -52,14 +51,19 @@ def serve(source: str, folder: ServerFolder) -> None:
     params.verbosity = _ERRORS_ONLY
     tell(f"loading {source}")
     server = xllamacpp.Server(params)
-    port = int(server.listening_address.rpartition(":")[2])
-    folder.write(replace(state, port=port, is_ready=True))
-    _end_when_idle(folder, idle_s)
+    try:
+        port = int(server.listening_address.rpartition(":")[2])
+        folder.write(replace(state, port=port, is_ready=True))
+        _wait_until_idle(folder, idle_s)
+    except OSError as error:
+        print(error, file=sys.stderr, flush=True)
+    finally:
+        os._exit(0)  # there is nothing to save, and llama.cpp's threads are not waited for
 
 
-def _end_when_idle(folder: ServerFolder, idle_s: int) -> None:
-    """Also when its folder is deleted: nobody could find it any more."""
-    with contextlib.suppress(FileNotFoundError), folder.users.open("ab") as users:
+def _wait_until_idle(folder: ServerFolder, idle_s: int) -> None:
+    """Or until its folder is deleted: nobody could find it any more."""
+    with folder.users.open("rb") as users:
         os.utime(folder.users)
         while os.path.samestat(used := os.fstat(users.fileno()), folder.users.stat()):
             if abs(time.time() - used.st_mtime) > idle_s and try_lock(users):
@@ -68,7 +72,6 @@ def _end_when_idle(folder: ServerFolder, idle_s: int) -> None:
             if os.fstat(sys.stderr.fileno()).st_size > LOG_LIMIT:
                 os.ftruncate(sys.stderr.fileno(), 0)
             time.sleep(LOOK_S)
-    os._exit(0)
 
 
 def _threads() -> int:

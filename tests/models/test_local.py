@@ -16,6 +16,7 @@ from mesh.models.bounds import prompt_bound
 from mesh.models.hosting import LocalServer
 from mesh.models.server import LOG_LIMIT
 from mesh.models.weights import choose
+from tests.docs.pages import ROOT, run
 from tests.models.tiny import hub, write_tiny_model
 from tests.processes.rig import until
 
@@ -202,3 +203,9 @@ def test_a_real_model_still_reads_after_its_conversion():
     model = Model("HuggingFaceTB/SmolLM2-135M-Instruct", temperature=0, max_tokens=30)
     text = "The ferry is called Marigold. It leaves at noon, and takes forty cars to the island."
     assert "Marigold" in model.ask_sync(f"{text}\n\nWhat is the ferry called?")
+
+
+@pytest.mark.slow
+@pytest.mark.downloads
+def test_the_page_on_models_works_with_the_default_model():
+    assert "Paris" in run(ROOT / "docs" / "how-to" / "use-models.md", downloads=True)

@@ -165,6 +165,7 @@ def test_usage_that_is_not_told_is_counted_at_its_most():
         ({"prices": 3}, "million tokens"),
         ({"prices": (1, -1)}, "million tokens"),
         ({"max_tokens": 0}, "1 at least"),
+        ({"rate": "often"}, "no rate"),
         ({"n": 3}, "once for each"),
     ],
 )

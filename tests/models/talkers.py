@@ -1,0 +1,61 @@
+"""Agents that ask the model at the URL that they are given."""
+
+from contextlib import aclosing
+from dataclasses import dataclass
+
+from mesh import Agent, Context
+from mesh.models import Model
+
+agent = Agent("talkers")
+
+
+@dataclass
+class Count:
+    words: int
+
+
+@agent.skill(retries=0, slots=8)
+async def awaiting(url: str, how: dict) -> str:
+    return await Model("m", url=url, **how).ask("?")
+
+
+@agent.skill(retries=0, slots=8)
+def blocking(url: str, how: dict) -> str:
+    return Model("m", url=url, **how).ask_sync("?")
+
+
+@agent.skill(retries=0)
+async def streaming(url: str, how: dict):
+    async for part in Model("m", url=url, **how).stream("?"):
+        yield part
+
+
+@agent.skill(retries=0)
+def streaming_in_a_thread(url: str, how: dict):
+    yield from Model("m", url=url, **how).stream_sync("?")
+
+
+@agent.skill(retries=0)
+async def impatient(url: str, how: dict) -> str:
+    async with aclosing(Model("m", url=url, **how).stream("?")) as parts:
+        return await anext(parts)
+
+
+@agent.workflow(retries=0)
+async def stepping(ctx: Context, url: str, how: dict) -> str:
+    return await Model("m", url=url, **how).ask("?")
+
+
+@agent.workflow
+async def chain(ctx: Context, url: str) -> list:
+    model = Model("m", url=url)
+    count = await model.ask("count", type=Count)
+    both = await ctx.gather(model.ask("left"), model.ask("right"))
+    parts = [part async for part in model.stream("in parts")]
+    inner = await ctx.step(model.ask_sync, "inner")
+    return [count.words, *both, *parts, inner, await model.ask("last")]
+
+
+@agent.workflow(retries=0)
+async def careless(ctx: Context, url: str) -> str:
+    return Model("m", url=url).ask_sync("?")

@@ -1,0 +1,107 @@
+"""A model in handlers: steps, budgets and rates, on real peers."""
+
+import pytest
+
+from mesh import TaskFailed
+from mesh.models.bounds import prompt_bound
+from mesh.testing import LocalMesh
+from tests.models import talkers
+from tests.models.scripted import Reply, ScriptedModel
+from tests.processes.rig import PATIENCE_S, local_mesh, until
+
+pytestmark = pytest.mark.processes
+PROMPT = prompt_bound([{"role": "user", "content": "?"}])
+CHAIN = [3, "left", "right", "in parts", "inner", "last"]
+
+
+@pytest.fixture(scope="module")
+def mesh(tmp_path_factory):
+    with local_mesh(tmp_path_factory.mktemp("talkers"), 3, [talkers.__file__]) as running:
+        yield running
+
+
+@pytest.fixture
+def client(mesh):
+    with mesh.client() as connected:
+        yield connected
+
+
+def prompt_of(body):
+    return body["messages"][-1]["content"]
+
+
+def echo(body):
+    return {"words": 3} if "response_format" in body else prompt_of(body)
+
+
+@pytest.mark.parametrize(
+    "skill", ["awaiting", "blocking", "stepping", "streaming", "streaming_in_a_thread"]
+)
+def test_an_answer_is_spent_and_a_429_is_not(client, skill):
+    replies = [Reply("", status=429, headers={"Retry-After": "0"}), Reply("a b", usage=(100, 50))]
+    with ScriptedModel(lambda _: replies.pop(0)) as server:
+        how = {"prices": (10, 20), "rate": ["60/min", "90000 tokens/min"]}
+        bounded = client.options(budget={"tokens": 2000, "usd": 1})
+        handle = bounded.submit(skill, url=server.url, how=how)
+        assert "".join(handle.result(PATIENCE_S)) == "a b"
+    spent = client.task(handle.id)["spent"]
+    assert (spent["tokens"], spent["usd"]) == (150, pytest.approx(0.002))
+    assert server.requests[-1]["max_tokens"] == 500
+
+
+@pytest.mark.parametrize("skill", ["awaiting", "blocking", "stepping"])
+@pytest.mark.parametrize(
+    ("budget", "words"), [({"tokens": 100}, "BudgetExceeded"), ({"usd": 1}, "has no prices")]
+)
+def test_what_a_budget_may_not_cover_is_not_sent(client, skill, budget, words):
+    with ScriptedModel(["a"]) as server, pytest.raises(TaskFailed, match=words):
+        client.options(budget=budget).call(skill, url=server.url, how={})
+    assert not server.requests
+
+
+@pytest.mark.parametrize("skill", ["streaming", "impatient"])
+def test_an_answer_that_was_not_read_to_its_end_costs_its_most(client, skill):
+    with ScriptedModel([Reply("a b c", breaks_after=2)]) as server:
+        bounded = client.options(budget={"tokens": 2000})
+        handle = bounded.submit(skill, url=server.url, how={"max_tokens": 40})
+        handle.outcome(PATIENCE_S)
+    assert client.task(handle.id)["spent"]["tokens"] == PROMPT + 40
+
+
+def test_a_rate_holds_across_peers(client):
+    with ScriptedModel(["a"]) as server:
+        inputs = {"url": server.url, "how": {"rate": "1/hour"}}
+        assert client.options(to="peer-1").call("blocking", **inputs) == "a"
+        second = client.options(to="peer-2").submit("awaiting", **inputs)
+        until(lambda: "rate limit" in str(client.task(second.id)["waits_for"]), "it to wait")
+        # Another model has turns of its own, and one who came later has had it by now.
+        with ScriptedModel(["b"]) as other:
+            assert client.options(to="peer-2").call("awaiting", **inputs | {"url": other.url})
+        second.cancel()
+    assert len(server.requests) == 1
+
+
+def test_a_workflow_may_not_block_on_a_model(client):
+    with ScriptedModel(["a"]) as server, pytest.raises(TaskFailed, match=r"await model\.ask"):
+        client.call("careless", url=server.url)
+
+
+def test_a_killed_workflow_asks_again_only_what_was_not_answered(mesh, client):
+    with ScriptedModel(echo) as server:
+        held = server.hold(lambda body: prompt_of(body) == "last")
+        handle = client.submit("chain", url=server.url)
+        held.wait()
+        mesh.kill(client.task(handle.id)["peer"])
+        assert handle.result(PATIENCE_S) == CHAIN
+    assert sorted(map(prompt_of, server.requests)) == sorted(["count", *CHAIN[1:], "last"])
+    mesh.up()
+
+
+@pytest.mark.parametrize("skill", ["awaiting", "stepping"])
+def test_answers_are_recorded_and_replayed_in_a_simulated_mesh(tmp_path, skill):
+    file = tmp_path / "answers.json"
+    with ScriptedModel(["a"]) as server:
+        for how in ("record", "replay"):
+            with LocalMesh(peers=1, agents=talkers.agent, **{how: file}) as simulated:
+                assert simulated.client.call(skill, url=server.url, how={}) == "a"
+    assert len(server.requests) == 1
