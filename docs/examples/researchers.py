@@ -24,15 +24,21 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from mesh import Agent, Context, NoRetry
-from mesh.models import DEFAULT_MODEL, Model
+from mesh import Agent, Context, Model, NoRetry
+from mesh.models import DEFAULT_MODEL
 
 URL = os.environ.get("RESEARCH_URL") or None
 NAME = os.environ.get("RESEARCH_MODEL") or DEFAULT_MODEL
 if URL:
-    model = Model(NAME, url=URL, secret="model" if os.environ.get("MESH_SECRET_MODEL") else None)
-else:
-    model = Model(NAME, temperature=0, max_tokens=120)
+    secret = "model" if os.environ.get("MESH_SECRET_MODEL") else None
+    model = Model(NAME, url=URL, secret=secret)
+    SENTENCE, PARAGRAPH = None, None
+    Question = Annotated[str, Meta(description="One short question")]
+else:  # a small model rambles, unless it is cut short or held to a form
+    model = Model(NAME, temperature=0, max_tokens=1000)
+    SENTENCE, PARAGRAPH = 60, 120  # tokens
+    FORM = r"^(What|How|When|Why|Which|Who|Where) [A-Za-z0-9_ (),.'-]{5,120}[?]$"
+    Question = Annotated[str, Meta(pattern=FORM)]
 
 planner = Agent("planner")
 searcher = Agent("searcher")
@@ -53,7 +59,8 @@ PASSAGE_CHARACTERS = 600
 FILE_BYTES = 5_000_000  # what follows is not read
 SUFFIXES = (".md", ".rst", ".txt", ".py")
 SKIPPED = {"site-packages", "node_modules", "test", "tests", "idlelib", "lib2to3", "encodings"}
-CODE = re.compile(r"^```.*?^```|^ *>>> .*?(?=\n\s*\n|\Z)", re.M | re.S)
+CODE = re.compile(r"^```.*?^```|^ *(>>>|\w+ +::=) .*?(?=\n\s*\n|\Z)", re.M | re.S)
+LINK = re.compile(r"\[([^][\n]+)\]\([^()\s]+\)")
 ENDING = re.compile(r"(?<=...)((?<=el)l)?(ing|ed|es|e|(?<!s)s)$")
 FILLERS = re.compile(
     "a|about|also|an|and|are|as|at|be|between|by|can|difference|do|does|from|has|have|how|i|in|is|it"
@@ -117,7 +124,7 @@ async def revise(ctx: Context, section: Section, draft: str) -> None:
     while True:
         section.rounds += 1
         section.objections = await ctx.call(criticise, section=section)
-        if not section.objections or section.rounds == ROUNDS:
+        if (section.text and not section.objections) or section.rounds == ROUNDS:
             break
         section.text = await ctx.call(write, section=section)
     section.text = " ".join(s for s in sentences(section.text) if s not in section.objections)
@@ -127,7 +134,6 @@ async def put_to_vote(ctx: Context, section: Section) -> None:
     """The reviewers decide where they agree, and a person where they do not."""
     votes = await ctx.gather(*(ctx.call(f"review_{each}", section=section) for each in CONCERNS))
     section.votes = dict(zip(CONCERNS, votes, strict=True))
-    ctx.log(f"reviewers: {tally(section)}: {section.question}")
     section.kept = all(votes)
     if any(votes) and not all(votes):
         answer = await ctx.ask(
@@ -141,9 +147,6 @@ async def put_to_vote(ctx: Context, section: Section) -> None:
 # The agents.
 
 
-Question = Annotated[str, Meta(pattern=r'^[A-Z][^?"\\\n]{10,150}[?]$')]
-
-
 @dataclass
 class Plan:
     """What else a reader would want to know."""
@@ -155,12 +158,14 @@ class Plan:
 def plan(ctx: Context, section: Section) -> list[str]:
     """Thinks of further questions, given what a first search has found."""
     planned = model.ask_sync(
-        f"{quoted(section)}Write two short questions on different details of the text above.",
+        f"{quoted(section)}Topic: {section.question}\n"
+        "Write two short questions on different details of this topic that the text above answers.",
         type=Plan,
     )
     questions = [section.question]
     for question in planned.questions:
-        if all(share(question, earlier) < 1 for earlier in questions):
+        is_new = all(share(question, earlier) < 1 for earlier in questions)
+        if is_new and share(section.question, question):
             ctx.log(f"planner: {question}")
             questions.append(question)
     return questions[1:]
@@ -198,19 +203,31 @@ def search(ctx: Context, question: str, folder: str = "") -> list[Passage]:
 @writer.skill
 def write(ctx: Context, section: Section) -> str:
     """Drafts a section, or replaces the sentences that the critic objects to."""
-    task = "Answer in three sentences, using only the text above."
-    if section.objections:
-        task = (
-            f"The text does not say: {' '.join(section.objections)}\n"
-            "Copy two sentences from the text above that answer the question, word for word."
-        )
-    text = model.ask_sync(f"{quoted(section)}Question: {section.question}\n{task}")
+    prompt = f"{quoted(section)}Question: {section.question}\n"
+    if not section.rounds:
+        task = "Answer in three sentences, using only the text above."
+        text = model.ask_sync(prompt + task, max_tokens=PARAGRAPH)
+    elif section.rounds < ROUNDS - 1:
+        task = f"The text does not say: {' '.join(section.objections)}\nWhat does it say?"
+        text = model.ask_sync(prompt + task, max_tokens=SENTENCE)
+    else:
+        text = quotation(prompt, section)
     ctx.log(f"writer: draft {section.rounds + 1}: {section.question}")
     draft = [each for each in sentences(section.text) if each not in section.objections]
     for sentence in sentences(text):
-        if share(sentence, " ".join(draft)) <= REPEATED and sentence not in section.objections:
+        if share(sentence, " ".join(draft)) <= REPEATED:
             draft.append(sentence)
     return " ".join(draft[:SENTENCES])
+
+
+def quotation(prompt: str, section: Section) -> str:
+    """A writer's last resort: the type lets it say nothing but a sentence of the sources."""
+    said = sentences("\n".join(passage.text for passage in section.passages).replace('"', "'"))
+    new = [each for each in said if len(each) < 300 and share(each, section.text) <= REPEATED]
+    choices = tuple(each for each in new if share(section.question, each) >= ALIKE)
+    if not choices:
+        return ""
+    return model.ask_sync(f"{prompt}Quote the sentence that answers it.", type=Literal[choices])
 
 
 @critic.skill
@@ -222,7 +239,8 @@ def criticise(ctx: Context, section: Section) -> list[str]:
         if not source_of(sentence, section.passages)
         or not agrees(f"{quoted(section)}Claim: {sentence}\nDoes the text above say this?")
     ]
-    ctx.log(f"critic: round {section.rounds}, objects to {len(objections)}: {section.question}")
+    verdict = f"{len(objections)} to replace" if objections else "no objection"
+    ctx.log(f"critic: round {section.rounds}, {verdict}: {section.question}")
     return objections
 
 
@@ -230,22 +248,30 @@ def criticise(ctx: Context, section: Section) -> list[str]:
 
 
 @reviewers.skill
-def review_accuracy(section: Section) -> bool:
+def review_accuracy(ctx: Context, section: Section) -> bool:
     """Answers the question anew from the sources. Does the section say the same?"""
-    return share(brief_answer(quoted(section), section.question), section.text) >= ALIKE
+    answer = brief_answer(quoted(section), section.question)
+    return vote(ctx, section, share(answer, section.text) >= ALIKE)
 
 
 @reviewers.skill
-def review_completeness(section: Section) -> bool:
+def review_completeness(ctx: Context, section: Section) -> bool:
     """Answers the question from the section alone. Was that enough, or did it have to guess?"""
-    return share(brief_answer(f"{section.text}\n\n", section.question), section.text) >= BACKED
+    answer = brief_answer(f"{section.text}\n\n", section.question)
+    return vote(ctx, section, share(answer, section.text) >= BACKED)
 
 
 @reviewers.skill
-def review_relevance(section: Section) -> bool:
+def review_relevance(ctx: Context, section: Section) -> bool:
     """Guesses the question from the section. Is it the one that was asked?"""
     guess = model.ask_sync(f"{section.text}\n\nWhich question does this answer?", type=Question)
-    return share(section.question, guess) >= ALIKE
+    return vote(ctx, section, share(section.question, guess) >= ALIKE)
+
+
+def vote(ctx: Context, section: Section, yes: bool) -> bool:
+    concern = ctx.skill.removeprefix("review_")
+    ctx.log(f"reviewer: {concern} {'yes' if yes else 'no'}: {section.question}")
+    return yes
 
 
 @merger.skill
@@ -291,7 +317,8 @@ def merge(question: str, sections: list[Section]) -> dict:
 
 
 def brief_answer(text: str, question: str) -> str:
-    answer = model.ask_sync(f"{text}Question: {question}\nAnswer in one short sentence.")
+    prompt = f"{text}Question: {question}\nAnswer in one short sentence."
+    answer = model.ask_sync(prompt, max_tokens=SENTENCE)
     return next(iter(sentences(answer)), answer)
 
 
@@ -305,7 +332,7 @@ def quoted(section: Section) -> str:
 
 
 def tally(section: Section) -> str:
-    return ", ".join(f"{name} {'yes' if vote else 'no'}" for name, vote in section.votes.items())
+    return ", ".join(f"{name} {'yes' if yes else 'no'}" for name, yes in section.votes.items())
 
 
 # Words and sentences.
@@ -338,9 +365,9 @@ def source_of(sentence: str, among: list[Passage]) -> Passage | None:
 
 
 def escaped(text: str) -> str:
-    """Text that stays text in Markdown: one line, no tags, links or emphasis."""
-    line = " ".join(text.replace("`", "").split())
-    return re.sub(r"[\\<*]|\](?=[(:])|(?<![^\W_])_|^[#>~]", r"\\\g<0>", line)
+    """Text that stays text in Markdown: one line, and what could be a tag or a link as code."""
+    line = " ".join(re.sub(r"\B\*+(\w[^*]*)\*+\B", r"\1", text.replace("`", "")).split())
+    return re.sub(r"\S*([\\<*]|\][(:]|\b_|^[#>~])\S*?(?=[.,;]?( |$))", r"`\g<0>`", line)
 
 
 # Documents.
@@ -393,7 +420,7 @@ def docstrings(node, name: str) -> Iterator[tuple[str, int, str]]:
 def pieces(text: str, heading: str) -> Iterator[tuple[int, str, str, bool]]:
     """Paragraphs, short ones joined and long ones split: a line from 0, and a passage's rest."""
     piece, first, opens = "", 0, True
-    prose = CODE.sub(lambda code: "\n" * code[0].count("\n"), text)
+    prose = CODE.sub(lambda code: "\n" * code[0].count("\n"), LINK.sub(r"\1", text))
     for number, (line, below) in enumerate(pairwise([*prose.split("\n"), ""])):
         is_blank = not re.search(r"\w", line)
         is_heading = not is_blank and (re.match("#+ ", line) or re.match(r"[-=*~]{3,}\s*$", below))

@@ -1,5 +1,7 @@
 """Tests of researchers.py, with a scripted model in the place of the real one."""
 
+from typing import get_args
+
 import pytest
 import researchers
 
@@ -30,7 +32,7 @@ def script(prompt):
 class Scripted:
     """As much of a model as the agents use."""
 
-    def ask_sync(self, prompt, type=None):
+    def ask_sync(self, prompt, type=None, **_):
         """What the script says, as the type asked for."""
         said = script(prompt)
         if type is researchers.Plan:
@@ -70,17 +72,22 @@ def test_the_report_has_what_is_backed_and_approved_though_a_peer_dies(folder, a
     assert report["sources"] == ["moon.md:3", "spring.py:2"][: 2 if answer == "yes" else 1]
 
 
-def test_a_model_that_only_invents_gets_nothing_into_the_report(folder, monkeypatch):
-    lies = (f"Whales number {number} push." for number in range(100))
-    monkeypatch.setattr(
-        researchers.model,
-        "ask_sync",
-        lambda _, type=None: researchers.Plan([]) if type else next(lies),
-    )
+@pytest.mark.parametrize("critic", ["yes", "no"])
+def test_a_writer_that_keeps_inventing_has_to_quote(folder, monkeypatch, critic):
+    def stubborn(prompt, type=None, **_):
+        if "Quote the sentence" in prompt:
+            return get_args(type)[0]
+        if "yes or no" in prompt:
+            return critic
+        if type:
+            return researchers.Plan([]) if type is researchers.Plan else QUESTION
+        return MOON if "one short sentence" in prompt else INVENTED
+
+    monkeypatch.setattr(researchers.model, "ask_sync", stubborn)
     with LocalMesh(agents=AGENTS) as mesh:
         report = mesh.client.call("research", question=QUESTION, folder=folder)
-    assert "No answer passed the review" in report["text"]
-    assert f"Left out after draft {researchers.ROUNDS}" in report["text"]
+    assert (f"{MOON} [1]" if critic == "yes" else "No answer passed the review") in report["text"]
+    assert f"after draft {researchers.ROUNDS}" in report["text"]
     assert "Whales" not in report["text"]
 
 

@@ -1,4 +1,4 @@
-"""The verb `demo`: five peers audit a source tree, and one of them is killed half-way."""
+"""The verb `demo`: five peers audit a tree or answer a question, and one is killed half-way."""
 
 import os
 import shutil
@@ -6,16 +6,19 @@ import signal
 import sys
 import tempfile
 import time
-from contextlib import closing
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from mesh.cli.interrupts import on_interrupt
 from mesh.cli.options import JsonOption
-from mesh.cli.output import FAILED, USAGE, fail, print_json, say
+from mesh.cli.output import FAILED, USAGE, fail, line_of, plain, print_json, say
 
 if TYPE_CHECKING:
+    from mesh.demo.research import Inquiry
     from mesh.storage.folder import MeshFolder
 
 CONVERGE_S = 60.0
@@ -26,30 +29,33 @@ class RunningMesh:
 
     def __init__(self, folder: "MeshFolder") -> None:
         """Takes a folder whose peers are up."""
-        self._folder = folder
+        self.folder = folder
 
     def connect(self) -> Any:
         """A client of its own."""
         from mesh.client import Client
 
-        return Client(dir=self._folder.path)
+        return Client(dir=self.folder.path)
 
     def kill(self, peer: str) -> None:
         """SIGKILL for a peer, by name; its disk is gone, too."""
         from mesh.runtime.process import launcher
 
-        launcher.send_signal(self._folder, peer, signal.SIGKILL)
-        shutil.rmtree(self._folder.peer_folder(peer).path, ignore_errors=True)
+        launcher.send_signal(self.folder, peer, signal.SIGKILL)
+        shutil.rmtree(self.folder.peer_folder(peer).path, ignore_errors=True)
 
     def root_public(self) -> bytes:
         """The file with the mesh's public root key."""
-        return self._folder.root_public.read_bytes()
+        return self.folder.root_public.read_bytes()
 
 
 def demo(
     path: Annotated[
         Path | None,
-        typer.Argument(help="A folder or file to audit; the standard library without it."),
+        typer.Argument(
+            help="A folder or file to audit, or with --ask a folder of documents; "
+            "the standard library without it."
+        ),
     ] = None,
     chaos: Annotated[
         bool,
@@ -65,12 +71,43 @@ def demo(
         bool, typer.Option("--liar", help="Two more peers, and a juror among them that lies.")
     ] = False,
     out: Annotated[Path, typer.Option("--out", help="Where the report goes.")] = Path("mesh-demo"),
+    ask: Annotated[
+        str | None,
+        typer.Option(
+            "--ask", metavar="QUESTION", help="No audit: agents with a model answer this."
+        ),
+    ] = None,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="With --ask: say yes where the reviewers disagree.")
+    ] = False,
+    model: Annotated[
+        str, typer.Option("--model", help="With --ask: a name on the hub, a GGUF file or a folder.")
+    ] = "",
+    url: Annotated[
+        str,
+        typer.Option(
+            "--url", help="An OpenAI-compatible endpoint of --model; its key in MESH_SECRET_MODEL."
+        ),
+    ] = "",
     as_json: JsonOption = False,
 ) -> None:
     """Audit a source tree with specialist agents, lose a peer to SIGKILL, finish all the same.
 
+    With --ask, agents that think with a small model write a report on a question instead.
+
     Exit status 1 where a task was lost or failed, or --verify found a difference.
     """
+    if ask is not None:
+        if verify or liar or limit:
+            fail(
+                "--verify, --liar and --limit belong to the audit: leave them out, or --ask", USAGE
+            )
+        from mesh.demo.research import Inquiry
+
+        _research(Inquiry(ask.strip(), path, out, model, url, chaos), yes, as_json)
+        return
+    if yes or model or url:
+        fail('--yes, --model and --url need a question: add --ask "QUESTION"', USAGE)
     _need_extra()
     from mesh.demo.crew import TaskWentWrong
     from mesh.demo.run import DemoOptions, NothingToAudit, check
@@ -96,6 +133,66 @@ def _run(options: Any, verified: bool, liar: bool) -> Any:
     from mesh.demo import face
     from mesh.demo.narration import narrator_for
     from mesh.demo.run import run_demo, verify
+
+    with _running(face.placed(liar)) as mesh, closing(narrator_for(sys.stderr)) as narrator:
+        outcome = run_demo(options, mesh, narrator)
+    if verified:
+        with closing(narrator_for(sys.stderr)) as narrator:
+            outcome = verify(options, outcome, narrator)
+    return outcome
+
+
+def _research(inquiry: "Inquiry", yes: bool, as_json: bool) -> None:
+    from mesh.demo import research
+    from mesh.demo.narration import PlainNarrator
+    from mesh.local.errors import TaskFailed
+    from mesh.models import NoModel
+
+    with on_interrupt(lambda: "interrupted: the demo's peers are stopped, and there is no report"):
+        try:
+            research.prepare(inquiry)
+        except (ValueError, NoModel) as error:
+            fail(str(error), USAGE)
+        with _running(research.placed()) as mesh:
+            narrator = PlainNarrator(sys.stderr)
+            try:
+                outcome = research.run(
+                    inquiry,
+                    mesh,
+                    mesh.folder.path,
+                    tell=lambda text: narrator.say(line_of(text)),
+                    person=lambda question: _answer(question, yes),
+                )
+            except TaskFailed as error:
+                fail(f"there is no report: {research.reason_of(error)}")
+    if as_json:
+        print_json(outcome)
+    else:
+        print(plain(f"{outcome['text']}\nreport: {outcome['report']}"))
+
+
+def _answer(question: dict[str, Any], yes: bool) -> str:
+    """What the person at the terminal says of a section that the reviewers disagree on."""
+    about = question["about"]
+    say(f"\n  {line_of(about['question'])}\n  {line_of(about['text'])}\n")
+    if yes:
+        say(f"{question['question']} yes, by --yes")
+        return "yes"
+    while True:
+        print(f"{question['question']} [y/n] ", end="", file=sys.stderr, flush=True)
+        line = sys.stdin.readline() if sys.stdin else ""
+        if not line:
+            answer = "yes" if 2 * sum(about["votes"].values()) > len(about["votes"]) else "no"
+            say(f"{answer}, as most of them say: there is no input to read an answer from")
+            return answer
+        for answer in ("yes", "no"):
+            if line.strip().lower() in (answer, answer[0]):
+                return answer
+
+
+@contextmanager
+def _running(agents: Mapping[str, Sequence[Path]]) -> Iterator[RunningMesh]:
+    """A mesh of peers with these agent files, of which nothing is left afterwards."""
     from mesh.runtime.process import launcher
     from mesh.runtime.process.converging import wait_converged
 
@@ -104,7 +201,6 @@ def _run(options: Any, verified: bool, liar: bool) -> Any:
     kept = False
     try:
         begin = time.monotonic()
-        agents = face.placed(liar)
         placed = [f"{file}@{peer}" for peer, files in agents.items() for file in files]
         folder = launcher.prepare(scratch / ".mesh", len(agents), placed, name="demo")
         launcher.start(folder, [entry.name for entry in folder.peers()])
@@ -116,13 +212,7 @@ def _run(options: Any, verified: bool, liar: bool) -> Any:
                 f"their logs are in {folder.path}/peers"
             )
         say(f"{len(convergence.statuses)} peers are up after {time.monotonic() - begin:.1f} s")
-        with closing(narrator_for(sys.stderr)) as narrator:
-            outcome = run_demo(options, RunningMesh(folder), narrator)
-        launcher.stop(folder, list(launcher.running(folder)))
-        if verified:
-            with closing(narrator_for(sys.stderr)) as narrator:
-                outcome = verify(options, outcome, narrator)
-        return outcome
+        yield RunningMesh(folder)
     finally:
         if folder is not None:
             launcher.stop(folder, list(launcher.running(folder)))
