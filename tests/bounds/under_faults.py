@@ -59,6 +59,11 @@ def tick(ctx: Context) -> None:
     ctx.log("fired")
 
 
+@agent.skill
+async def clock(ctx: Context) -> float:
+    return await ctx.now()
+
+
 def play(seed):
     rng = random.Random(seed)
     with LocalMesh(peers=rng.choice((3, 4, 5)), agents=agent, seed=seed) as mesh:
@@ -68,6 +73,9 @@ def play(seed):
         def anywhere(**options):
             return rng.choice(clients).options(**options)
 
+        # Log time is that of whichever elector leads: windows are as exact as their clocks.
+        ahead = [mesh.client.options(to=peer).call(clock) - mesh.now for peer in mesh.peers]
+        window = WINDOW_S - (max(ahead) - min(ahead))
         first = anywhere().schedule(f"*/{EVERY_S} * * * * *", tick, missed="all")["next"]
         budget = {"tokens": BUDGET}
         top = anywhere(budget=budget).submit(run)
@@ -104,7 +112,7 @@ def play(seed):
         judge_budgets(mesh, did["billed"], top)
         if is_timely:
             times = [line.at for line in did["fetched"]]
-            assert all(b - a >= WINDOW_S for a, b in zip(times, times[RATE:], strict=False)), times
+            assert all(b - a >= window for a, b in zip(times, times[RATE:], strict=False)), times
         ticks = [task for task in mesh.client.tasks(limit=1000) if task["skill"] == "tick@1"]
         fired = sorted(int(task["key"].split("/")[2]) for task in ticks)
         assert len(fired) > 3

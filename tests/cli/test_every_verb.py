@@ -23,6 +23,8 @@ ASKING: dict[str, list[str]] = {
     "redrive": ["abcdefghij"], "drain": ["peer-1"], "renew": [], "revoke": ["peer-1"],
     "connect": ["127.0.0.1:7400"], "remove": ["peer-1"], "workflows": [],
     "send": ["abcdefghij", "name", "value"], "questions": [], "answer": ["abcdefghij", "yes"],
+    "budget": ["acme"], "schedule add": ["@daily", "echo"], "schedule ls": [],
+    "schedule rm": ["echo"],
     "root rotate": [], "electors ls": [], "electors add": ["peer-1"],
     "electors remove": ["peer-1"], "electors replace": ["peer-1", "peer-2"],
     "electors recover": ["peer-1"],

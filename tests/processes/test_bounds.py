@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesh import AsyncClient, Restart
-from tests.processes.keepers import TAKEN_S, lose, marks, until_copying, until_kept
+from tests.processes.keepers import TAKEN_S, lose, marks, until_kept
 from tests.processes.rig import local_mesh, until
 
 BOUNDED = str(Path(__file__).parent / "agents" / "bounded.py")
@@ -21,7 +21,7 @@ def five(tmp_path):
     with local_mesh(tmp_path / "five", 5, [BOUNDED]) as mesh:
         for name in mesh.names():
             with mesh.client(name) as client:
-                until_copying(client)
+                until(lambda: client.submit("echo", text="").copies == 3, "three copies")
         yield mesh
 
 

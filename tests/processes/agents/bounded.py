@@ -37,6 +37,11 @@ def look(path: str, text: str) -> str:
 
 
 @agent.skill
+def echo(text: str) -> str:
+    return text
+
+
+@agent.skill
 def own_loop(ctx: Context) -> None:
     async def ask():
         async with ctx.reserve(tokens=50):
