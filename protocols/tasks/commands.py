@@ -3,7 +3,7 @@
 import msgspec
 
 from protocols.tasks.bounds import Terms
-from protocols.tasks.messages import QUESTIONS_LIMIT, Outcome, PartsWanted, Step
+from protocols.tasks.messages import QUESTIONS_LIMIT, Outcome, PartsWanted, Selection, Step
 from protocols.tasks.skills import SkillSpec
 
 
@@ -100,6 +100,7 @@ class ListTasks(msgspec.Struct, frozen=True):
     """Those of all custodians."""
     histories: bool = False
     """With all attempts of each."""
+    only: Selection | None = None
 
 
 class RedriveTasks(msgspec.Struct, frozen=True):

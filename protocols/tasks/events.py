@@ -361,6 +361,9 @@ class TaskView(msgspec.Struct, frozen=True):
     """It waits for its time, a budget, a rate limit or an equal task."""
     is_cached: bool = False
     schedule: ScheduleView | None = None
+    input: bytes = b""
+    """Encoded, where one task is told; empty where it is large, or kept no longer."""
+    requires: tuple[str, ...] = ()
 
 
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):

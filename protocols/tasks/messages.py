@@ -542,6 +542,26 @@ class InShard(Message, frozen=True, array_like=True, tag="tasks.in-shard"):
     """Encoded: any other of these kinds."""
 
 
+class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Which tasks a list is of: those that fit all that is given.
+
+    They are in the order of (acceptance, id), the greatest first, so that pages of a batch that
+    was accepted at one instant neither overlap nor leave a gap.
+    """
+
+    roots: bool = False
+    """Those that no other task asked for."""
+    skill: NameField = ""
+    principal: NameField = ""
+    text: NameField = ""
+    """Is part of its id, key, skill, progress or error, in any case. Values are not searched."""
+    since_ns: CountField = 0
+    before: tuple[CountField, NameField] | None = None
+    """The acceptance and id of the last one on the page before."""
+    run: NameField = ""
+    """Instead of all else: this task and those below it, level by level, with their steps."""
+
+
 class TasksWanted(Message, frozen=True, array_like=True, tag="tasks.list"):
     """Which tasks do you keep? The newest first; the fields are those of `commands.ListTasks`."""
 
@@ -553,6 +573,7 @@ class TasksWanted(Message, frozen=True, array_like=True, tag="tasks.list"):
     """So many of the newest were told before."""
     histories: bool = False
     """With all attempts; else the last one."""
+    only: Selection | None = None
 
 
 class TasksTold(Message, frozen=True, array_like=True, tag="tasks.listed"):

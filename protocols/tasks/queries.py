@@ -5,8 +5,9 @@ found by `searching.py`.
 """
 
 import heapq
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
+from operator import attrgetter
 
 import msgspec
 
@@ -34,6 +35,7 @@ from protocols.tasks.messages import (
     NIL,
     RECEIVE,
     SLEEP,
+    Selection,
     TasksTold,
     TasksWanted,
 )
@@ -47,6 +49,7 @@ from protocols.tasks.parameters import (
 )
 from protocols.tasks.people import PEOPLE
 from protocols.tasks.schedule import SCHEDULE, schedule_of
+from protocols.tasks.selecting import run_of, selected
 from protocols.tasks.steps import size_of
 from protocols.tasks.store import TaskStore
 from protocols.tasks.task import DONE, SETTLED, UNDECIDED, Attempt, Task
@@ -60,6 +63,7 @@ AWAITED = {
 }
 """How what an open step waits for is said, before its label."""
 VIEW_LIMIT = INPUT_LIMIT + 64 * 1024
+INPUT_SHOWN_BYTES = 64 * 1024
 TOLD_BYTES = 8 * 1024 * 1024
 """Of the tasks in one `TasksTold`."""
 
@@ -108,10 +112,9 @@ class Queries:
     def list(self, command: commands.ListTasks) -> None:
         """Tells this custodian's tasks, newest first."""
         limit = max(0, min(command.limit, LISTED_LIMIT))
-        wanted = self._wanted(command.states, command.only_workflows)
-        newest = heapq.nlargest(limit, wanted, key=_accepted)
-        views = tuple([self._view(task, with_value=False) for task in newest])
-        self._outbox.emit(TasksListed(command.request, views, (), len(wanted) - len(views)))
+        first, count = self._first(limit, command)
+        views = tuple([self._listed(task, command.only) for task in first])
+        self._outbox.emit(TasksListed(command.request, views, (), count - len(views)))
 
     def told(self, link: bytes, message: TasksWanted) -> None:
         """A peer asks for this custodian's tasks: it is told a page."""
@@ -119,28 +122,42 @@ class Queries:
         size = 0
         skip = min(message.skip, LISTED_EVERYWHERE_LIMIT)
         limit = skip + min(message.limit, LISTED_LIMIT)
-        wanted = self._wanted(message.states, message.only_workflows)
-        newest = heapq.nlargest(limit, wanted, key=_accepted)[skip:]
-        for task in newest:
-            view = self._view(task, with_value=False)
+        first, count = self._first(limit, message)
+        for task in first[skip:]:
+            view = self._listed(task, message.only)
             history = view.history if message.histories else view.history[-1:]
             short = msgspec.structs.replace(view, history=history, children=())
             views.append(msgspec.Raw(msgspec.msgpack.encode(short)))
             size += len(views[-1])
             if size > TOLD_BYTES:
                 break
-        left = len(wanted) - skip - len(views)
+        left = count - skip - len(views)
         self._outbox.send(link, TasksTold(message.request, tuple(views), skip, max(0, left)))
 
-    def _wanted(self, states: tuple[str, ...], only_workflows: bool) -> tuple[Task, ...]:
-        def is_wanted(task: Task) -> bool:
-            envelope = task.envelope
-            if "scheduling" in states:
-                return envelope.skill == SCHEDULE and task.state in UNDECIDED
-            is_workflow = envelope.is_workflow and envelope.skill != PEOPLE
-            return (is_workflow or not only_workflows) and (not states or task.state in states)
+    def _first(
+        self, limit: int, wanted: commands.ListTasks | TasksWanted
+    ) -> tuple[Sequence[Task], int]:
+        """So many of the tasks that are wanted, and how many those are in all."""
+        only, states = wanted.only, wanted.states
+        if only is not None and only.run:
+            tasks = run_of(self._store, only.run)
+            return tasks[:limit], len(tasks)
+        tasks = [*reversed(self._store.tasks.values())]
+        if "scheduling" in states:
+            tasks = [t for t in tasks if t.envelope.skill == SCHEDULE and t.state in UNDECIDED]
+        elif states:
+            tasks = [task for task in tasks if task.state in states]
+        if wanted.only_workflows and "scheduling" not in states:
+            tasks = [t for t in tasks if t.envelope.is_workflow and t.envelope.skill != PEOPLE]
+        if only is None:
+            return heapq.nlargest(limit, tasks, key=attrgetter("accepted_wall")), len(tasks)
+        tasks = selected(tasks, only)
+        return heapq.nlargest(limit, tasks, key=attrgetter("accepted_wall", "id")), len(tasks)
 
-        return tuple([task for task in reversed(self._store.tasks.values()) if is_wanted(task)])
+    def _listed(self, task: Task, only: Selection | None) -> TaskView:
+        view = self._view(task, with_value=False)
+        has_steps = only is not None and only.run and task.steps is not None
+        return msgspec.structs.replace(view, steps=_steps_of(task)) if has_steps else view
 
     def look_up(self, command: commands.LookUpTask, now: Now) -> None:
         """Tells all of a task that is here."""
@@ -154,15 +171,19 @@ class Queries:
         shown = self._whole(task, now)
         view = msgspec.msgpack.encode(shown)
         if len(view) > VIEW_LIMIT:
-            view = msgspec.msgpack.encode(msgspec.structs.replace(shown, history=(), steps=()))
+            short = msgspec.structs.replace(shown, history=(), steps=(), input=b"")
+            view = msgspec.msgpack.encode(short)
         return view
 
     def _whole(self, task: Task, now: Now) -> TaskView:
         """With what only its custodian can say of how it was placed."""
         view = self._view(task)
         lots = dict.fromkeys(attempt.lot for attempt in view.history)
+        has_input = task.input != NIL and len(task.input) <= INPUT_SHOWN_BYTES
         return msgspec.structs.replace(
             view,
+            input=bytes(task.input) if has_input else b"",
+            requires=task.envelope.requires,
             breakers=tuple(views_of(self._breakers, view.skill, now.monotonic_ns)),
             claims=tuple([self._decisions[lot] for lot in lots if lot in self._decisions]),
         )
@@ -173,10 +194,6 @@ class Queries:
         view = view_of(task, self._me, self._store, with_value)
         shard = self._outbox.shard
         return view if shard in (b"", self._me) else msgspec.structs.replace(view, shard=shard)
-
-
-def _accepted(task: Task) -> int:
-    return task.accepted_wall
 
 
 def view_of(task: Task, me: bytes, store: TaskStore, with_value: bool = True) -> TaskView:

@@ -8,6 +8,7 @@ waited for as long as that takes. Messages may be lost, so all but redriving is 
 
 import heapq
 from collections.abc import Collection, Iterable
+from operator import attrgetter
 
 import msgspec
 
@@ -165,7 +166,7 @@ class Searching:
                 limit = max(0, min(command.limit, LISTED_LIMIT))
                 return TasksWanted(
                     number, command.states, limit, command.only_workflows,
-                    histories=command.histories,
+                    histories=command.histories, only=command.only,
                 )  # fmt: skip
         if len(command.tasks) > REDRIVEN_LIMIT:
             raise Refused("TooLarge", f"at most {REDRIVEN_LIMIT} tasks are redriven at once")
@@ -340,7 +341,8 @@ class Searching:
             case ListTasks():
                 views = search.views.values()
                 most = _most(command)
-                newest = heapq.nlargest(most, views, key=lambda view: view.accepted_wall_ns)
+                by = ("accepted_wall_ns",) if command.only is None else ("accepted_wall_ns", "task")
+                newest = heapq.nlargest(most, views, key=attrgetter(*by))
                 left = search.left + len(views) - len(newest)
                 self._outbox.emit(TasksListed(command.request, tuple(newest), silent, left))
             case RedriveTasks():

@@ -7,6 +7,8 @@ ballot's. A task's end, or its refusal, goes back to the core as this voter's an
 client that decides waits here for the certificate, which is told as plain values.
 """
 
+import time
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
@@ -46,6 +48,8 @@ ROOM_S = 30.0
 """How long a ballot waits where too many are open."""
 REASONS_KEPT = 1_000
 """Ballots of which it is remembered why this peer abstained; the oldest make room."""
+CERTIFICATES_KEPT, CERTIFICATES_BYTES = 256, 4 * 1024 * 1024
+"""Of the newest decisions, for people who look."""
 
 
 def shared_by(distinct: Iterable[str], voters: Iterable[tuple[str, Sequence[str]]]) -> str:
@@ -92,6 +96,12 @@ class _Abstention(msgspec.Struct):
     ballot: bytes
 
 
+class _CertificatesWanted(msgspec.Struct):
+    """The arguments of the verb ``certificates``: the ballots that need not be told."""
+
+    known: frozenset[bytes] = frozenset()
+
+
 class _Waiting:
     """A client that waits for a ballot."""
 
@@ -123,6 +133,7 @@ class BallotService:
         self._tasks: dict[str, bytes] = {}
         self._waiting: dict[int, _Waiting] = {}
         self._reasons: dict[bytes, str] = {}
+        self._decided: deque[tuple[BallotDecided, float]] = deque(maxlen=CERTIFICATES_KEPT)
 
     @property
     def agents_are_up(self) -> bool:
@@ -163,6 +174,7 @@ class BallotService:
         return {
             "decide": self.decide,
             "abstention": self.abstention,
+            "certificates": self.certificates,
             "electorate": self.electorate,
             "propose-electorate": self.propose_electorate,
         }
@@ -218,6 +230,19 @@ class BallotService:
         """
         asked = checked(arguments, _Abstention)
         return {"reason": self._reasons.get(asked.ballot)}
+
+    def certificates(self, arguments: Any) -> list[dict[str, Any]]:
+        """Answers the verb ``certificates``: what this elector saw decided since its start.
+
+        Raises:
+            Refused: InvalidInput.
+        """
+        known = checked(arguments, _CertificatesWanted).known
+        return [
+            {"ballot": event.ballot, "certificate": event.certificate, "decided": at}
+            for event, at in self._decided
+            if event.ballot not in known
+        ]
 
     def electorate(self, arguments: Any) -> dict[str, Any]:
         """Answers the verb ``electorate``: who decides, as far as this peer knows.
@@ -318,6 +343,8 @@ class BallotService:
                 for end in event.settled:
                     self._settled(end)
             case BallotDecided() | BallotEnded():
+                if isinstance(event, BallotDecided):
+                    self._remember(event)
                 for request in event.requests:
                     waiting = self._waiting.get(request)
                     if waiting is not None:
@@ -331,6 +358,11 @@ class BallotService:
                 pass
 
     # Inside.
+
+    def _remember(self, event: BallotDecided) -> None:
+        self._decided.append((event, time.time()))
+        while sum([len(each.certificate) for each, _ in self._decided]) > CERTIFICATES_BYTES:
+            self._decided.popleft()
 
     def _settled(self, end: Settled) -> None:
         ballot = self._tasks.pop(end.task, None)

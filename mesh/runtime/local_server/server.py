@@ -338,7 +338,9 @@ class LocalServer:
         lookup = self._lookups.get(ask.verb)
         answer = self._answers.get(ask.verb) or self._answer_of_person(connection, ask.verb)
         if ask.verb == "tasks" and lookup is not None:
-            self._tasks.list_tasks(connection, ask.request, arguments, lookup)
+            self._tasks.list_tasks(
+                connection, ask.request, arguments, lookup, self._lookups.get("why")
+            )
         elif ask.verb == PARTS:
             self._tasks.parts(connection, ask.request, arguments)
         elif ask.verb == "redrive":

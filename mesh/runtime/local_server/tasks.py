@@ -57,7 +57,7 @@ from protocols.tasks.commands import (
     SubmitTasks,
     TaskSpec,
 )
-from protocols.tasks.messages import PartsWanted, Step, StepTold, TaskId
+from protocols.tasks.messages import PartsWanted, Selection, Step, StepTold, TaskId
 from protocols.trace_context import carried, continued
 from protocols.wire import CountField
 
@@ -104,6 +104,7 @@ class _TasksWanted(msgspec.Struct):
     """These alone."""
     everywhere: bool = False
     """Those of all peers; then the answer also names who was silent."""
+    only: Selection | None = None
 
 
 class _Redrive(msgspec.Struct):
@@ -284,13 +285,19 @@ class TaskService:
         request: int,
         arguments: Any,
         show: Callable[[events.TaskView], Any],
+        tell: Callable[[events.TaskView], Any] | None = None,
     ) -> None:
-        """Answers ``tasks`` with what `show` makes of each, newest first: this peer's, or all."""
+        """Answers ``tasks`` with what `show` makes of each, newest first: this peer's, or all.
+
+        The tasks of one run are shown by `tell`, with their attempts and steps.
+        """
         try:
             wanted = checked(arguments or {}, _TasksWanted)
         except Refused as error:
             self._refused(connection, request, error)
             return
+        is_run = wanted.only is not None and bool(wanted.only.run)
+        show = tell if is_run and tell is not None else show
 
         def answered(event: events.TasksListed) -> None:
             size = sum(memoryview(view.value).nbytes for view in event.views)
@@ -301,14 +308,16 @@ class TaskService:
 
             def shown() -> Any:
                 tasks = [show(view) for view in event.views]
-                return self._with_silent({"tasks": tasks}, event) if wanted.everywhere else tasks
+                told = {"tasks": tasks, "left": event.left}
+                return self._with_silent(told, event) if wanted.everywhere else tasks
 
             self._show(connection, request, shown)
 
         number = self._question(answered)
         command = ListTasks(
-            number, wanted.states, wanted.limit, wanted.workflows, wanted.everywhere
-        )
+            number, wanted.states, wanted.limit, wanted.workflows, wanted.everywhere,
+            histories=is_run, only=wanted.only,
+        )  # fmt: skip
         self._command(connection, request, number, command)
 
     def redrive(self, connection: Link, request: int, arguments: Any) -> None:

@@ -6,13 +6,15 @@ added, and none is ever renamed.
 
 import platform
 import time
+from functools import cached_property, lru_cache
 from typing import Any
 
 import msgspec
 
 from mesh.core.peer import PeerCore
 from mesh.local.amounts import by_unit
-from mesh.local.sensitive import Marks, is_marked
+from mesh.local.sensitive import MASK, Marks, is_marked
+from mesh.runtime.installed import installed_version
 from protocols.auction.events import LotCleared
 from protocols.credentials import decode_chain
 from protocols.errors import Malformed
@@ -23,6 +25,9 @@ from protocols.tasks.events import AttemptView, BreakerView, ClaimsDecided, Step
 from protocols.tasks.skills import version_order
 
 FORKED = "wrote two things to the blackboard under one number"
+CREDENTIALS_KEPT = 256
+NAMES_S = 0.1
+"""How long members' names are taken as they were: a list of tasks asks for thousands."""
 
 
 def decoded(value: msgspec.Raw) -> Any:
@@ -38,11 +43,20 @@ def decoded(value: msgspec.Raw) -> Any:
         return {"malformed": True, "bytes": size}
 
 
+def masked(value: Any, schema: bytes | None) -> Any:
+    """A value without what its schema marks as sensitive; all of it may be where that is None."""
+    if schema is None:
+        return MASK
+    text = schema.decode()
+    return Marks(text).masked(value) if is_marked(text) else value
+
+
 def seconds(wall_ns: int) -> float | None:
     """Wall-clock nanoseconds as seconds since 1970; None for 0, which means unknown."""
     return round(wall_ns / SECOND_NS, 6) if wall_ns else None
 
 
+@lru_cache(maxsize=CREDENTIALS_KEPT)
 def ends_of(credential: bytes) -> int | None:
     """When a credential ends, or the issuer's that it rests on, in wall seconds."""
     try:
@@ -66,6 +80,12 @@ class Views:
         self._name = name
         self._door = door
         self._pid = pid
+        self._names: dict[bytes, str] = {}
+        self._names_until = 0.0
+
+    @cached_property
+    def _version(self) -> str:
+        return installed_version()
 
     def name_of(self, peer: bytes) -> str:
         """A peer's short name where it is known, else its text id; "" for no peer."""
@@ -73,10 +93,10 @@ class Views:
             return ""
         if peer == self._core.peer:
             return self._name
-        for member in self._core.gossip.members():
-            if member.peer == peer:
-                return member.name
-        return text_id(peer)
+        if peer not in self._names or time.monotonic() > self._names_until:
+            self._names = {member.peer: member.name for member in self._core.gossip.members()}
+            self._names_until = time.monotonic() + NAMES_S
+        return self._names.get(peer) or text_id(peer)
 
     def status(self) -> dict[str, Any]:
         """What this peer says of itself and of every member it knows."""
@@ -105,6 +125,7 @@ class Views:
             "shards": self.shards(),
             "time": time.time(),
             "python": platform.python_version(),
+            "version": self._version,
         }
 
     def labels_of_electors(self) -> list[tuple[str, tuple[str, ...]]]:
@@ -199,6 +220,7 @@ class Views:
             "skill": wanted.skill,
             "version": version,
             "input_schema": None if schema is None else msgspec.json.decode(schema),
+            "output_schema": spec and msgspec.json.decode(spec.output_schema or b"{}"),
             "description": "" if spec is None else spec.description,
             "timeout_ms": 0 if spec is None else spec.timeout_ms,
         }
@@ -258,6 +280,7 @@ class Views:
             "progress": view.progress or None,
             "confidence": view.confidence / 1_000_000 if view.confidence >= 0 else None,
             "accepted": seconds(view.accepted_wall_ns),
+            "accepted_ns": view.accepted_wall_ns,
             "settled": seconds(view.settled_wall_ns),
             "redriven": seconds(view.redriven_wall_ns),
             "reason": _reason(view) if view.state == "dead" else None,
@@ -288,15 +311,19 @@ class Views:
     def _unhosted(self, view: TaskView) -> str:
         """Why no attempt of a task can begin, where nobody hosts its version; else ""."""
         wanted = f"{view.skill}@{view.version}"
-        if view.state != "accepted" or any(row["skill"] == wanted for row in self.skills()):
+        if view.state != "accepted" or wanted in self._core.hosted_skills():
             return ""
-        return f"a peer that hosts {wanted}"
+        is_hosted = any(
+            (skill.name, skill.version) == (view.skill, view.version)
+            for member in self._core.gossip.members()
+            if member.state in ("alive", "suspect")
+            for skill in member.skills
+        )
+        return "" if is_hosted else f"a peer that hosts {wanted}"
 
     def _shown(self, view: TaskView) -> Any:
         """A result, what is sensitive in it masked: whoever submitted it is told it all."""
-        value = decoded(view.value)
-        schema = self._core.tasks.output_schema(view.skill, view.version).decode()
-        return Marks(schema).masked(value) if is_marked(schema) else value
+        return masked(decoded(view.value), self._core.tasks.output_schema(view.skill, view.version))
 
     def breakers(self, skill: str = "") -> list[dict[str, Any]]:
         """This peer's circuit breakers for others, of a skill or of all that were in use lately."""
@@ -329,8 +356,11 @@ class Views:
             story = self._core.auction.lot_story(attempt.lot) if attempt.lot else None
             if story is not None:
                 lots[attempt.lot] = self._lot(story)
+        schema = self._core.tasks.input_schema(view.skill, view.version) if view.input else b"{}"
         return {
             **self.task(view),
+            "input": masked(decoded(msgspec.Raw(view.input)), schema),
+            "requires": list(view.requires),
             "history": [self._attempt(attempt) for attempt in view.history],
             "lots": list(lots.values()),
             "claims": [self._decision(decided) for decided in view.claims],
