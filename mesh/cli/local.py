@@ -34,13 +34,12 @@ from mesh.cli.output import (
 )
 from mesh.cli.settings import peer_settings, settle
 from mesh.cli.suspects import show_suspects
+from mesh.telemetry.shards import AWAY, kept, learn_shards
 
 PeerArgument = Annotated[str, typer.Argument(metavar="PEER", help="A peer's name.")]
 CONVERGE_S = 60.0
 SILENT_S = 1.0
 ID_SHOWN = 8
-AWAY = frozenset({"down", "dead", "left", "paused", "revoked"})
-"""States of a peer that keeps nobody's tasks."""
 
 
 def up(
@@ -100,8 +99,11 @@ def up(
         except ConfigurationError as error:
             raise ConfigurationError(f"{error}{_undo(folder, missing)}") from None
         serve_beside(folder.path, metrics)
+        if not as_json:
+            stays = "" if detach else "Ctrl-C stops them (--detach leaves them running)\n"
+            print(f"{stays}look: mesh ui{dir_words(folder.path)}", flush=True)
         if not detach:
-            _stay(folder, quiet=as_json)
+            _stay(folder)
     except KeyboardInterrupt:
         if detach:
             raise
@@ -212,11 +214,9 @@ def _first_words(folder: Any) -> str:
     return "call echo greeting=hello" if probed else "peers"
 
 
-def _stay(folder: Any, quiet: bool) -> None:
+def _stay(folder: Any) -> None:
     from mesh.runtime.process import launcher
 
-    if not quiet:
-        print("Ctrl-C stops them (--detach leaves them running)", flush=True)
     while launcher.running(folder):
         time.sleep(0.5)
     say("all peers have ended")
@@ -310,7 +310,7 @@ def peers(
     ]
     away = {row["name"] for row in rows if row["state"] in AWAY}
     for row in rows:
-        row.update(_kept(shards.get(row["id"]), away))
+        row.update(kept(shards.get(row["id"]), away))
     if as_json:
         for row in rows:
             print_json(row)
@@ -318,33 +318,6 @@ def peers(
         _print_peers(rows)
     if not answered:
         fail(f"no peer answers: {_why_silent({row['state'] for row in rows})}", NO_PEER)
-
-
-def learn_shards(known: dict[str, dict[str, Any]], status: dict[str, Any]) -> None:
-    """Adds who keeps whose tasks, as a peer says: of two that differ the later term counts."""
-    for shard in status.get("shards", ()):
-        before = known.get(shard["id"])
-        if before is None or shard["term"] >= before["term"]:
-            known[shard["id"]] = shard
-
-
-def _kept(shard: dict[str, Any] | None, away: set[str]) -> dict[str, Any]:
-    """On how many disks a peer's tasks are, and who keeps them where it does not itself.
-
-    Whoever kept them last may be away, and nobody has taken over yet: then there are 0 copies.
-    """
-    if shard is None:
-        return {"copies": None, "kept_by": None, "holders": [], "copies_why": None}
-    if shard["custodian"] is None or shard["custodian"] in away:
-        why = shard["why"] if shard["custodian"] is None else f"{shard['custodian']} is away"
-        return {"copies": 0, "kept_by": None, "holders": shard["holders"], "copies_why": why}
-    keeper = shard["custodian"] if shard["custodian"] != shard["name"] else None
-    return {
-        "copies": shard["copies"],
-        "kept_by": keeper,
-        "holders": shard["holders"],
-        "copies_why": shard["why"],
-    }
 
 
 def _why_silent(states: set[str]) -> str:

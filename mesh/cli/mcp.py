@@ -1,7 +1,6 @@
 """The verb that offers a mesh's skills to editors and assistants: mcp."""
 
 import os
-import re
 import signal
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Annotated
@@ -9,9 +8,10 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from mesh.cli.budgets import BudgetOption, PrincipalOption, budget_given
+from mesh.cli.listening import announce, leave_signals_to_server, listening, token_in
 from mesh.cli.metrics import LOOPBACK
 from mesh.cli.options import DirOption, JsonOption, duration_option
-from mesh.cli.output import USAGE, fail, print_json, say
+from mesh.cli.output import USAGE, fail, say
 
 if TYPE_CHECKING:
     from mesh.integrations.mcp.server import MeshServer
@@ -21,7 +21,6 @@ Transport = Callable[["MeshServer"], Awaitable[None]]
 PORT = 7480
 WAIT_S = 25.0
 VARIABLE = "MESH_MCP_TOKEN"
-TOKEN_LEAST = 16
 
 
 def mcp(
@@ -113,34 +112,18 @@ async def _over_stdio(server: "MeshServer") -> None:
 def _over_http(host: str, port: int, no_token: bool, as_json: bool) -> Transport:
     import secrets
 
-    from mesh.integrations.mcp.http import is_loopback, listen, serve_http
+    from mesh.integrations.mcp.http import serve_http
+    from mesh.serving import is_loopback
 
-    given = "" if no_token else os.environ.get(VARIABLE, "")
-    if given and not re.fullmatch(rf"[!-~]{{{TOKEN_LEAST},}}", given):
-        fail(f"{VARIABLE} needs {TOKEN_LEAST} or more ASCII characters, and no blanks", USAGE)
+    given = "" if no_token else token_in(VARIABLE)
     drawn = "" if no_token or given else secrets.token_urlsafe()
-    try:
-        listener = listen(host, port)
-    except OSError as error:
-        fail(
-            f"cannot serve at {host}:{port}: {error.strerror}; try another --port or --host", USAGE
-        )
+    listener = listening(host, port)
     if not is_loopback(listener):
         risk = "whoever reaches it can run skills" if no_token else "the token can be overheard"
         say(f"mesh: {host} is open to other hosts without TLS: {risk}")
 
-    def serving(url: str) -> None:
-        url += f"?token={drawn}" if drawn else ""
-        if as_json:
-            print_json({"url": url, "token": drawn or None})
-        else:
-            print(url, flush=True)
-            say("Ctrl-C ends it; runs that were started go on")
-
     async def transport(server: "MeshServer") -> None:
-        # Uvicorn takes both while it serves, and raises them again when it has ended in order.
-        for number in (signal.SIGINT, signal.SIGTERM):
-            signal.signal(number, signal.SIG_IGN)
-        await serve_http(server, listener, given or drawn, serving)
+        leave_signals_to_server()
+        await serve_http(server, listener, given or drawn, lambda at: announce(at, drawn, as_json))
 
     return transport

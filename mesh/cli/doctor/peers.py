@@ -10,9 +10,9 @@ import msgspec
 
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.folder import door
-from mesh.cli.local import learn_shards
 from mesh.cli.stories import disks
 from mesh.cli.suspects import suspects
+from mesh.telemetry.shards import learn_shards
 
 ASK_S = 2.0
 SLOW_S = 0.25
