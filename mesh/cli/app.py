@@ -31,6 +31,7 @@ from mesh.cli.strong import strong
 from mesh.cli.tasks import cancel, redrive, task, tasks, why
 from mesh.cli.top import top
 from mesh.cli.trace import trace
+from mesh.cli.ui import ui
 from mesh.cli.work import call, map_inputs, submit
 from mesh.cli.workflows import send, workflows
 
@@ -111,6 +112,7 @@ app.command("answer", rich_help_panel=PEOPLE, cls=TakesNumbers)(answer)
 app.command("mcp", rich_help_panel=PEOPLE)(mcp)
 app.command("decide", rich_help_panel=DECISIONS)(decide)
 app.command("verify", rich_help_panel=DECISIONS)(verify)
+app.command("ui", rich_help_panel=SEEING)(ui)
 app.command("top", rich_help_panel=SEEING)(top)
 app.command("logs", rich_help_panel=SEEING)(logs)
 app.command("trace", rich_help_panel=SEEING)(trace)

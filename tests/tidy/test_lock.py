@@ -18,6 +18,8 @@ NEEDS = {
     "mesh/integrations/openai_agents": "openai-agents",
     "mesh/integrations/pydantic_ai": "pydantic-ai",
     "mesh/models/": "local-models",
+    "mesh/serving.py": "ui",
+    "mesh/web/": "ui",
     "mesh/telemetry/otel.py": "telemetry",
     "mesh/telemetry/prometheus.py": "telemetry",
     "mesh/runtime/local_server/vectors.py": "vectors",

@@ -1,0 +1,100 @@
+"""The verb that serves the page: ui."""
+
+import json
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from mesh.cli.doctor.doctor import examine
+from mesh.cli.listening import announce, leave_signals_to_server, listening, token_in
+from mesh.cli.local_peers import open_folder
+from mesh.cli.metrics import LOOPBACK
+from mesh.cli.options import DirOption, JsonOption
+from mesh.cli.output import USAGE, fail, say
+from mesh.cli.stories import DECISIONS
+
+PORT = 7470
+VARIABLE = "MESH_UI_TOKEN"
+
+
+def ui(
+    port: Annotated[int, typer.Option("--port", min=0, max=65535, help="0 picks one.")] = PORT,
+    host: Annotated[str, typer.Option("--host", help="Where it listens.")] = LOOPBACK,
+    no_open: Annotated[bool, typer.Option("--no-open", help="Start no browser.")] = False,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Look and steer in a browser: runs, questions, peers, decisions, the blackboard.
+
+    Beyond loopback viewers need a token: $MESH_UI_TOKEN, or else a new one,
+    which is printed. Where that variable is set, they need it on loopback too.
+    """
+    need_extra()
+    import asyncio
+    import secrets
+
+    import msgspec
+
+    from mesh.serving import is_loopback, serve
+
+    folder = open_folder(at, guess=True)
+    given = token_in(VARIABLE)
+    listener = listening(host or LOOPBACK, port)
+    drawn = "" if given or is_loopback(listener) else secrets.token_urlsafe()
+    if not is_loopback(listener):
+        say(f"mesh: {host} is open to other hosts without TLS: the token can be overheard")
+
+    from mesh.web.app import application  # slow, so what cannot work is told before
+    from mesh.web.guard import Guard
+
+    def serving(url: str) -> None:
+        announce(f"{url}/", drawn, as_json)
+        if not (no_open or as_json or drawn):
+            _open(url)
+
+    app = application(
+        folder, folder.path / DECISIONS, lambda: msgspec.to_builtins(list(examine(folder.path)))
+    )
+    leave_signals_to_server()
+    asyncio.run(serve(Guard(app, given or drawn), listener, serving, websockets=True))
+
+
+def need_extra() -> None:
+    """Ends the verb where the page cannot be served."""
+    if find_spec("nicegui") is None:
+        fail("the page needs the extra `ui`: pip install 'stigmesh[ui]'", USAGE)
+
+
+@contextmanager
+def page_beside(folder: Path) -> Iterator[str]:
+    """Has another process serve the page of a mesh meanwhile, and opens it; gives its URL."""
+    words = ["ui", "--port", "0", "--dir", str(folder), "--json"]
+    command = [sys.executable, "-P", "-m", "mesh.cli", *words]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as server:
+        try:
+            assert server.stdout is not None, "it is a pipe"
+            line = server.stdout.readline()
+            if not line:
+                fail("the page could not be served, for the reason above")
+            url: str = json.loads(line)["url"]
+            _open(url)
+            yield url
+        finally:
+            server.terminate()
+
+
+def _open(url: str) -> None:
+    """For a person at a desktop: without one, a browser would take the terminal."""
+    import webbrowser
+
+    has_desktop = sys.platform == "darwin" or {"DISPLAY", "WAYLAND_DISPLAY"} & set(os.environ)
+    if has_desktop and sys.stderr.isatty():
+        threading.Thread(target=webbrowser.open, args=(url,), daemon=True).start()

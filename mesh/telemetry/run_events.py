@@ -1,0 +1,64 @@
+"""What the peers of a folder wrote of one run, read as it grows."""
+
+from collections import deque
+from collections.abc import Collection, Iterator
+from pathlib import Path
+
+from mesh.storage.event_reader import Cursor, EventReader
+from mesh.telemetry import reading
+from mesh.telemetry.reading import Event, LoggedEvent
+from mesh.telemetry.stories import Stories
+
+LOG_LIMIT = 500
+"""Lines that handlers logged; the newest are kept."""
+BATCH_LINES = 2_000
+KINDS = (b'"agent.log"', b'"tasks.accepted"', b'"tasks.attempts-', b'"tasks.limited"')
+
+
+class RunEvents:
+    """Each line is read once.
+
+    Attributes:
+        stories: of the run's tasks, with what the peers that ran them measured.
+        log: what their handlers logged.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+        self._cursors: dict[str, Cursor] = {}
+        self._tasks: frozenset[str] = frozenset()
+        self.stories = Stories(lambda task: task in self._tasks)
+        self.log: deque[LoggedEvent] = deque(maxlen=LOG_LIMIT)
+
+    def read(self, tasks: Collection[str], since: float, until: float) -> None:
+        """Goes on up to a time at which the run had no tasks but these."""
+        self._tasks = frozenset(tasks)
+        found = [
+            entry
+            for source in reading.sources(self._folder)
+            for entry in self._between(source, since, until)
+            if self._is_ours(entry.event)
+        ]
+        for entry in sorted(found, key=lambda entry: entry.time):
+            self.stories.take(entry)
+            if entry.event["event"] == "agent.log":
+                self.log.append(entry)
+
+    def _is_ours(self, event: Event) -> bool:
+        return event.get("task") in self._tasks or not self._tasks.isdisjoint(
+            task for task in event.get("tasks", ()) if isinstance(task, str)
+        )
+
+    def _between(self, source: reading.Source, since: float, until: float) -> Iterator[LoggedEvent]:
+        reader, name = EventReader(source.event_files()[-1]), source.writer
+        while (batch := reader.read(self._cursors.get(name, Cursor()), BATCH_LINES)).lines:
+            last = source.entry(batch.lines[-1])
+            if last is None or last.time >= since:
+                for line, end in zip(batch.lines, batch.ends, strict=True):
+                    entry = source.entry(line) if any(kind in line for kind in KINDS) else None
+                    if entry is not None:
+                        if entry.time > until:
+                            return
+                        yield entry
+                    self._cursors[name] = end
+            self._cursors[name] = batch.cursor

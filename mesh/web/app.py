@@ -1,0 +1,93 @@
+"""The page as an ASGI application: which address shows which view."""
+
+from pathlib import Path
+
+from fastapi import FastAPI, Request
+from nicegui import app, ui
+
+from mesh.storage.folder import MeshFolder
+from mesh.web.certificates import Certificates
+from mesh.web.viewer import Viewer
+from mesh.web.views.blackboard import BlackboardView
+from mesh.web.views.decisions import DecisionsView, DecisionView
+from mesh.web.views.peers import Examine, PeersView
+from mesh.web.views.questions import QuestionsView
+from mesh.web.views.run import RunView
+from mesh.web.views.runs import RunsView
+from mesh.web.widgets import asset
+
+BUILD_S = 30.0
+"""How long a busy machine may take to build a view."""
+RECONNECT_S = 15.0
+"""How long a view is kept for a tab that has lost its connection."""
+RESENT_LIMIT = 100
+"""Updates that such a tab can catch up on; with more it loads anew."""
+
+
+def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAPI:
+    """The page of a mesh; one in a process. It lets everybody in: see `guard.Guard`.
+
+    Args:
+        folder: the mesh folder.
+        decisions: where `mesh decide` keeps certificates.
+        examine: gives what `mesh doctor` finds.
+    """
+    certificates = Certificates(folder, decisions)
+
+    def page(path: str) -> ui.page:
+        return ui.page(path, response_timeout=BUILD_S)
+
+    @page("/")
+    async def runs(request: Request) -> None:
+        viewer = Viewer(folder, "Runs")
+        await viewer.show(RunsView(viewer, request.query_params).read)
+
+    @page("/runs/{task}")
+    async def run(task: str) -> None:
+        viewer = Viewer(folder, "Runs")
+        view = RunView(viewer, task)
+        await viewer.show(view.read, view.read_events, view.task.read_parts)
+
+    @page("/questions")
+    async def questions(run: str = "") -> None:
+        viewer = Viewer(folder, "Questions")
+        await viewer.show(QuestionsView(viewer, run).read)
+
+    @page("/mesh")
+    async def peers() -> None:
+        viewer = Viewer(folder, "Mesh")
+        view = PeersView(viewer, examine)
+        await viewer.show(view.read, view.read_findings)
+
+    @page("/decisions")
+    async def decided() -> None:
+        viewer = Viewer(folder, "Decisions")
+        await viewer.show(DecisionsView(viewer, certificates).read)
+
+    @page("/decisions/{ballot}")
+    async def decision(ballot: str) -> None:
+        viewer = Viewer(folder, "Decisions")
+        await viewer.show(DecisionView(viewer, certificates, ballot).read)
+
+    @page("/blackboard")
+    async def blackboard(prefix: str = "", text: str = "") -> None:
+        viewer = Viewer(folder, "Blackboard")
+        await viewer.show(BlackboardView(viewer, prefix, text).read)
+
+    ui.add_head_html(f"<style>{asset('page.css')}</style>", shared=True)
+    app.colors(primary="var(--accent)")
+    site = FastAPI(openapi_url=None)
+    ui.run_with(
+        site,
+        title="stigmesh",
+        favicon=asset("icon.svg"),
+        dark=None,
+        language="en-US",
+        binding_refresh_interval=None,
+        reconnect_timeout=RECONNECT_S,
+        message_history_length=RESENT_LIMIT,
+        gzip_middleware_factory=None,
+        tailwind=False,
+        show_welcome_message=False,
+    )
+    return site

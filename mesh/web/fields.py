@@ -1,0 +1,110 @@
+"""The fields of a form, from a JSON Schema; and the value that they make when filled in.
+
+The peer checks that value against the whole schema. Here only texts become numbers and lists.
+"""
+
+import json
+from collections.abc import Sequence
+from typing import Any, Literal
+
+import msgspec
+
+from mesh.local.sensitive import MASK, is_marked
+from mesh.local.texts import parse_json
+from mesh.web.wording import as_json
+
+FIELDS_LIMIT = 50
+"""An object with more properties is one field of JSON."""
+REFERENCES_LIMIT = 16
+Kind = Literal["text", "number", "choice", "json"]
+KINDS: dict[str, Kind] = {"string": "text", "integer": "number", "number": "number"}
+
+
+class Field(msgspec.Struct, frozen=True):
+    """One input. `name` is None where it is the whole value; a choice's text is its JSON."""
+
+    name: str | None
+    label: str
+    kind: Kind
+    text: str
+    choices: tuple[Any, ...]
+    hint: str
+    is_required: bool
+    is_nullable: bool
+    is_sensitive: bool
+
+    def read(self, text: str) -> Any:
+        """What was typed, as a value.
+
+        Raises:
+            ValueError: with the field's label.
+        """
+        if MASK in text:
+            raise ValueError(f"{self.label}: put the real value in place of {MASK}")
+        if not text and self.is_nullable:
+            return None
+        if not text:
+            raise ValueError(f"{self.label}: this is needed")
+        try:
+            return text if self.kind == "text" else parse_json(text)
+        except ValueError as error:
+            why = f"{text!r} is no number" if self.kind == "number" else error
+            raise ValueError(f"{self.label}: {why}") from None
+
+
+def fields_of(schema: Any, label: str, value: Any = None) -> list[Field]:
+    """A field for each property of an object, else one called `label`; filled in with `value`."""
+    root = schema if isinstance(schema, dict) else {}
+    top, _ = _resolved(root, root)
+    properties, given = top.get("properties"), value if isinstance(value, dict) else {}
+    is_record = isinstance(properties, dict) and (
+        properties or top.get("additionalProperties") is False
+    )
+    if not is_record or len(top["properties"]) > FIELDS_LIMIT or given.keys() - top["properties"]:
+        return [_field(None, label, root, root, value, True)]
+    return [
+        _field(name, name, each, root, given.get(name), name in top.get("required", ()))
+        for name, each in top["properties"].items()
+    ]
+
+
+def value_of(fields: Sequence[Field], texts: Sequence[str]) -> Any:
+    """The value of a form; what is optional and empty is left out.
+
+    Raises:
+        ValueError: a field cannot be read.
+    """
+    pairs = zip(fields, texts, strict=True)
+    read = {field.name: field.read(text) for field, text in pairs if text or field.is_required}
+    return read.get(None, read)
+
+
+def _field(
+    name: str | None, label: str, schema: Any, root: dict[str, Any], value: Any, is_required: bool
+) -> Field:
+    schema, is_nullable = _resolved(schema, root)
+    choices = (True, False) if schema.get("type") == "boolean" else tuple(schema.get("enum", ()))
+    kind = "choice" if choices else KINDS.get(str(schema.get("type")), "json")
+    is_sensitive = value == MASK or (kind != "json" and is_marked(json.dumps(schema)))
+    value = schema.get("default") if value is None else value
+    text = value if kind == "text" and isinstance(value, str) else as_json(value)
+    return Field(
+        name, label, kind, "" if value is None or is_sensitive else text, choices,
+        str(schema.get("description", "")), is_required, is_nullable, is_sensitive,
+    )  # fmt: skip
+
+
+def _resolved(schema: Any, root: dict[str, Any]) -> tuple[dict[str, Any], bool]:
+    """A schema with its references followed and "or null" taken off; and whether it had that."""
+    is_nullable = False
+    found = dict(schema) if isinstance(schema, dict) else {}
+    for _ in range(REFERENCES_LIMIT):
+        others = [each for each in found.get("anyOf", ()) if each != {"type": "null"}]
+        if "$ref" in found:
+            inner = root.get("$defs", {}).get(str(found.pop("$ref")).rpartition("/")[2])
+        elif len(others) == 1:
+            inner, is_nullable = others[0], len(found.pop("anyOf")) > 1
+        else:
+            break
+        found = (inner if isinstance(inner, dict) else {}) | found
+    return found, is_nullable

@@ -1,0 +1,83 @@
+"""Forms and dialogs: what people fill in or confirm before the mesh is changed."""
+
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from nicegui import ui
+
+from mesh.web.fields import Field, value_of
+from mesh.web.viewer import Viewer
+from mesh.web.widgets import box, button, text
+from mesh.web.wording import as_json, line
+
+Send = Callable[[Any], Awaitable[str]]
+"""Takes the value of a form, and says what was done."""
+
+
+def choice_label(choice: Any) -> str:
+    """What stands on a button, or in a list to choose from."""
+    return ("Yes" if choice else "No") if isinstance(choice, bool) else line(choice)
+
+
+def form(
+    viewer: Viewer, fields: Sequence[Field], verb: str, send: Send, within: ui.dialog | None = None
+) -> None:
+    """Fields and their button. A refusal is shown below them, and what was typed stays."""
+    is_sent = False
+
+    async def submit() -> None:
+        nonlocal is_sent
+        if is_sent:  # a double click
+            return
+        is_sent = True
+        texts = [each.value or "" for each in inputs]
+        is_sent = await viewer.act(lambda: send(value_of(fields, texts)), problem.set_text)
+        if is_sent and within is not None:
+            within.close()
+
+    with box("stack", "form").on("submit.prevent", submit, []):
+        inputs = [_input(field) for field in fields]
+        problem = text(classes="notice bad").props("role=alert")
+        with box("bar"):
+            text(verb, "button primary", "button")
+            if within is not None:
+                button("Close", within.close)
+
+
+def _input(field: Field) -> ui.input | ui.select:
+    label = field.label if field.is_required else f"{field.label} (optional)"
+    made: ui.input | ui.select
+    if field.kind == "choice":
+        choices = {as_json(choice): choice_label(choice) for choice in field.choices}
+        made = ui.select(choices, label=label, value=field.text if field.text in choices else None)
+    elif field.is_sensitive or field.kind == "number":
+        made = ui.input(label, value=field.text, password=field.is_sensitive)
+        made.props("autocomplete=off")
+    else:
+        made = ui.textarea(label, value=field.text).props("autogrow")
+    hints = (
+        field.hint,
+        "As JSON." if field.kind == "json" else "",
+        "Sensitive: it is never shown." if field.is_sensitive else "",
+    )
+    if any(hints):
+        made.props["hint"] = " ".join(filter(None, hints))
+    made.props("outlined stack-label hide-bottom-space")
+    return made.classes("mono" if field.kind == "json" else "")
+
+
+@contextmanager
+def dialog(title: str, explanation: str = "") -> Iterator[ui.dialog]:
+    """Opens a dialog with what is made within; closed, it is gone."""
+    with ui.context.client.content, ui.dialog() as opened, box("card dialog"):
+        opened.props["aria-labelledby"] = text(title, tag="h2").html_id
+        text(explanation, "muted")
+        yield opened
+    opened.on("hide", opened.delete, []).open()
+
+
+def confirm(viewer: Viewer, verb: str, effect: str, act: Callable[[], Awaitable[str]]) -> None:
+    """Asks before something that is hard to take back."""
+    with dialog(f"{verb}?", effect) as opened:
+        form(viewer, (), verb, lambda _: act(), opened)

@@ -1,0 +1,198 @@
+"""A run as lanes on one axis: who worked when, who waited, and what decided how long it took.
+
+A task's stretches are those of `mesh why`. While a call, a question or a sleep of its own is open
+it counts as waiting. The critical path is followed backwards from a task's end: the call or step
+that ended last, then the one that ended last before this one began.
+"""
+
+import bisect
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from mesh.telemetry import costs
+from mesh.telemetry.stories import MICROS, TaskStory, from_view
+
+WORKING, WAITING, FAILED = "working", "waiting", "failed"
+BAD_ENDS = ("failed", "timeout", "crashed", "lost", "rejected", "spent")
+STEP_NAMES = {
+    "begin": "step",
+    "note": "step",
+    "sleep": "sleep",
+    "ask": "question",
+    "receive": "message",
+}
+"""By kind. Of a note its custodian knows only when it ended: its lane is a moment."""
+FOLDED_FROM_S = 1.0
+"""A gap in which nobody works is folded where it is longer than this, and than half of all work."""
+FOLD_SHARE = 0.12
+"""How wide a folded gap is, of the time of all work."""
+Span = tuple[float, float]
+
+
+class Stretch(msgspec.Struct):
+    """A part of a lane; seconds since 1970. `attempt` is 0 outside of attempts."""
+
+    begin: float
+    end: float
+    kind: str
+    what: str
+    attempt: int = 0
+    peer: str = ""
+
+
+class Lane(msgspec.Struct):
+    """A task, or one of its steps."""
+
+    key: str
+    task: str
+    name: str
+    state: str
+    begin: float
+    end: float
+    stretches: list[Stretch] = []
+    below: list["Lane"] = []
+    peers: list[str] = []
+    is_critical: bool = False
+
+    def spent(self, *kinds: str) -> float:
+        """Seconds in stretches of these kinds."""
+        return sum(each.end - each.begin for each in self.stretches if each.kind in kinds)
+
+    def walk(self, closed: Collection[str] = (), depth: int = 0) -> Iterator[tuple["Lane", int]]:
+        """This lane and all below it with their depths, but for those below `closed` ones."""
+        yield self, depth
+        for lane in () if self.key in closed else self.below:
+            yield from lane.walk(closed, depth + 1)
+
+
+def tree_of(
+    top: str, tasks: Mapping[str, Mapping[str, Any]], logged: Mapping[str, TaskStory], now: float
+) -> Lane:
+    """The lanes of a run, from its `tasks` as `mesh why` has them and what their peers logged."""
+    children: dict[str, list[str]] = {}
+    for key, task in tasks.items():
+        if key != top:  # a task with a key may have been accepted for another run
+            children.setdefault(task["parent"] if task["parent"] in tasks else top, []).append(key)
+
+    def lane_of(key: str, depth: int) -> Lane:
+        task = tasks[key]
+        begin = task["accepted"] or now
+        end = max(begin, task["settled"] or now)
+        lane = Lane(key, key, task["skill"].rpartition("@")[0], task["state"], begin, end)
+        lane.peers = list(dict.fromkeys(attempt["peer"] for attempt in task["history"]))
+        if depth < costs.DEPTH_LIMIT:
+            lane.below = [lane_of(child, depth + 1) for child in children.get(key, ())]
+        steps = list(_steps(task, end))
+        waits = [each for each in steps if each.stretches[0].kind == WAITING]
+        awaited = _union((each.begin, each.end) for each in (*lane.below, *waits))
+        lane.stretches = _joined(_stretches(from_view(task, logged.get(key)), end, awaited))
+        lane.below = sorted((*lane.below, *steps), key=lambda each: (each.begin, each.key))
+        return lane
+
+    root = lane_of(top, 0)
+    _mark_critical(root)
+    return root
+
+
+def _steps(task: Mapping[str, Any], end: float) -> Iterator[Lane]:
+    for step in task["journal"]:
+        if (name := STEP_NAMES.get(step["kind"])) and step["begun"]:
+            kind = WORKING if name == "step" else WAITING
+            span = (step["begun"], max(step["begun"], step["ended"] or end))
+            yield Lane(
+                f"{task['task']}/{step['place']}", task["task"],
+                f"{name}: {step['label']}" if step["label"] else name, step["state"], *span,
+                [Stretch(*span, kind, name)], peers=[step["by"]] if step["by"] else [],
+            )  # fmt: skip
+
+
+def _stretches(story: TaskStory, end: float, awaited: Sequence[Span]) -> Iterator[Stretch]:
+    story.settled_us = round(end * MICROS)
+    for step in costs.path(story, {}, {}):
+        at = (story.begin_us + step.at_us) / MICROS
+        until = at + step.took_us / MICROS
+        if step.step not in (costs.RUNNING, costs.ELSEWHERE):
+            is_named = step.step in (costs.DELAYED, costs.LIMITED)
+            yield Stretch(at, until, WAITING, step.step if is_named else WAITING)
+            continue
+        status = story.attempts[step.attempt].status
+        kind, what = (FAILED, status) if status in BAD_ENDS else (WORKING, WORKING)
+        for first, last in awaited:
+            if first < until and last > at:
+                yield Stretch(at, first, kind, what, step.attempt, step.peer)
+                yield Stretch(max(at, first), min(last, until), WAITING, WAITING)
+                at = last
+        yield Stretch(at, until, kind, what, step.attempt, step.peer)
+
+
+def _joined(stretches: Iterable[Stretch]) -> list[Stretch]:
+    found: list[Stretch] = []
+    for each in stretches:
+        if each.end <= each.begin:
+            continue
+        if found and (found[-1].what, found[-1].attempt) == (each.what, each.attempt):
+            found[-1].end = each.end
+        else:
+            found.append(each)
+    return found
+
+
+def _union(spans: Iterable[Span]) -> list[Span]:
+    found: list[Span] = []
+    for begin, end in sorted(spans):
+        if found and begin <= found[-1][1]:
+            found[-1] = (found[-1][0], max(end, found[-1][1]))
+        else:
+            found.append((begin, end))
+    return found
+
+
+def _mark_critical(lane: Lane) -> None:
+    lane.is_critical = True
+    cursor = lane.end
+    for each in sorted(lane.below, key=lambda each: (-each.end, each.begin)):
+        if each.end <= cursor:
+            _mark_critical(each)
+            cursor = each.begin
+
+
+class Axis:
+    """Where on a line from 0 to 100 a time lies; `folds` are the gaps that it shortens."""
+
+    def __init__(self, root: Lane, is_folded: bool) -> None:
+        lanes = [lane for lane, _ in root.walk()]
+        begin = min(lane.begin for lane in lanes)
+        end = max(begin + 1e-3, *(lane.end for lane in lanes))
+        busy = _union(
+            (each.begin, each.end)
+            for lane in lanes
+            for each in lane.stretches
+            if each.kind != WAITING
+        )
+        work = sum(last - first for first, last in busy)
+        edges = [begin, *(edge for span in busy for edge in span), end]
+        gaps = zip(edges[::2], edges[1::2], strict=True) if is_folded and work else ()
+        self.folds = [gap for gap in gaps if gap[1] - gap[0] > max(FOLDED_FROM_S, work / 2)]
+        self._times = [begin, *(edge for gap in self.folds for edge in gap), end]
+        places = [0.0]
+        for index, time in enumerate(self._times[1:]):
+            places.append(
+                places[-1] + (work * FOLD_SHARE if index % 2 else time - self._times[index])
+            )
+        self._places = [100 * place / places[-1] for place in places]
+
+    def place(self, time: float) -> float:
+        """Of a time in seconds since 1970."""
+        return round(_interpolated(time, self._times, self._places), 3)
+
+    def elapsed(self, place: float) -> float:
+        """Seconds from the beginning to a place."""
+        return _interpolated(place, self._places, self._times) - self._times[0]
+
+
+def _interpolated(x: float, xs: Sequence[float], ys: Sequence[float]) -> float:
+    at = min(max(bisect.bisect_right(xs, x), 1), len(xs) - 1)
+    share = (x - xs[at - 1]) / (xs[at] - xs[at - 1]) if xs[at] > xs[at - 1] else 1
+    return ys[at - 1] + share * (ys[at] - ys[at - 1])

@@ -1,0 +1,276 @@
+"""One open tab: its connection to the mesh, and when its view is read again.
+
+A view is read again when a peer of this machine has written an event, which costs the mesh nothing
+to find out. What happens on other hosts leaves no such sign, so there it is asked for regularly.
+A tab that is hidden or closed has no connection, and asks nothing.
+"""
+
+import asyncio
+import contextlib
+import logging
+import os
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import msgspec
+from nicegui import background_tasks, ui
+
+from mesh.client import AsyncClient
+from mesh.local.ask import NoAnswer, QuestionRefused
+from mesh.local.errors import MeshError, Refused
+from mesh.runtime.local_server.views import masked
+from mesh.storage.folder import MeshFolder
+from mesh.telemetry.reading import sources
+from mesh.web.widgets import box, text
+from protocols.errors import ConfigurationError
+
+TICK_S = 0.1
+PAUSE_S = 0.3
+"""Between two readings, at least; after a slow one as long as that took, up to `CALM_S`."""
+CALM_S = 3.0
+"""Between two readings, at most."""
+AT_ONCE = 0.03
+"""What a reading answers that waits for its news by itself."""
+FIRST_S = 0.4
+"""How long the first picture waits for its data."""
+ANSWER_S = 15.0
+SECTIONS = {
+    "Runs": "/", "Questions": "/questions", "Mesh": "/mesh", "Decisions": "/decisions",
+    "Blackboard": "/blackboard",
+}  # fmt: skip
+TROUBLES = (MeshError, ConfigurationError, NoAnswer, QuestionRefused, OSError)
+"""What goes wrong without being a bug of the page; a timeout is an `OSError`."""
+TELL_VISIBILITY = """const tell = () => emitEvent('hidden', document.hidden);
+document.onvisibilitychange = tell; tell();"""
+Read = Callable[[], Awaitable[float | None]]
+"""Brings a part of a view up to date; may say in how many seconds it wants to again at last."""
+
+
+class Viewer:
+    """Draws the frame around a view, and keeps both up to date.
+
+    Attributes:
+        main: where the view goes.
+        skills: the names of those that are hosted.
+    """
+
+    def __init__(self, folder: MeshFolder, section: str) -> None:
+        self.folder = folder
+        self.skills: list[str] = []
+        self._tab = ui.context.client
+        self._client: AsyncClient | None = None
+        self._connecting = asyncio.Lock()
+        self._reads: tuple[Read, ...] = ()
+        self._looking: asyncio.Task[None] | None = None
+        self._drawn = asyncio.Event()
+        self._wishes = 0
+        self._files: list[str] = []
+        self._sizes: list[int] = []
+        self._has_other_hosts = False
+        self._frame_at = 0.0
+        self._troubles: dict[Read, str] = {}
+        self._draw_frame(section)
+
+    def _draw_frame(self, section: str) -> None:
+        ui.page_title(f"{section} · stigmesh")
+        with self._tab.layout, box("top", "header") as header:
+            header.move(target_index=0)  # before the main landmark, not within it
+            text("Skip to the content", "skip button", "a").props("href=#content")
+            text("stigmesh", "brand", "span")
+            with box("", "nav").props("aria-label=Views"):
+                for name, path in SECTIONS.items():
+                    with text(name, tag="a").props(f"href={path}") as link:
+                        if name == section:
+                            link.props("aria-current=page")
+                        if name == "Questions":
+                            self._questions = text("", "count", "span")
+            self._health = text("", "health", "span").props("role=status")
+        with box("content stack").props("id=content tabindex=-1") as self.main:
+            self._trouble = text(classes="notice bad").props("role=alert")
+            self._silent = text(classes="notice warn").props("role=status")
+
+    # For views.
+
+    async def show(self, *reads: Read) -> None:
+        """Has these called, each at its own pace, while somebody looks; waits for the first."""
+        self._reads = (*reads, self._read_frame)
+        ui.on("hidden", lambda event: self._stop() if event.args else self._start())
+        self._tab.on_connect(self._ask_whether_hidden)
+        self._tab.on_disconnect(self._stop_unless_connected)
+        self._tab.on_delete(self._stop)
+        self._start()
+        asyncio.get_running_loop().call_later(CALM_S, self._stop_unless_connected)
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._drawn.wait(), FIRST_S)
+
+    def refresh(self) -> None:
+        """The view is read again at once."""
+        self._wishes += 1
+
+    async def client(self) -> AsyncClient:
+        """The connection, which moves to another peer when its own is lost."""
+        async with self._connecting:
+            if self._client is None:
+                self._client = await AsyncClient(dir=self.folder.path).connect()
+            return self._client
+
+    async def ask(self, verb: str, **arguments: Any) -> Any:
+        """A question of the local protocol."""
+        async with asyncio.timeout(ANSWER_S):
+            return await (await self.client()).ask(verb, arguments)
+
+    async def skill(self, named: str) -> "Skill":
+        """What is known of ``name@version``."""
+        name, _, version = named.rpartition("@")
+        return msgspec.convert(await self.ask("skill", skill=name, version=version), Skill)
+
+    async def act(
+        self, do: Callable[[], Awaitable[str]], refused: Callable[[str], Any] | None = None
+    ) -> bool:
+        """Changes the mesh, and says what came of it; whether it worked."""
+        with self.main:  # the button may be gone by then
+            try:
+                async with asyncio.timeout(ANSWER_S):
+                    said = await do()
+            except (*TROUBLES, ValueError) as error:
+                if refused is None:
+                    ui.notify(_reason(error), type="negative")
+                else:
+                    refused(_reason(error))
+                return False
+            if said:
+                ui.notify(said)
+        self.refresh()
+        return True
+
+    def tell_silent(self, names: list[str]) -> None:
+        """Says whose part of a list is missing."""
+        said = f"No answer from {', '.join(names)}: what is kept there is missing here."
+        self._silent.text = said if names else ""
+
+    def count_questions(self, told: dict[str, Any]) -> None:
+        """Takes an answer to ``questions``."""
+        self._questions.text = str(len(told["questions"]) + told["left"] or "")
+
+    # While somebody looks.
+
+    def _ask_whether_hidden(self) -> None:
+        self._tab.run_javascript(TELL_VISIBILITY)
+
+    def _start(self) -> None:
+        if self._looking is None:
+            self._looking = background_tasks.create(self._look(), name="viewer")
+
+    def _stop(self) -> None:
+        if self._looking is not None:
+            self._looking.cancel()
+            self._looking = None
+
+    def _stop_unless_connected(self) -> None:
+        if not self._tab.has_socket_connection:
+            self._stop()
+
+    async def _look(self) -> None:
+        try:
+            async with asyncio.TaskGroup() as group:
+                for read in self._reads:
+                    group.create_task(self._repeat(read))
+                while True:
+                    self._sizes = [_size_of(file) for file in self._files]
+                    await asyncio.sleep(TICK_S)
+        finally:
+            await self._disconnect()
+
+    async def _disconnect(self) -> None:
+        client, self._client = self._client, None
+        if client is not None:
+            await client.aclose()
+
+    async def _repeat(self, read: Read) -> None:
+        while True:
+            sizes, wishes, begun = self._sizes, self._wishes, time.monotonic()
+            latest = await self._once(read) or CALM_S
+            if read == self._reads[0]:
+                self._drawn.set()
+            pause = min(max(PAUSE_S, 2 * (time.monotonic() - begun)), CALM_S)
+            await asyncio.sleep(AT_ONCE)
+            while latest > AT_ONCE and wishes == self._wishes:
+                await asyncio.sleep(TICK_S)
+                waited = time.monotonic() - begun
+                is_due = self._has_other_hosts or sizes != self._sizes or waited >= latest
+                if is_due and waited >= pause:
+                    break
+
+    async def _once(self, read: Read) -> float | None:
+        wanted, trouble = None, ""
+        try:
+            with self.main:
+                wanted = await read()
+        except Refused as error:
+            trouble = _reason(error)
+        except TROUBLES as error:
+            trouble = f"What is shown may be out of date: {_reason(error)}"
+            self._health.text = "not connected"
+            self._health.classes(replace="health bad")
+            self._frame_at = 0
+            await self._disconnect()
+        except Exception as error:  # a view must not look alive when it is not
+            trouble = f"This view failed ({error!r}); the terminal of `mesh ui` has the details."
+            if trouble != self._troubles.get(read):
+                logging.getLogger("mesh.web").exception("a view failed")
+        self._troubles[read] = trouble
+        self._trouble.text = next(filter(None, self._troubles.values()), "")
+        return wanted
+
+    async def _read_frame(self) -> float | None:
+        if time.monotonic() < self._frame_at:
+            return PAUSE_S
+        self._files = [str(each.event_files()[-1]) for each in sources(self.folder.path)]
+        status = await self.ask("status")
+        peers = [status, *(each for each in status["members"] if each["state"] != "left")]
+        local = {entry.id for entry in self.folder.peers()}
+        self._has_other_hosts = any(peer["id"] not in local for peer in peers)
+        self.skills = sorted({each.rpartition("@")[0] for peer in peers for each in peer["skills"]})
+        self._health.text = f"{status['alive']} of {len(peers)} peers · via {status['name']}"
+        self._health.classes(
+            replace=f"health {'good' if status['alive'] == len(peers) else 'warn'}"
+        )
+        self.count_questions(await self.ask("questions", limit=1))
+        self._frame_at = time.monotonic() + CALM_S / 2
+        return None
+
+
+class Skill(msgspec.Struct):
+    """A skill's schemas; None where no peer knows them any more, and then all is masked."""
+
+    skill: str
+    version: str
+    input_schema: Any = None
+    output_schema: Any = None
+
+    @property
+    def streams(self) -> bool:
+        """Whether its handler yields."""
+        match self.input_schema:
+            case {"x-mesh": {"stream": True}}:
+                return True
+        return False
+
+    def shown(self, value: Any, *, is_input: bool = False) -> Any:
+        """A result, or an input, without what is sensitive."""
+        schema = self.input_schema if is_input else self.output_schema
+        return masked(value, None if schema is None else msgspec.json.encode(schema))
+
+
+def _reason(error: Exception) -> str:
+    if isinstance(error, TimeoutError):
+        return f"the mesh has not answered within {ANSWER_S:g} s"
+    return error.message if isinstance(error, Refused) else str(error)
+
+
+def _size_of(file: str) -> int:
+    try:
+        return os.stat(file).st_size
+    except OSError:
+        return 0

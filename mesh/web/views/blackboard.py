@@ -1,0 +1,178 @@
+"""The blackboard, a page at a time. What may be written is for the peer and its policies to say."""
+
+import asyncio
+import time
+from functools import partial
+from typing import Any
+
+from nicegui import ui
+
+from mesh.web.fields import fields_of
+from mesh.web.forms import confirm, dialog, form
+from mesh.web.viewer import PAUSE_S, Viewer
+from mesh.web.widgets import (
+    Cell,
+    Pager,
+    Row,
+    Table,
+    box,
+    button,
+    code,
+    remember,
+    search_field,
+    text,
+)
+from mesh.web.wording import TEXT_LIMIT, as_json, counted, duration, line, whole
+from protocols.blackboard.keys import KEY_BYTES_LIMIT, PHEROMONE
+
+Entry = dict[str, Any]
+PAGE = 50
+FOLDER_LOOKS = 24
+"""Scans for the folders below a prefix; each finds one, or passes over keys that are in none."""
+LAST = chr(0x10FFFF)
+COLUMNS = ("Key", "Type", "Value", "Writer", "Updated", "Actions")
+NOTHING = "The blackboard is empty.\nWhat agents share with “ctx.board” appears here."
+SEARCH = """select key from entries where key > :after and substr(key, 1, length(:prefix)) = :prefix
+and instr(lower(key || ' ' || json), lower(:text)) order by key"""
+TEXT, ANY = {"type": "string"}, dict[str, Any]()
+EDITS: dict[str, dict[str, dict[str, Any]]] = {
+    "counter": {"increment": {"by": {"type": "integer"}}},
+    "set": {"add": {"element": ANY}, "remove": {"element": ANY}},
+    "map": {"set": {"field": TEXT, "value": ANY}, "unset": {"field": TEXT}},
+    "log": {"append": {"item": ANY}},
+    PHEROMONE: {"deposit": {"amount": {"type": "number"}}},
+}
+"""By type of entry: the calls of `AsyncBoard` that change it, and what they take."""
+
+
+class BlackboardView:
+    """Takes the prefix and the text that are looked for at first."""
+
+    def __init__(self, viewer: Viewer, prefix: str, wanted: str) -> None:
+        self._viewer = viewer
+        self._read_at: Any = None
+        """What was asked last, and where the blackboard stood then."""
+        self._entries: list[Entry] = []
+        self._folders: list[str] = []
+        self._strongest = 0.0
+        """Of the marks seen on this page: bars are relative to it, so that they shrink."""
+        with viewer.main:
+            with box("bar"):
+                text("Blackboard", "grow", "h1")
+                button("New entry…", self._ask_for_new, "primary")
+            with box("filters").props("role=search"):
+                self._text = search_field("Search keys and values", wanted, self._changed)
+                self._prefix = search_field("Prefix", prefix, self._changed, KEY_BYTES_LIMIT)
+            self._below = box("bar folders", "nav").props("aria-label=Folders")
+            with box("card flush"):
+                self._table = Table("Entries", COLUMNS, self._acted)
+            self._pager = Pager("Previous", "Next", viewer.refresh)
+
+    def _changed(self) -> None:
+        remember("/blackboard", prefix=self._prefix.value, text=self._text.value)
+        self._strongest = 0
+        self._pager.reset()
+
+    async def read(self) -> float:
+        """See `viewer.Read`."""
+        ask = self._viewer.ask
+        prefix, wanted = (self._prefix.value or "").lstrip("/"), self._text.value or ""
+        where = {"prefix": prefix, "after": self._pager.cursor or ""}
+        stand = (where, wanted, (await ask("board.changes"))["cursor"])
+        is_passing = any(it["type"] == PHEROMONE or "expires_ms" in it for it in self._entries)
+        if stand == self._read_at and not is_passing:
+            return PAUSE_S
+        if wanted:
+            found = await ask("board.sql", sql=SEARCH, params={**where, "text": wanted}, limit=PAGE)
+            got = await asyncio.gather(*(ask("board.get", key=key) for (key,) in found["rows"]))
+            entries, has_more = [entry for entry in got if entry], found["cut"]
+        else:
+            found = await ask("board.scan", **where, limit=PAGE + 1, paged=True)
+            entries, has_more = found["entries"][:PAGE], found["more"]
+        if stand != self._read_at:
+            await self._show_folders(prefix)
+        self._entries, self._read_at = entries, stand
+        marks = [entry["value"] for entry in entries if entry["type"] == PHEROMONE]
+        self._strongest = max([self._strongest, *marks])
+        self._table.show(map(self._row, entries), "No entry fits." if prefix or wanted else NOTHING)
+        said = counted(len(entries), "key") if entries else ""
+        self._pager.show(said, entries[-1]["key"] if has_more and entries else None)
+        return PAUSE_S
+
+    async def _show_folders(self, prefix: str) -> None:
+        folders = [prefix[: prefix.rstrip("/").rfind("/") + 1]] if prefix else []
+        after = ""
+        for _ in range(FOLDER_LOOKS):
+            found = await self._viewer.ask("board.scan", prefix=prefix, after=after, limit=1)
+            if not found:
+                break
+            after = found[0]["key"]
+            if end := after.find("/", len(prefix)) + 1:
+                folders.append(after[:end])
+                after = after[:end] + LAST
+        if [prefix, *folders] != self._folders:
+            self._folders = [prefix, *folders]
+            with self._below.clear():
+                for each in folders:
+                    label = each if len(each) > len(prefix) else f"Up to {each or 'all'}"
+                    button(label, partial(self._prefix.set_value, each), "small")
+
+    def _row(self, entry: Entry) -> Row:
+        conflicts = "written at the same time by several" if entry.get("conflicts") else ""
+        value: Cell = {"text": line(entry["value"]), "mono": True, "note": conflicts}
+        if entry["type"] == PHEROMONE:
+            value = {
+                "text": f"{entry['value']:.3f}",
+                "bar": round(entry["value"] / (self._strongest or 1), 3),
+                "note": f"halves in {duration(entry.get('half_life_ms', 0) / 1000)}",
+            }
+        return entry["key"], (
+            {"text": entry["key"], "act": "Edit"},
+            {"text": "mark" if entry["type"] == PHEROMONE else entry["type"], "tone": "plain"},
+            value,
+            entry["writer"],
+            {"time": entry["updated_ms"] / 1000},
+            {"acts": ["Edit", "Delete"]},
+        )
+
+    async def _acted(self, action: str, key: str) -> None:
+        if action == "Delete":
+            delete = partial(self._write, "delete", {"key": key}, {})
+            confirm(self._viewer, "Delete this entry", f"{key} goes at every peer.", delete)
+        else:
+            await self._viewer.act(partial(self._ask_for_edit, key))
+
+    async def _ask_for_edit(self, key: str) -> str:
+        entry = await (await self._viewer.client()).board.entry(key)
+        if entry is None:
+            raise ValueError(f"{key} is gone")
+        with dialog(key, f"A {entry.type}, last written by {entry.writer}.") as opened:
+            if entry.type in EDITS or len(as_json(entry.value)) > TEXT_LIMIT:
+                code(whole(entry.value))
+                kept = {"half_life": entry.half_life} if entry.type == PHEROMONE else {}
+                for call, takes in EDITS.get(entry.type, {}).items():
+                    self._form(opened, call.title(), call, takes, {"key": key, **kept})
+            else:
+                takes = {"value": TEXT if isinstance(entry.value, str) else ANY}
+                ttl = entry.expires and max(entry.expires - time.time(), 1)
+                fixed = {"key": key, "type": entry.type, "ttl": ttl, "embedding": entry.embedding}
+                self._form(opened, "Save", "put", takes, fixed, {"value": entry.value})
+        return ""
+
+    def _ask_for_new(self) -> None:
+        with dialog(
+            "New entry", "A key is space/name. What is there already is replaced."
+        ) as opened:
+            self._form(
+                opened, "Save", "put", {"key": TEXT, "value": ANY}, {}, {"key": self._prefix.value}
+            )
+
+    def _form(
+        self, opened: ui.dialog, verb: str, call: str, takes: Entry, fixed: Entry, given: Any = None
+    ) -> None:
+        fields = fields_of({"properties": takes, "required": list(takes)}, "", given)
+        form(self._viewer, fields, verb, partial(self._write, call, fixed), opened)
+
+    async def _write(self, call: str, fixed: Entry, given: Entry) -> str:
+        await getattr((await self._viewer.client()).board, call)(**fixed, **given)
+        return "Deleted" if call == "delete" else "Written"

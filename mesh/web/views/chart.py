@@ -1,0 +1,142 @@
+"""A run's tree with its timeline, and the same as a table."""
+
+from collections.abc import Callable
+from typing import Any
+
+from nicegui import ui
+
+from mesh.web.timeline import FAILED, WAITING, WORKING, Axis, Lane
+from mesh.web.widgets import Row, Rows, Table, asset, badge, box, button, card, text, tone_of
+from mesh.web.wording import duration
+
+LANES_SHOWN = 100
+"""At first, and so many more with each click."""
+ZOOM_LIMIT = 64
+TICKS = 6
+COLUMNS = ("Task", "State", "Where", "Began after", "Working", "Waiting", "Critical path")
+LEGEND = {
+    WORKING: "working",
+    WAITING: "waiting",
+    FAILED: "failed attempt",
+    "critical": "critical path",
+    "fold": "idle, folded",
+}
+ZOOM_BY_WHEEL = "(e) => { if (e.ctrlKey) { e.preventDefault(); emit(e.deltaY); } }"
+
+
+class Chart:
+    """Zooming widens the lanes, so that panning is scrolling: by touch, wheel or arrow keys."""
+
+    def __init__(self, select: Callable[[str], None]) -> None:
+        """Takes what is told of the task that somebody picks."""
+        self._select = select
+        self._root: Lane | None = None
+        self._selected = ""
+        self._closed: set[str] = set()
+        self._zoom, self._most = 1, LANES_SHOWN
+        with card("Timeline"):
+            with box("bar tools"):
+                self._folded = ui.checkbox("Fold idle gaps", value=True, on_change=self._draw)
+                self._as_table = ui.checkbox("As a table", on_change=self._draw)
+                with box("segments"):
+                    button("−", lambda: self._zoom_to(self._zoom // 2)).props(
+                        'aria-label="Zoom out"'
+                    )
+                    button("Fit", lambda: self._zoom_to(1))
+                    button("+", lambda: self._zoom_to(self._zoom * 2)).props('aria-label="Zoom in"')
+            with box("pan").props("tabindex=0 role=group aria-label=Lanes") as self._pan:
+                self._lanes = Rows("Tasks over time", self._acted).classes("lanes")
+            self._table = Table("Timeline as a table", COLUMNS, self._acted)
+            with box("bar legend"):
+                for kind, meaning in LEGEND.items():
+                    text(meaning, kind, "span")
+                self._more = button("", self._show_more)
+        self._lanes.add_slot("header", asset("axis.html"))
+        self._lanes.add_slot("body", asset("lane.html"))
+        self._pan.on(
+            "wheel",
+            lambda event: self._zoom_to(self._zoom * 2 if event.args < 0 else self._zoom // 2),
+            js_handler=ZOOM_BY_WHEEL, throttle=0.25, trailing_events=False,
+        )  # fmt: skip
+
+    def show(self, root: Lane, selected: str) -> None:
+        """Draws a run, with one of its tasks picked."""
+        self._root, self._selected = root, selected
+        self._draw()
+
+    def _acted(self, action: str, key: str) -> None:
+        if action == "toggle":
+            self._closed ^= {key}
+            self._draw()
+        else:
+            self._select(key.partition("/")[0])
+
+    def _show_more(self) -> None:
+        self._most += LANES_SHOWN
+        self._draw()
+
+    def _zoom_to(self, zoom: int) -> None:
+        before, self._zoom = self._zoom, min(max(zoom, 1), ZOOM_LIMIT)
+        # In one go, so that the time at the left edge stays there.
+        ui.run_javascript(
+            f"const pan = getHtmlElement({self._pan.id}), left = pan.scrollLeft;"
+            f"pan.style.setProperty('--zoom', {self._zoom});"
+            f"pan.scrollLeft = left * {self._zoom / before};"
+        )
+        self._draw()
+
+    def _draw(self) -> None:
+        if (root := self._root) is None:
+            return
+        lanes = list(root.walk(self._closed))
+        shown, left = lanes[: self._most], len(lanes) - self._most
+        self._more.text, self._more.visible = f"Show more ({left:,} left)", left > 0
+        self._pan.visible = not self._as_table.value
+        self._table.show([] if self._pan.visible else [_row(lane, root) for lane, _ in shown])
+        if self._pan.visible:
+            axis = Axis(root, bool(self._folded.value))
+            self._lanes.set("columns", [self._scale(axis)])
+            self._lanes.set("rows", (self._lane(lane, depth, axis) for lane, depth in shown))
+
+    def _scale(self, axis: Axis) -> dict[str, Any]:
+        folds = [
+            _bar(axis, *gap) | {"text": f"{duration(gap[1] - gap[0])} idle"} for gap in axis.folds
+        ]
+        places = [100 * tick / (TICKS * self._zoom) for tick in range(TICKS * self._zoom)]
+        more = len(str(self._zoom - 1)) if self._zoom > 1 else 0
+        ticks = [{"left": at, "text": duration(axis.elapsed(at), more)} for at in places]
+        return {"name": "time", "ticks": ticks, "folds": folds}
+
+    def _lane(self, lane: Lane, depth: int, axis: Axis) -> dict[str, Any]:
+        bars = []
+        for each in lane.stretches:
+            where = f"attempt {each.attempt} at {each.peer}: " if each.attempt else ""
+            took = duration(each.end - each.begin) if each.end > each.begin else "ended here"
+            title = f"{where}{each.what}, {took}"
+            said = {"kind": each.kind, "title": title, "text": each.peer}
+            bars.append(_bar(axis, each.begin, each.end) | said)
+        return {
+            "key": lane.key, "name": lane.name, "depth": depth, "state": lane.state,
+            "tone": tone_of(lane.state), "bars": bars,
+            "took": duration(lane.end - lane.begin) if lane.end > lane.begin else "",
+            "critical": lane.is_critical and _bar(axis, lane.begin, lane.end),
+            "open": lane.key not in self._closed if lane.below else None,
+            "selected": lane.key == self._selected,
+        }  # fmt: skip
+
+
+def _bar(axis: Axis, begin: float, end: float) -> dict[str, Any]:
+    left = axis.place(begin)
+    return {"style": f"left:{left}%;width:{axis.place(end) - left:.3f}%"}
+
+
+def _row(lane: Lane, root: Lane) -> Row:
+    return lane.key, (
+        {"text": lane.name, "act": "select"},
+        badge(lane.state),
+        ", ".join(lane.peers),
+        duration(lane.begin - root.begin),
+        duration(lane.spent(WORKING, FAILED)),
+        duration(lane.spent(WAITING)),
+        "yes" if lane.is_critical else "no",
+    )

@@ -1,0 +1,172 @@
+"""What the electors decided. All that is shown is read from a certificate, verified here."""
+
+import asyncio
+from typing import Any
+from urllib.parse import quote
+
+from nicegui import ui
+
+from mesh.telemetry.event_text import Names
+from mesh.web.certificates import NAME_DIGITS, Certificate, Certificates
+from mesh.web.viewer import Skill, Viewer
+from mesh.web.widgets import Facts, Pager, Row, Table, badge, box, button, card, code, text
+from mesh.web.wording import counted, line, whole
+
+PAGE = 50
+COLUMNS = ("Decision", "Status", "Outcome", "Margin", "Dissent", "Decided")
+NOTHING = "No decisions yet.\nPut a question to the electors with “mesh decide SKILL key=value”."
+UNKNOWN = "No elector on this machine remembers this decision, and no certificate of it is kept."
+
+
+async def _known(
+    viewer: Viewer, certificates: Certificates, of_all: bool
+) -> tuple[list[Certificate], Names]:
+    """The certificates, and what peers are called. For news one elector is enough."""
+    status = await viewer.ask("status")
+    electors = (status["electorate"] or {}).get("electors", ())
+    asked = [status["id"]] if status["id"] in electors and not of_all else electors
+    names = {entry.id: entry.name for entry in viewer.folder.peers()}
+    names |= {member["id"]: member["name"] for member in status["members"]}
+    return await asyncio.to_thread(certificates.newest, asked), Names(names)
+
+
+class DecisionsView:
+    """The list, newest first."""
+
+    def __init__(self, viewer: Viewer, certificates: Certificates) -> None:
+        self._viewer = viewer
+        self._certificates = certificates
+        self._is_new = True
+        with viewer.main:
+            text("Decisions", tag="h1")
+            with box("card flush"):
+                self._table = Table("Decisions", COLUMNS)
+            self._pager = Pager("Newer", "Older", viewer.refresh)
+
+    async def read(self) -> None:
+        """See `viewer.Read`."""
+        known, names = await _known(self._viewer, self._certificates, self._is_new)
+        self._is_new = False
+        first = self._pager.cursor or 0
+        rows: list[Row] = []
+        skills: dict[str, Skill] = {}
+        for each in known[first : first + PAGE]:
+            if not (it := each.proven):
+                it = await asyncio.to_thread(self._certificates.verified, each, names)
+            link, when = {"href": f"/decisions/{quote(each.name)}"}, {"time": each.decided}
+            if not it["valid"]:
+                link |= {"text": each.name, "note": it["reason"]}
+                rows.append((each.name, (link, badge("invalid"), "", "", "", when)))
+                continue
+            skill = skills[it["skill"]] = skills.get(it["skill"]) or await self._viewer.skill(
+                it["skill"]
+            )
+            link |= {"text": skill.skill, "note": line(skill.shown(it["input"], is_input=True))}
+            dissent = ", ".join(vote["peer"] for vote in it["dissent"]) or "none"
+            cells = (link, badge(it["status"]), _outcome(it, skill), _margin(it), dissent, when)
+            rows.append((each.name, cells))
+        self._table.show(rows, NOTHING)
+        following = first + PAGE if len(known) > first + PAGE else None
+        self._pager.show(counted(len(known), "decision") if known else "", following)
+
+
+class DecisionView:
+    """One decision, which never changes: it is drawn once."""
+
+    def __init__(self, viewer: Viewer, certificates: Certificates, ballot: str) -> None:
+        self._viewer = viewer
+        self._certificates = certificates
+        self._names = (ballot, ballot[:NAME_DIGITS])
+        self._is_drawn = False
+        with viewer.main, box(""):
+            self._title = text("Decision", tag="h1")
+            text(ballot, "mono muted")
+        with viewer.main:
+            self._problem = text(classes="notice bad").props("role=alert")
+
+    async def read(self) -> None:
+        """See `viewer.Read`."""
+        if self._is_drawn:
+            return
+        known, names = await _known(self._viewer, self._certificates, of_all=True)
+        found = next((each for each in known if each.name in self._names), None)
+        if found is None:
+            self._problem.text = UNKNOWN
+            return
+        it = await asyncio.to_thread(self._certificates.verified, found, names)
+        self._problem.text = (
+            "" if it["valid"] else f"Its certificate proves nothing: {it['reason']}"
+        )
+        if it["valid"]:
+            self._draw(found, it, await self._viewer.skill(it["skill"]))
+            self._is_drawn = True
+
+    def _draw(self, found: Certificate, it: dict[str, Any], skill: Skill) -> None:
+        self._title.text = skill.skill
+        with box("card"):
+            Facts("About the decision").show(
+                {
+                    "Status": badge(it["status"]),
+                    "Outcome": _outcome(it, skill),
+                    "Margin": _margin(it),
+                    "Rule": it["rule"],
+                    "Tolerates": counted(it["tolerates"], "liar"),
+                    "Decided": {"time": found.decided},
+                }
+            )
+            code(whole(skill.shown(it["input"], is_input=True)))
+        with box("halves"):
+            with card("Votes"):
+                Table("By voter", ("Voter", "Vote", "Answer", "Confidence")).show(
+                    [_vote(vote, it, skill) for vote in it["votes"]]
+                    + [(name, (name, badge("not heard"), "", "")) for name in it["missing"]]
+                )
+            with box("stack"):
+                with card("Tally"):
+                    Table("By answer", ("Answer", "Votes")).show(
+                        [
+                            (str(at), (line(skill.shown(answer)), _share(votes, it["voters"])))
+                            for at, (answer, votes) in enumerate(it["counts"])
+                        ],
+                        "No answer counted.",
+                    )
+                with card("Certificate"):
+                    _draw_certificate(found, it)
+
+
+def _draw_certificate(found: Certificate, it: dict[str, Any]) -> None:
+    file = f"{found.name}.cert"
+    Facts("Verification").show(
+        {
+            "Checked against the root key": badge("valid"),
+            "Signed by": ", ".join(sorted(it["signers"])),
+            "Electors": f"{it['electors']}, in epoch {it['epoch']}",
+        }
+    )
+    text("Anybody can check it offline. It holds the input and the answers, unmasked.", "muted")
+    code(f"mesh verify {file} --mesh root.pub")
+    with box("bar"):
+        button("Download", lambda: ui.download.content(found.data(), file))
+
+
+def _share(votes: int, voters: int) -> dict[str, Any]:
+    return {"text": f"{votes} of {voters}", "bar": votes / voters}
+
+
+def _outcome(it: dict[str, Any], skill: Skill) -> str:
+    return "none" if it["status"] == "undecided" else line(skill.shown(it["outcome"]))
+
+
+def _margin(it: dict[str, Any]) -> str:
+    return f"{it['margin']} (certified above {it['needed']})"
+
+
+def _vote(vote: dict[str, Any], it: dict[str, Any], skill: Skill) -> Row:
+    answers, stance = [vote["answer"]], "dissents" if vote in it["dissent"] else "agrees"
+    if vote.get("contradicts"):
+        answers, stance = vote["contradicts"], "contradicts itself"
+    elif vote.get("abstains"):
+        answers, stance = [], "abstains"
+    sure = "" if vote["confidence"] is None else f"{vote['confidence']:.0%}"
+    said = " and ".join(line(skill.shown(answer)) for answer in answers)
+    return vote["id"], (vote["peer"], badge(stance), said, sure)

@@ -1,0 +1,224 @@
+"""The mesh: its peers, who keeps whose tasks, who hears whom, and what `mesh doctor` finds.
+
+Peers of this machine are asked in turns; of the others there is what gossip tells.
+"""
+
+import asyncio
+import signal
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from mesh.local.ask import NoAnswer, QuestionRefused, ask
+from mesh.runtime.process import launcher
+from mesh.runtime.process_table import is_paused
+from mesh.telemetry.shards import AWAY, kept, learn_shards
+from mesh.web.forms import confirm
+from mesh.web.viewer import PAUSE_S, Viewer
+from mesh.web.widgets import Cell, Facts, Row, Table, badge, box, button, card, text
+from mesh.web.wording import counted, duration, line
+
+Examine = Callable[[], list[dict[str, Any]]]
+Peer = dict[str, Any]
+ASKED_AT_ONCE = 3
+"""Peers whose figures one reading renews; whether they run is looked at for all."""
+ASK_S = 1.0
+EXAMINE_S = 60.0
+"""How often `doctor` looks where no peer's state changes."""
+ACTIONS = {"alive": ["Drain", "Pause"], "draining": ["Pause"], "paused": ["Resume"]}
+EFFECTS = {
+    "Drain": "It takes no new work, finishes what it has, and leaves the mesh. "
+    "To bring it back, stop it with “mesh down PEER” and start it again.",
+    "Pause": "Its process stands still until you resume it. The others take over its work.",
+}
+
+
+class PeersView:
+    """Takes what gives the findings of `mesh doctor`."""
+
+    def __init__(self, viewer: Viewer, examine: Examine) -> None:
+        self._viewer = viewer
+        self._examine = examine
+        self._statuses: dict[str, Peer] = {}
+        """Of the local peers that run; the one that was asked longest ago first."""
+        self._states: list[str] = []
+        self._examine_at = float("inf")
+        with viewer.main:
+            text("Mesh", tag="h1")
+            with box("card figures"):
+                self._facts = Facts("The mesh in figures")
+            with card("Doctor"):
+                with box("bar tools"):
+                    button("Check again", self._examine_again)
+                self._verdict = text("Checking…", "muted").props("role=status")
+                self._findings = Table("Findings", ("Finding", "Level", "Remedy"))
+                self._findings.show(())
+            with card("Peers"):
+                columns = ("Peer", "State", "Load", "Skills", "Version", "Links", "Actions")
+                self._peers = Table("List of peers", columns, self._acted)
+            with box("halves"):
+                with card("Shards"):
+                    self._shards = Table(
+                        "List of shards", ("Tasks of", "Kept by", "Copies", "Holders")
+                    )
+                with card("Skills"):
+                    self._skills = Table("List of skills", ("Skill", "Version", "Hosted by"))
+
+    def _local(self) -> list[Peer]:
+        folder, statuses, peers = self._viewer.folder, self._statuses, []
+        due = list(statuses)[:ASKED_AT_ONCE]
+        for entry in folder.peers():
+            name, place = entry.name, folder.peer_folder(entry.name)
+            pid, status = place.running_pid(), statuses.get(name)
+            if pid is None or is_paused(pid):
+                statuses.pop(name, None)
+                gone = "revoked" if place.revoked.exists() else "down"
+                status = {"state": gone if pid is None else "paused"}
+            elif status is None or name in due:
+                statuses.pop(name, None)
+                try:
+                    status = ask(Path(entry.socket), "status", timeout_s=ASK_S)
+                except (NoAnswer, QuestionRefused):
+                    status = {"state": "silent"}
+                statuses[name] = status
+            peers.append(
+                {"name": name, "id": entry.id, "address": entry.door, "is_local": True, **status}
+            )
+        return peers
+
+    async def read(self) -> float:
+        """See `viewer.Read`."""
+        local = await asyncio.to_thread(self._local)
+        others: dict[str, Peer] = {}
+        shards: dict[str, dict[str, Any]] = {}
+        for status in sorted(local, key=lambda peer: peer.get("time", 0)):
+            if status["state"] not in AWAY:
+                others.update((member["id"], member) for member in status.get("members", ()))
+                learn_shards(shards, status)
+        ids = {peer["id"] for peer in local}
+        peers = [*local, *(peer for key, peer in sorted(others.items()) if key not in ids)]
+        states = [peer["state"] for peer in peers]
+        if states != self._states:
+            self._states, self._examine_at = states, 0
+        away = {peer["name"] for peer in peers if peer["state"] in AWAY}
+        self._peers.show(map(_peer, peers))
+        rows = [_shard(shards[peer["id"]], away) for peer in peers if peer["id"] in shards]
+        self._shards.show(rows, "No peer tells of any.")
+        skills = _skills([peer for peer in peers if peer["name"] not in away])
+        self._skills.show(skills, "No skill is hosted.")
+        work = [peer["work"] for peer in local if "work" in peer]
+        here = " on this host" if len(local) < len(peers) else ""
+        self._facts.show(
+            {
+                "Peers alive": f"{states.count('alive')} of {len(peers)}",
+                "Skills": str(len(skills)),
+                f"Running{here}": f"{sum(each['running'] for each in work):,}",
+                f"Open tasks{here}": f"{sum(each['open'] for each in work):,}",
+            }
+        )
+        return PAUSE_S
+
+    def _examine_again(self) -> None:
+        self._verdict.text, self._examine_at = "Checking…", 0
+        self._viewer.refresh()
+
+    async def read_findings(self) -> float:
+        """Apart from `read`, since `doctor` waits for peers that do not answer."""
+        if time.monotonic() >= self._examine_at:
+            self._examine_at = time.monotonic() + EXAMINE_S
+            findings = await asyncio.to_thread(self._examine)
+            wrong = [
+                it for level in ("problem", "warning") for it in findings if it["level"] == level
+            ]
+            self._findings.show(_finding(*each) for each in enumerate(wrong))
+            self._verdict.text = f"{len(findings) - len(wrong)} of {len(findings)} checks are fine."
+        return PAUSE_S
+
+    async def _acted(self, action: str, name: str) -> None:
+        steer = partial(asyncio.to_thread, self._steer, action, name)
+        if action in EFFECTS:
+            confirm(self._viewer, f"{action} {name}", EFFECTS[action], steer)
+        else:
+            await self._viewer.act(steer)
+
+    def _steer(self, action: str, name: str) -> str:
+        folder = self._viewer.folder
+        socket = Path(folder.peer(name).socket)
+        if action == "Drain":
+            ask(socket, "drain")
+            self._statuses.pop(name, None)
+            return f"{name} drains"
+        launcher.send_signal(folder, name, signal.SIGSTOP if action == "Pause" else signal.SIGCONT)
+        return f"{action}d {name}"
+
+
+def _peer(peer: Peer) -> Row:
+    is_local = peer.get("is_local", False)
+    ailing = "; ".join(f"{each['agent']}: {each['reason']}" for each in peer.get("ailing", ()))
+    skills = peer.get("skills", ())
+    return peer["name" if is_local else "id"], (
+        {"text": peer["name"], "id": peer["address"], "note": ", ".join(peer.get("labels", ()))},
+        badge(peer["state"], line(ailing)),
+        _load(peer),
+        line(", ".join(skills[:3])) + (f" and {len(skills) - 3} more" if skills[3:] else ""),
+        {"text": peer.get("version", ""), "note": f"Python {peer['python']}"}
+        if "python" in peer
+        else "",
+        _links(peer),
+        {"acts": ACTIONS.get(peer["state"])} if is_local else {"note": "on its own host"},
+    )
+
+
+def _load(peer: Peer) -> Cell:
+    if work := peer.get("work"):
+        return {
+            "text": f"{work['running']} of {counted(work['slots'], 'slot')}",
+            "bar": work["running"] / max(1, work["slots"]),
+            "note": f"{work['waiting']} queued" if work["waiting"] else "",
+        }
+    return f"{duration(peer['load_ms'] / 1000)} of work" if "load_ms" in peer else ""
+
+
+def _links(peer: Peer) -> Cell:
+    members = [each for each in peer.get("members", ()) if each["state"] != "left"]
+    lost = [f"{each['name']} {each['state']}" for each in members if each["state"] != "alive"]
+    broken = [
+        f"breaker {each['state']} for {each['skill']} at {each['peer']}"
+        for each in peer.get("breakers", ())
+        if each["state"] != "closed"
+    ]
+    heard = f"hears {len(members) - len(lost)} of {len(members)}" if members else ""
+    return {"text": heard, "note": line(", ".join(lost + broken))}
+
+
+def _shard(shard: dict[str, Any], away: set[str]) -> Row:
+    told = kept(shard, away)
+    return shard["id"], (
+        shard["name"],
+        shard["custodian"] if told["copies"] else {"text": "nobody", "tone": "bad"},
+        {"text": str(told["copies"]), "note": told["copies_why"]},
+        ", ".join(sorted(told["holders"])),
+    )
+
+
+def _skills(peers: list[Peer]) -> list[Row]:
+    hosts: dict[str, list[str]] = {}
+    for peer in peers:
+        for skill in peer.get("skills", ()):
+            sick = " (sick)" if skill in peer["sick"] else ""
+            hosts.setdefault(skill, []).append(peer["name"] + sick)
+    everybody = [peer["name"] for peer in peers]
+    return [
+        (
+            skill,
+            (*skill.rsplit("@", 1), "all that are up" if names == everybody else ", ".join(names)),
+        )
+        for skill, names in sorted(hosts.items())
+    ]
+
+
+def _finding(number: int, found: dict[str, Any]) -> Row:
+    said = {"text": f"{found['subject']}: {found['found']}", "note": found["why"]}
+    return str(number), (said, badge(found["level"]), {"prose": found["remedy"].split("`")})

@@ -1,0 +1,92 @@
+"""What agents ask people. A card stays as it is while others come and go: typing is not lost."""
+
+from functools import partial
+from typing import Any
+
+from nicegui import ui
+
+from mesh.web.fields import fields_of
+from mesh.web.forms import choice_label, form
+from mesh.web.viewer import Viewer
+from mesh.web.widgets import Facts, box, button, card, code, run_url, text
+from mesh.web.wording import line, whole
+from protocols.tasks.messages import QUESTIONS_LIMIT
+
+PAGE = 20
+NOTHING = "Nobody waits for you.\nWhat agents ask with “ctx.ask” appears here."
+
+
+class QuestionsView:
+    """The oldest first; those of one `run`, or with "" of all."""
+
+    def __init__(self, viewer: Viewer, run: str) -> None:
+        self._viewer = viewer
+        self._run = run
+        self._most = PAGE
+        self._cards: dict[str, ui.element] = {}
+        with viewer.main.classes("narrow"):
+            with box("bar"):
+                text("Questions", "grow", "h1")
+                if run:
+                    text("Back to the run", "button", "a").props["href"] = run_url(run)
+            self._empty = text(classes="card empty").props("role=status")
+            self._list = box("stack")
+            self._more = button("Show more", self._show_more)
+        self._more.visible = False
+
+    def _show_more(self) -> None:
+        self._most = min(self._most + PAGE, QUESTIONS_LIMIT)
+        self._viewer.refresh()
+
+    async def read(self) -> None:
+        """See `viewer.Read`."""
+        told = await self._viewer.ask(
+            "questions", limit=QUESTIONS_LIMIT if self._run else self._most
+        )
+        self._viewer.count_questions(told)
+        self._viewer.tell_silent(told["silent"])
+        fitting = [each for each in told["questions"] if self._run in ("", each["run"])]
+        shown = {each["id"]: each for each in fitting[: self._most]}
+        if not told["silent"]:  # else it may only be on its way to another custodian
+            for gone in self._cards.keys() - shown.keys():
+                self._cards.pop(gone).delete()
+        for key, question in shown.items():
+            if key not in self._cards:
+                if question["about"] is None and question["about_bytes"] > 1:
+                    question = (await self._viewer.ask("questions", id=key))["questions"][0]
+                with self._list, card(question["question"]) as self._cards[key]:
+                    self._draw(question)
+        self._empty.text = "" if self._cards else NOTHING
+        self._more.visible = len(fitting) > len(shown) or (not self._run and told["left"] > 0)
+
+    def _draw(self, question: dict[str, Any]) -> None:
+        default, send = question["default"], partial(self._answer, question["id"])
+        Facts("About the question").show(
+            {
+                "From": {"text": question["skill"], "href": run_url(question["task"])},
+                "Asked": {"time": question["asked"]},
+                "Deadline": {"time": question["until"]} if question["until"] else "none",
+                "Without an answer": None if default is None else choice_label(default),
+                "For the role": question["who"],
+            }
+        )
+        if question["about"] is not None:
+            code(whole(question["about"]))
+        fields = fields_of(question["schema"] or {"type": "string"}, "Your answer")
+        choices = question["options"] or [
+            choice for field in fields if field.name is None for choice in field.choices
+        ]
+        if not choices:
+            form(self._viewer, fields, "Answer", send)
+            return
+        with box("bar"):
+            for choice in choices:
+                button(
+                    choice_label(choice), partial(self._viewer.act, partial(send, choice)), "choice"
+                )
+
+    async def _answer(self, key: str, value: Any) -> str:
+        told = await (await self._viewer.client()).answer(key, value)
+        if key in self._cards:
+            self._cards.pop(key).delete()
+        return f"Answered as {line(told['by'])}"

@@ -1,0 +1,153 @@
+"""One run: its timeline, the task that is picked in it, what it spent, and its log."""
+
+import asyncio
+import threading
+import time
+from typing import Any
+from urllib.parse import urlencode
+
+from mesh.local.errors import Refused
+from mesh.telemetry.costs import DEPTH_LIMIT
+from mesh.telemetry.run_events import LOG_LIMIT, RunEvents
+from mesh.web.timeline import tree_of
+from mesh.web.viewer import AT_ONCE, Viewer
+from mesh.web.views.chart import Chart
+from mesh.web.views.task import Steering, TaskCard
+from mesh.web.widgets import Facts, Row, Table, badge, box, card, remember, run_url, text
+from mesh.web.wording import amounts, counted, duration, line, whole
+
+TASKS_LIMIT = 1_000
+"""Of one run; those nearest to its top."""
+SLACK_S = 60.0
+"""Events are read from so long before a run to so long after it: the clocks of hosts differ."""
+
+
+class RunView:
+    """Takes any task of the run, which is the one that is picked at first."""
+
+    def __init__(self, viewer: Viewer, task: str) -> None:
+        self._viewer = viewer
+        self._selected, self._top = task, ""
+        self._tasks: dict[str, dict[str, Any]] = {}
+        self._listed_at = 0.0
+        self._listed = asyncio.Event()
+        self._events = RunEvents(viewer.folder.path)
+        self._reading = threading.Lock()
+        with viewer.main, box("stack") as self._all:
+            with box("bar"):
+                with box("grow"):
+                    self._title = text(tag="h1")
+                    self._id = text(classes="mono muted")
+                self._answer = text("Answer its question", "button primary", "a")
+                self._steering = Steering(viewer, "run")
+            with box("card"):
+                self._facts = Facts("About the run")
+            self._cut = text(classes="notice warn")
+            self._chart = Chart(self._select)
+            with box("halves"):
+                self.task = TaskCard(viewer)
+                with box("stack"):
+                    with card("Spent"):
+                        self._spent = Table("Spent by skill", ("Skill", "Amount"))
+                    with card("Log"):
+                        self._log = Table("Lines", ("Message", "Level", "Time")).classes("log")
+                        self._missing = text(classes="muted")
+        self._all.visible = False
+
+    def _select(self, task: str) -> None:
+        self._selected = task
+        remember(run_url(task))
+        self._viewer.refresh()
+
+    async def _top_of(self, task: dict[str, Any]) -> str:
+        for _ in range(DEPTH_LIMIT):
+            if not task["parent"]:
+                break
+            try:
+                task = await self._viewer.ask("task", task=task["parent"])
+            except Refused:  # it is forgotten already
+                break
+        return str(task["task"])
+
+    async def read(self) -> float | None:
+        """See `viewer.Read`."""
+        ask, now = self._viewer.ask, time.time()
+        picked = await ask("why", task=self._selected)
+        self._top = self._top or await self._top_of(picked)
+        told = await ask("tasks", limit=TASKS_LIMIT, everywhere=True, only={"run": self._top})
+        tasks = {task["task"]: task for task in (*told["tasks"], picked)}
+        if self._top not in tasks:
+            tasks[self._top] = await ask("why", task=self._top)
+        await self.task.show(picked, is_top=picked["task"] == self._top)
+        self._viewer.tell_silent(told["silent"])
+        self._tasks, self._listed_at = tasks, now
+        self._show(tasks[self._top], told["left"])
+        if not self._all.visible:  # from now on it is drawn with what the events add
+            self._draw()
+        self._all.visible = True
+        self._listed.set()
+        return None if tasks[self._top]["settled"] else 1
+
+    def _show(self, top: dict[str, Any], left: int) -> None:
+        name, _, version = top["skill"].rpartition("@")
+        self._title.text, self._id.text = name, self._top
+        self._steering.show(top)
+        self._answer.props["href"] = f"/questions?{urlencode({'run': self._top})}"
+        self._answer.visible = any(
+            (step["kind"], step["state"]) == ("ask", "open")
+            for task in self._tasks.values()
+            if not task["settled"]
+            for step in task["journal"]
+        )
+        self._facts.show(
+            {
+                "State": badge(top["state"]),
+                "Started": {"time": top["accepted"]},
+                "Took": duration((top["settled"] or time.time()) - top["accepted"]),
+                "Tasks": f"{len(self._tasks) + left:,}",
+                "Version": version,
+                "Principal": top["principal"],
+                "Spent": amounts(top["spent"]),
+                "Budget": amounts(top["budget"]),
+                "Kept by": f"{top['custodian']}, on {counted(top['copies'], 'disk')}",
+            }
+        )
+        cut = f"Timeline and log leave out {counted(left, 'task')}: “mesh trace” shows all."
+        self._cut.text = cut if left else ""
+        spent = [(skill, amounts(each)) for skill, each in top["spent_by"].items()]
+        self._spent.show([(row[0], row) for row in spent if row[1]], "Nothing was counted.")
+
+    def _draw(self) -> None:
+        root = tree_of(self._top, self._tasks, self._events.stories.tasks, time.time())
+        self._chart.show(root, self._selected)
+
+    async def read_events(self) -> float:
+        """Follows each `read`, apart from it: long files must not hold the first picture up."""
+        await self._listed.wait()
+        self._listed.clear()
+        self._log.show(
+            await asyncio.to_thread(self._lines, self._tasks, self._listed_at),
+            "Nothing was logged.",
+        )
+        self._draw()
+        peers = {each["peer"] for task in self._tasks.values() for each in task["history"]}
+        far = sorted(peers - {entry.name for entry in self._viewer.folder.peers()})
+        notes = (
+            f"These are the last {LOG_LIMIT} lines." if len(self._events.log) == LOG_LIMIT else "",
+            f"What was logged at {', '.join(far)} is on other hosts." if far else "",
+        )
+        self._missing.text = " ".join(filter(None, notes))
+        return AT_ONCE
+
+    def _lines(self, tasks: dict[str, dict[str, Any]], listed_at: float) -> list[Row]:
+        top, rows = tasks[self._top], list[Row]()
+        with self._reading:
+            until = min(listed_at, (top["settled"] or listed_at) + SLACK_S)
+            self._events.read(tasks, top["accepted"] - SLACK_S, until)
+            for number, entry in enumerate(self._events.log):
+                event = entry.event
+                skill = tasks.get(event["task"], top)["skill"].rpartition("@")[0]
+                fields = f" · {line(event['fields'])}" if event.get("fields") else ""
+                said = {"text": whole(event["text"]), "note": f"{skill} at {entry.writer}{fields}"}
+                rows.append((str(number), (said, badge(entry.level), {"time": entry.time})))
+        return rows

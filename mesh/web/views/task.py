@@ -1,0 +1,155 @@
+"""One task of a run: its input, output and attempts, and the buttons that steer it."""
+
+import asyncio
+from typing import Any
+
+from nicegui import ui
+
+from mesh.local.sensitive import MASK
+from mesh.local.streams import PARTS, Restart, StreamReader
+from mesh.web.fields import fields_of
+from mesh.web.forms import confirm, dialog, form
+from mesh.web.viewer import AT_ONCE, Skill, Viewer
+from mesh.web.widgets import Facts, Row, Table, badge, box, button, card, code, run_url, text
+from mesh.web.wording import duration, error_of, line, whole
+
+NO_INPUT = "It is not kept, or too large to show."
+ENDS = {"away": "put away", "anew": "began anew", "parked": "waiting"}
+
+
+class Steering:
+    """Cancel, redrive and run again, where each applies; `noun` is "run" or "task"."""
+
+    def __init__(self, viewer: Viewer, noun: str) -> None:
+        self._viewer = viewer
+        self._task = ""
+        effect = "It stops wherever it runs, with all that it has called."
+        with box("bar") as self.element:
+            self._redrive = button("Redrive", lambda: viewer.act(self._redriven), "primary")
+            self._again = button("Run again…", lambda: viewer.act(self._ask_for_inputs))
+            self._cancel = button(
+                "Cancel…",
+                lambda: confirm(viewer, f"Cancel this {noun}", effect, self._cancelled),
+                "danger",
+            )
+
+    def show(self, task: dict[str, Any]) -> None:
+        """Takes the task that they are for."""
+        self._task = task["task"]
+        self._cancel.visible = not task["settled"]
+        self._redrive.visible = task["state"] == "dead"
+        self._again.visible = not task["schedule"]
+
+    async def _cancelled(self) -> str:
+        state = await (await self._viewer.client()).cancel(self._task, "cancelled on the page")
+        if not state:
+            raise ValueError("Whoever keeps it has not answered: try again.")
+        return "Cancelled" if state == "cancelled" else f"It was {state} already"
+
+    async def _redriven(self) -> str:
+        told = await (await self._viewer.client()).redrive(self._task)
+        if not told["redriven"]:
+            why = told["refused"][0]["reason"] if told["refused"] else "nobody has answered"
+            raise ValueError(f"It cannot be redriven: {why}")
+        return "It runs again"
+
+    async def _ask_for_inputs(self) -> str:
+        task = await self._viewer.ask("why", task=self._task)
+        name = task["skill"].rpartition("@")[0]
+        skill = await self._viewer.skill(f"{name}@")
+
+        async def start(inputs: Any) -> str:
+            if not isinstance(inputs, dict):
+                raise ValueError('Inputs are an object, such as {"text": "hello"}')
+            client = (await self._viewer.client()).options(
+                budget=task["budget"] or None,
+                principal=task["principal"],
+                requires=task["requires"] or None,
+                exclusive=task["exclusive"],
+            )
+            ui.navigate.to(run_url((await client.submit(name, **inputs)).id))
+            return "Started"
+
+        said = "A new run of the newest version, with the same principal, budget and labels."
+        given = None if task["input"] == MASK else task["input"]
+        with dialog(f"Run {name} again", said) as opened:
+            form(self._viewer, fields_of(skill.input_schema, "Inputs", given), "Run", start, opened)
+        return ""
+
+
+class TaskCard:
+    """Shows the task that is picked, and its parts as they come."""
+
+    def __init__(self, viewer: Viewer) -> None:
+        self._viewer = viewer
+        self._skill = Skill("", "")
+        self._reader: StreamReader | None = None
+        self._parts: list[Any] = []
+        self._streaming = asyncio.Event()
+        with card("Task"):
+            self._facts = Facts("About the task")
+            self._steering = Steering(viewer, "task")
+            self._error = code(classes="bad")
+            text("Input", tag="h3")
+            self._input = code().props("role=group aria-label=Input")
+            text("Output", tag="h3")
+            self._output = code().props("role=group aria-label=Output")
+            text("Attempts", tag="h3")
+            self._attempts = Table("Attempts", ("Attempt", "End", "Started", "Took"))
+
+    async def show(self, task: dict[str, Any], is_top: bool) -> None:
+        """Takes a task as `mesh why` has it."""
+        self._skill = await self._viewer.skill(task["skill"])
+        self._facts.show(
+            {
+                "Skill": {"text": task["skill"], "id": task["task"]},
+                "State": badge(task["state"], "from the cache" if task["cached"] else ""),
+                "Progress": None if task["settled"] else task["progress"],
+                "Waits for": task["waits_for"],
+                "Cancelled by": task["cancelled_by"],
+            }
+        )
+        self._steering.show(task)
+        self._steering.element.visible = not is_top
+        self._error.text = whole(error_of(task))
+        self._input.text = NO_INPUT if task["input"] is None else whole(task["input"])
+        self._attempts.show(map(_attempt, task["history"]), "None has begun.")
+        if task["settled"] or not self._skill.streams:
+            self._reader = None
+            self._streaming.clear()
+            nothing = "There is none." if task["settled"] else "None yet."
+            self._output.text = self._worded(task["result"]) if task["state"] == "done" else nothing
+        elif self._reader is None or self._reader.wanted["task"] != task["task"]:
+            self._reader, self._parts = StreamReader(task["task"], None), []
+            self._output.text = "None yet."
+            self._streaming.set()
+
+    async def read_parts(self) -> float:
+        """Waits for the next parts of a task that yields."""
+        await self._streaming.wait()
+        if (reader := self._reader) is not None:
+            parts = reader.take(await self._viewer.ask(PARTS, **reader.wanted))
+            if parts and reader is self._reader:
+                for part in parts:
+                    if isinstance(part, Restart):
+                        self._parts.clear()
+                    else:
+                        self._parts.append(part)
+                self._output.text = self._worded(self._parts)
+        return AT_ONCE
+
+    def _worded(self, result: Any) -> str:
+        shown = self._skill.shown(result)
+        are_parts = self._skill.streams and isinstance(shown, list)
+        are_words = are_parts and all(isinstance(part, str) for part in shown)
+        return whole("".join(shown) if are_words else shown)
+
+
+def _attempt(each: dict[str, Any]) -> Row:
+    name = f"{each['attempt']} at {each['peer']}"
+    return name, (
+        {"text": name, "note": line(each["message"].partition("\n")[0])},
+        badge(ENDS.get(each["status"]) or each["status"]),
+        {"time": each["started"]},
+        duration(each["ended"] - each["started"]) if each["ended"] and each["started"] else "",
+    )

@@ -1,0 +1,177 @@
+"""The elements that views are made of. Texts are set as data, never as markup or as props."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cache
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from nicegui import ui
+from nicegui.elements.mixins.text_element import TextElement
+
+ASSETS = Path(__file__).parent / "assets"
+TONES = {
+    "good": ("done", "alive", "ok", "certified", "valid"),
+    "bad": (
+        "failed", "dead", "expired", "down", "revoked", "problem", "error", "critical", "lost",
+        "crashed", "timeout", "rejected", "spent", "invalid", "contradicts itself",
+    ),
+    "busy": ("running",),
+    "warn": (
+        "waiting", "open", "suspect", "paused", "silent", "draining", "warning", "leaning",
+        "undecided", "dissents",
+    ),
+}  # fmt: skip
+Cell = str | dict[str, Any]
+"""A text, or the keys that `assets/cell.html` knows."""
+Row = tuple[str, Sequence[Cell]]
+
+
+@cache
+def asset(name: str) -> str:
+    """A file of the package; the cells of tables and facts share one template."""
+    content = (ASSETS / name).read_text(encoding="utf-8")
+    return content.replace("<cell />", asset("cell.html")) if "<cell />" in content else content
+
+
+def tone_of(state: str) -> str:
+    """The class that colours a state."""
+    return next((tone for tone, states in TONES.items() if state in states), "plain")
+
+
+def badge(state: str, note: str = "") -> Cell:
+    """A state, in its colour."""
+    return {"text": state, "tone": tone_of(state), "note": note}
+
+
+def run_url(task: str) -> str:
+    """Where a task is shown within its run."""
+    return f"/runs/{quote(task, safe='')}"
+
+
+def remember(path: str, **query: Any) -> None:
+    """Puts what is looked at into the address bar, for reloading and for passing on."""
+    words = urlencode({name: value for name, value in query.items() if value})
+    ui.navigate.history.replace(f"{path}?{words}" if words else path)
+
+
+def box(classes: str, tag: str = "div") -> ui.element:
+    """An element to put others into."""
+    return ui.element(tag).classes(classes)
+
+
+def text(content: str = "", classes: str = "", tag: str = "p") -> TextElement:
+    """An element with a text; the style sheet hides it while that is empty."""
+    return TextElement(tag=tag, text=content).classes(classes)
+
+
+def code(content: str = "", classes: str = "") -> TextElement:
+    """A value, which the keyboard can scroll."""
+    return text(content, classes, "pre").props("tabindex=0")
+
+
+def card(title: str) -> ui.element:
+    """A section with a heading."""
+    with box("card", "section") as section:
+        section.props["aria-labelledby"] = text(title, tag="h2").html_id
+    return section
+
+
+def button(label: str, act: Callable[[], Any], classes: str = "") -> TextElement:
+    """A button; `act` may be a coroutine function."""
+    return text(label, f"button {classes}", "button").props("type=button").on("click", act, [])
+
+
+def search_field(label: str, value: str, changed: Callable[[], Any], most: int = 128) -> ui.input:
+    """A field that narrows a list as one types."""
+    field = ui.input(label, value=value[:most], on_change=changed)
+    return field.props(f"outlined dense debounce=150 maxlength={most} type=search")
+
+
+class Rows(ui.element):
+    """A Quasar table with one of our templates. Its rows travel as plain data."""
+
+    def __init__(self, label: str, acted: Callable[[str, str], Any] | None = None) -> None:
+        """Takes its name for screen readers, and what is told (action, key) of a row's button."""
+        super().__init__("q-table")
+        self.props("flat hide-bottom wrap-cells separator=none row-key=key role=group")
+        self.props.update({"aria-label": label, "rows": (), "pagination": {"rowsPerPage": 0}})
+        if acted is not None:
+            self.on("act", lambda event: acted(*event.args))
+
+    def set(self, name: str, items: Iterable[dict[str, Any]]) -> None:
+        """Sends `rows` or `columns` where they have changed."""
+        new = tuple(items)  # NiceGUI would watch each item of a list for changes
+        if new != self.props.get(name):
+            self.props[name] = new
+
+
+class Table(Rows):
+    """Rows of cells; on a phone each row is a small card."""
+
+    def __init__(
+        self, label: str, columns: Sequence[str], acted: Callable[[str, str], Any] | None = None
+    ) -> None:
+        super().__init__(label, acted)
+        self.classes("listing").add_slot("body", asset("row.html"))
+        self.set("columns", ({"name": each, "label": each, "align": "left"} for each in columns))
+        self.visible = False
+        self._empty = text("Loading…", "empty")
+
+    def show(self, rows: Iterable[Row], empty: str = "") -> None:
+        """Shows (key, cells) of each row, or says `empty`."""
+        self.set("rows", ({"key": key, "cells": [*map(_cell, cells)]} for key, cells in rows))
+        self.visible = bool(self.props["rows"])
+        self._empty.text = "" if self.visible else empty
+
+
+class Facts(Rows):
+    """Named values beside each other."""
+
+    def __init__(self, label: str) -> None:
+        super().__init__(label)
+        self.classes("facts").props("grid hide-header").add_slot("item", asset("fact.html"))
+
+    def show(self, facts: Mapping[str, Cell | None]) -> None:
+        """Shows those that have a value."""
+        self.set("rows", ({"key": name, "cells": [_cell(it)]} for name, it in facts.items() if it))
+
+
+def _cell(cell: Cell) -> dict[str, Any]:
+    return {"text": cell} if isinstance(cell, str) else cell
+
+
+class Pager:
+    """Buttons to the pages before and after this one."""
+
+    def __init__(self, back: str, forth: str, turned: Callable[[], None]) -> None:
+        self._cursors: list[Any] = []
+        self._next: Any = None
+        self._turned = turned
+        with box("bar pager"):
+            self._said = text(classes="muted grow")
+            self._back = button(back, lambda: self._turn(self._cursors[:-1]))
+            self._forth = button(forth, self._go_on)
+        self.show("", None)
+
+    @property
+    def cursor(self) -> Any:
+        """Where this page begins; None for the first."""
+        return self._cursors[-1] if self._cursors else None
+
+    def show(self, said: str, following: Any) -> None:
+        """Takes a line about this page, and the cursor of the next; None where there is none."""
+        self._said.text, self._next = said, following
+        self._back.visible, self._forth.visible = bool(self._cursors), following is not None
+
+    def reset(self) -> None:
+        """Back to the first page."""
+        self._turn([])
+
+    def _go_on(self) -> None:
+        if self._next is not None:
+            self._turn([*self._cursors, self._next])
+
+    def _turn(self, cursors: list[Any]) -> None:
+        self._cursors, self._next = cursors, None
+        self._turned()

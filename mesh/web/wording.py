@@ -1,0 +1,67 @@
+"""Values, amounts and durations as people read them."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from mesh.local.json_values import json_bytes
+
+LINE_LIMIT = 200
+TEXT_LIMIT = 50_000
+"""Characters of one value that go to the browser."""
+UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
+
+
+def as_json(value: Any, indent: int = 2) -> str:
+    """A plain value as JSON; as Python writes it where JSON cannot."""
+    try:
+        return msgspec.json.format(json_bytes(value), indent=indent).decode()
+    except (TypeError, ValueError, OverflowError):
+        return repr(value)
+
+
+def whole(value: Any) -> str:
+    """A text as it is, anything else as JSON; says what is left out of a long one."""
+    text = value if isinstance(value, str) else as_json(value)
+    more = len(text) - TEXT_LIMIT
+    return f"{text[:TEXT_LIMIT]}\n… and {more:,} more characters" if more > 0 else text
+
+
+def line(value: Any) -> str:
+    """The beginning of a value, on one line."""
+    text = value if isinstance(value, str) else as_json(value, 0)
+    return " ".join(text[:LINE_LIMIT].split()) + ("…" if len(text) > LINE_LIMIT else "")
+
+
+def error_of(task: Mapping[str, Any]) -> str:
+    """Why a task failed, with its traceback; "" where it did not."""
+    if not task["error"]:
+        return ""
+    kind, message = task["error"]["kind"], str(task["error"]["message"])
+    return message if message.startswith(kind) else f"{kind}: {message}"
+
+
+def duration(seconds: float, more: int = 0) -> str:
+    """To two or three digits, or so many `more`."""
+    for size, unit in UNITS:
+        if seconds >= size:
+            return f"{seconds / size:.{more + (seconds < 10 * size)}f} {unit}"
+    return f"{max(0, seconds) * 1000:.{more + (0 < seconds < 0.01)}f} ms"
+
+
+def counted(count: int, noun: str) -> str:
+    """Such as "1 run" and "1,200 runs"."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def amounts(spent: Mapping[str, Any] | None) -> str:
+    """What was spent, or may be; "" for nothing."""
+    spent = spent or {}
+    words = [
+        spent.get("tokens") and counted(spent["tokens"], "token"),
+        spent.get("usd") and f"${spent['usd']:,.{2 if spent['usd'] >= 0.1 else 4}f}",
+        spent.get("calls") and counted(spent["calls"], "call"),
+        spent.get("seconds") and duration(spent["seconds"]),
+    ]
+    return " · ".join(filter(None, words))

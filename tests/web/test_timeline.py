@@ -1,0 +1,79 @@
+"""Lanes, the critical path and the folded axis."""
+
+import pytest
+
+from mesh.web.timeline import Axis, tree_of
+
+
+def task(name, begin, end, *attempts, parent="top", journal=()):
+    history = [
+        {"attempt": at, "peer": f"p{at}", "lot": None, "message": ""}
+        | dict(zip(("started", "ended", "status"), attempt, strict=True))
+        for at, attempt in enumerate(attempts or [(begin, end, "ok")], 1)
+    ]
+    return {
+        "task": name, "skill": f"{name}@1", "trace": None, "parent": parent, "custodian": "p1",
+        "accepted": begin, "settled": end, "state": "done", "history": history, "journal": journal,
+    }  # fmt: skip
+
+
+def tree(*tasks, now=0):
+    return tree_of("top", {each["task"]: each for each in tasks}, {}, now)
+
+
+def drawn(lane):
+    return [(each.begin, each.end, each.kind, each.peer) for each in lane.stretches]
+
+
+ASKED = {
+    "kind": "ask",
+    "place": "3",
+    "label": "Go?",
+    "state": "done",
+    "begun": 20,
+    "ended": 3620,
+    "by": None,
+}
+RUN = tree(
+    task("top", 10, 3622, (10, 21, "away"), (3620, 3622, "ok"), parent=None, journal=[ASKED]),
+    task("quick", 11, 14),
+    task("slow", 11, 17, (12, 14, "failed"), (15, 17, "ok")),
+    task("last", 17, 20),
+)
+
+
+def test_attempts_stand_beside_each_other_with_the_waits_between():
+    assert drawn(RUN.below[1]) == [
+        (11, 12, "waiting", ""),
+        (12, 14, "failed", "p1"),
+        (14, 15, "waiting", ""),
+        (15, 17, "working", "p2"),
+    ]
+
+
+def test_a_task_waits_while_its_calls_and_questions_are_open():
+    assert drawn(RUN) == [
+        (10, 11, "working", "p1"),
+        (11, 3620, "waiting", ""),
+        (3620, 3622, "working", "p2"),
+    ]
+
+
+def test_the_critical_path_leaves_out_what_nobody_waited_for():
+    critical = [lane.name for lane, _ in RUN.walk() if lane.is_critical]
+    assert critical == ["top", "slow", "last", "question: Go?"]
+
+
+def test_an_hour_in_which_nobody_works_is_folded():
+    axis = Axis(RUN, is_folded=True)
+    assert axis.folds == [(20, 3620)]
+    assert (axis.place(10), axis.place(3622)) == (0, 100)
+    assert axis.place(20) > 70 > 1 > Axis(RUN, is_folded=False).place(20)
+    assert axis.elapsed(axis.place(3621)) == pytest.approx(3611)
+
+
+@pytest.mark.parametrize(("now", "worked"), [(15, 5), (10, 0), (3, 0)])
+def test_what_runs_reaches_to_now_whatever_the_viewers_clock_says(now, worked):
+    root = tree(task("top", 10, None, (10, None, "running")), now=now)
+    assert root.spent("working") == worked
+    assert Axis(root, is_folded=True).place(10) == 0
