@@ -13,6 +13,7 @@ BENCH_ARGS ?=
 MUTANTS_ARGS ?=
 PYTEST_ARGS ?=
 LOCK_ARGS ?=
+PICTURES_ARGS ?=
 
 # pip's settings from the environment may say where packages come from, but not
 # where they go or which are taken; and nothing may shadow what .venv holds.
@@ -44,6 +45,14 @@ tests-that-are-not-slow: $(STAMP)
 .PHONY: check
 check: lint ## lint, then every test, slow ones too
 	$(BIN)/python -m pytest -n $(PYTEST_WORKERS) $(PYTEST_ARGS)
+
+.PHONY: browser
+browser: $(STAMP) ## the page in a headless Chromium, which has to be installed
+	$(BIN)/python -m pytest tests/browser $(PYTEST_ARGS)
+
+.PHONY: pictures
+pictures: $(STAMP) ## make the manual's screenshots anew; PICTURES_ARGS="--all FOLDER" for all views
+	$(BIN)/python -m tests.browser.screenshots $(PICTURES_ARGS)
 
 .PHONY: lint
 lint: $(STAMP) ## style, types and who may import whom

@@ -30,12 +30,15 @@ BENCHMARKS = (
     "workflows",
     "custody",
     "growth",
+    "page",
 )
 
 OPTIONS = (
     ("beside", Path, "custody: another checkout with a .venv, measured in turns with this one"),
     ("rounds", int, "custody: turns, each of a map, calls and submits"),
     ("takeovers", int, "custody: how often a custodian is killed, and how often one is stopped"),
+    ("peers", int, "page: how many peers, else 20"),
+    ("tasks", int, "page: how many tasks they keep, else 100,000"),
 )
 """Of single benchmarks, whose `run` takes them by name."""
 

@@ -1,0 +1,1 @@
+"""The page in a real headless Chromium, on real peers."""
