@@ -122,7 +122,7 @@ class Gatekeeper:
         if task.current is None and task.attempts and task not in self._gate.held:
             task.waits_for = ""
         self._budgets.look(task, now)
-        self._rates.look(task)
+        self._rates.look(task, now.monotonic_ns)
         if task.account.nth:
             self._count(task, task.account.nth)
         if task.bounds.skill.cache_ms and task.account.digest:

@@ -10,6 +10,8 @@ Invariants:
 
 import heapq
 from collections import deque
+from collections.abc import Hashable
+from typing import Annotated
 
 import msgspec
 
@@ -26,9 +28,9 @@ from protocols.wire import encode
 
 PREFIX = "mesh/rates/"
 FRESH_MS = 250
-"""A turn is used within so long, or not at all."""
-LATE_MS = 1_000
-"""A turn that the log settles so long after its time is booked anew."""
+"""A turn is settled by the log, and then used, within so long each; else it is booked anew."""
+SLOWEST_MS = 8_000
+"""Where the log or the way to a slot always takes longer, up to so much is allowed for it."""
 SHARES = 16
 BOOKED_LIMIT = 256
 """A custodian has booked one of `SHARES` of a window, and so many turns, at most."""
@@ -37,7 +39,7 @@ ENTRIES_LIMIT = 64
 NAMES_LIMIT = 1024
 """Shared keys in use at a custodian, above which handlers name no further rate limit."""
 
-Entries = list[tuple[Amount, Amount]]
+Entries = Annotated[list[tuple[Amount, Amount]], msgspec.Meta(max_length=ENTRIES_LIMIT)]
 """(log time, amount), the earliest first."""
 
 
@@ -59,11 +61,15 @@ def book(entries: Entries, rate: Rate, amount: int, time_ms: int) -> int:
     if entries and entries[-1][0] == at:
         amount += entries.pop()[1]
     entries.append((at, amount))
+    _merge(entries)
+    return at
+
+
+def _merge(entries: Entries) -> None:
     while len(entries) > ENTRIES_LIMIT:
         _, first = min((entries[i + 1][0] - entries[i][0], i) for i in range(len(entries) - 1))
         (_, one), (then, other) = entries[first : first + 2]
         entries[first : first + 2] = [(then, one + other)]
-    return at
 
 
 def unbook(entries: Entries, at_ms: int, amount: int) -> None:
@@ -85,6 +91,18 @@ class _Turn(msgspec.Struct, eq=False):
     since: int
     attempts: int
     at_ms: int = 0
+    misses: int = 0
+
+    @property
+    def lane(self) -> Hashable:
+        """Turns of one submitter that want the same slots keep their order."""
+        envelope = self.task.envelope
+        return envelope.submitter, envelope.priority, self.task.pool, envelope.exclusive is None
+
+    @property
+    def fresh_ns(self) -> int:
+        """How long it may be used: from the second miss on, twice as long each time."""
+        return min(FRESH_MS << max(0, self.misses - 1), SLOWEST_MS) * MILLISECOND_NS
 
 
 class _Line(Register):
@@ -95,13 +113,19 @@ class _Line(Register):
         self.name = name
         self._span_ms = span_ms
         self._rates = rates
-        self.lanes: dict[tuple[str, int], deque[_Turn]] = {}
+        self.lanes: dict[Hashable, deque[_Turn]] = {}
         self.chosen: list[_Turn] = []
         """Those that the next swap books; the first `_proposed` are in the one under way."""
         self.booked: dict[_Turn, None] = {}
-        self.unused: Entries = []
+        self.slotless: dict[_Turn, None] = {}
+        """Those whose turn has passed while they waited for a slot; their lanes wait with them."""
+        self.unused: list[tuple[int, int]] = []
         """Turns to be given back; the first `_returned` are in the swap under way."""
-        self._proposed = self._returned = 0
+        self.late: list[tuple[int, int]] = []
+        """When turns were really used; the first `_moved` are in the swap under way."""
+        self._proposed = self._returned = self._moved = self._proposed_ms = 0
+        self._lead_ms = 0
+        """How far ahead turns are booked, where the log is slow."""
 
     def propose(self, time_ms: int) -> bytes | None:
         oldest = time_ms - self._span_ms
@@ -109,35 +133,44 @@ class _Line(Register):
         for at_ms, amount in self.unused:
             if at_ms > oldest:
                 unbook(entries, at_ms, amount)
+        entries, self._moved = sorted([*entries, *self.late]), len(self.late)
+        _merge(entries)
         self._choose()
         for turn in self.chosen:
-            turn.at_ms = book(entries, turn.rate, turn.amount, time_ms)
+            turn.at_ms = book(entries, turn.rate, turn.amount, time_ms + self._lead_ms)
+        self._proposed_ms = time_ms
         self._proposed, self._returned = len(self.chosen), len(self.unused)
         return encode(entries) if entries else None
 
     def _choose(self) -> None:
         self.chosen = [turn for turn in self.chosen if self._rates.is_wanted(turn)]
         ahead = sum([turn.amount for turn in (*self.chosen, *self.booked)])
-        while self.lanes and len(self.chosen) + len(self.booked) < BOOKED_LIMIT:
-            whose, lane = next(iter(self.lanes.items()))
+        blocked = {turn.lane for turn in self.slotless}
+        ready = deque(whose for whose in self.lanes if whose not in blocked)
+        while ready and len(self.chosen) + len(self.booked) < BOOKED_LIMIT:
+            whose = ready.popleft()
+            lane = self.lanes[whose]
             if ahead * SHARES >= lane[0].rate.most:
                 return
             turn = self.lanes.pop(whose).popleft()
             if lane:
                 self.lanes[whose] = lane
+                ready.append(whose)
             if self._rates.is_wanted(turn):
                 self.chosen.append(turn)
                 ahead += turn.amount
 
     def agreed(self, now: int) -> None:
         turns, self.chosen = self.chosen[: self._proposed], self.chosen[self._proposed :]
-        del self.unused[: self._returned]
+        del self.unused[: self._returned], self.late[: self._moved]
+        took_ms = self.time_ms - self._proposed_ms
+        self._lead_ms = min(took_ms, SLOWEST_MS) if took_ms > FRESH_MS else 0
         for turn in turns:
             self.booked[turn] = None
             self._rates.booked(turn, turn.at_ms - self.time_ms, now)
-        if self.value is not None or self.booked:
+        if self.value is not None or self.booked or self.slotless:
             # Whoever looks when all turns have passed deletes the key.
-            self.due = min(self.due, now + (self._span_ms + LATE_MS) * MILLISECOND_NS)
+            self.due = min(self.due, now + (self._span_ms + FRESH_MS) * MILLISECOND_NS)
 
     def stalled(self, why: str, may_have_changed: bool) -> None:
         if may_have_changed:
@@ -155,6 +188,7 @@ class Rates:
         self._turns: dict[object, _Turn] = {}
         """By task, or by the key of a request."""
         self._coming: list[tuple[int, int, _Turn]] = []
+        """When turns come, and when those of tasks pass."""
         self._order = 0
 
     def admits(self, task: Task, rate: Rate, now: int) -> bool:
@@ -171,7 +205,7 @@ class Rates:
             if self._gate.turn_ends[task] >= now:
                 return True
             del self._gate.turn_ends[task]
-            turn.since = now
+            turn.since, turn.misses = now, turn.misses + 1
             self._again(turn)
         task.waits_for = f"the rate limit {turn.line.name}"
         return False
@@ -197,13 +231,13 @@ class Rates:
         task.waits_for = f"the rate limit {line.name}"
         (self._again if wanted.unused_ms else self._queue)(turn)
 
-    def look(self, task: Task) -> None:
+    def look(self, task: Task, now: int) -> None:
         """A task may have used its turn, or have ended without."""
         turn = self._turns.get(task)
         if turn is not None and (task.attempts > turn.attempts or not self._gate.keeps(task)):
             del self._turns[task]
             self._gate.turn_ends.pop(task, None)
-            self._pass(turn, is_used=task.attempts > turn.attempts)
+            self._pass(turn, now if task.attempts > turn.attempts else None)
 
     def is_wanted(self, turn: _Turn) -> bool:
         """Whether somebody still waits for a turn; a request that is not is forgotten."""
@@ -215,19 +249,26 @@ class Rates:
 
     def booked(self, turn: _Turn, in_ms: int, now: int) -> None:
         """The log has a turn, which comes in so long."""
-        if in_ms < -LATE_MS:
+        if in_ms < -FRESH_MS:
             self._again(turn)
-            return
+        else:
+            self._look_at(now + max(0, in_ms) * MILLISECOND_NS, turn)
+
+    def _look_at(self, due: int, turn: _Turn) -> None:
         self._order += 1
-        heapq.heappush(self._coming, (now + max(0, in_ms) * MILLISECOND_NS, self._order, turn))
+        heapq.heappush(self._coming, (due, self._order, turn))
 
     def follow(self, now: int) -> None:
         """Gives the turns that have come."""
         while self._coming and self._coming[0][0] <= now:
             due, _, turn = heapq.heappop(self._coming)
-            ends, task = due + FRESH_MS * MILLISECOND_NS, turn.task
-            if not self.is_wanted(turn) or not self._gate.keeps(task):
-                self._pass(turn, is_used=False)
+            ends, task = due + turn.fresh_ns, turn.task
+            if self._turns.get(task) is turn and task in self._gate.turn_ends:
+                if task.attempts == turn.attempts:
+                    self._pass(turn)
+                    turn.line.slotless[turn] = None
+            elif not self.is_wanted(turn) or not self._gate.keeps(task):
+                self._pass(turn)
             elif ends < now:
                 self._again(turn)  # this process was stopped
             else:
@@ -236,10 +277,11 @@ class Rates:
                 if turn.request is None:
                     self._gate.turn_ends[task] = ends
                     self._gate.touch(task)
+                    self._look_at(ends + 1, turn)
                 else:
                     del self._turns[turn.request.key]
                     turn.request.answer(turn.at_ms)
-                    self._pass(turn, is_used=True)
+                    self._pass(turn, now)
 
     def deadline(self) -> int:
         """When `follow` is wanted."""
@@ -250,24 +292,34 @@ class Rates:
         return self._registers.find(key, _Line) or _Line(key, name, span_of(rate), self)
 
     def _queue(self, turn: _Turn) -> None:
-        line, envelope = turn.line, turn.task.envelope
-        if not line.lanes:
+        line = turn.line
+        if turn.lane not in line.lanes:
             self._registers.want(line)
-        line.lanes.setdefault((envelope.submitter, envelope.priority), deque()).append(turn)
+        line.lanes.setdefault(turn.lane, deque()).append(turn)
 
     def _again(self, turn: _Turn) -> None:
         line = turn.line
         line.booked.pop(turn, None)
-        line.unused.append((turn.at_ms, turn.amount))
+        if turn in line.slotless:
+            del line.slotless[turn]
+        else:
+            line.unused.append((turn.at_ms, turn.amount))
         line.chosen.append(turn)
         self._registers.want(line)
 
-    def _pass(self, turn: _Turn, is_used: bool) -> None:
+    def _pass(self, turn: _Turn, used_at: int | None = None) -> None:
+        """A turn is over. One that was not used is given back, and a late one counts from then."""
         line = turn.line
+        if turn in line.slotless:
+            del line.slotless[turn]
+            self._registers.want(line)
         if turn not in line.booked:
             return
         del line.booked[turn]
-        if not is_used:
+        grace_ms = (span_of(turn.rate) - turn.rate.window_ms) // 2
+        if used_at is None or line.time_at(used_at) > turn.at_ms + grace_ms:
             line.unused.append((turn.at_ms, turn.amount))
+            if used_at is not None:
+                line.late.append((line.time_at(used_at), turn.amount))
         if line.lanes or line.unused:
             self._registers.want(line)

@@ -48,6 +48,10 @@ class Register(ABC):
         self.time_ms = self.told_at = self.asked_at = self.rests_until = self.request = 0
         self.due = NEVER
 
+    def time_at(self, now: int) -> int:
+        """The log's time, by what has passed here since it was told."""
+        return self.time_ms + (now - self.told_at) // MILLISECOND_NS
+
     def read(self, kind: type[T], empty: T) -> T:
         """Its value; any member may have written there, and nonsense counts as nothing."""
         try:
@@ -109,7 +113,7 @@ class Registers:
     def _ask(self, register: Register, now: int) -> None:
         register.due, wanted = NEVER, register.value
         if register.time_ms:  # else it is read first
-            wanted = register.propose(register.time_ms + (now - register.told_at) // MILLISECOND_NS)
+            wanted = register.propose(register.time_at(now))
         self._counter += 1
         register.request, register.asked_at = self._counter, now
         self._asked[self._counter] = register

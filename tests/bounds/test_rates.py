@@ -27,6 +27,11 @@ async def prompt(ctx: Context, tokens: int, takes: float = 0) -> None:
     await ctx.sleep(takes)
 
 
+@agent.skill(rate="1/s")
+async def ping(ctx: Context) -> None:
+    ctx.log("begun")
+
+
 @pytest.fixture
 def mesh():
     with LocalMesh(peers=3, agents=agent, seed=2) as mesh:
@@ -125,3 +130,27 @@ def test_rates_as_people_write_them():
     for text in ("60", 60, "0/min", "1.5/s", "1,5/s", "5/0s", "5/ms", "5 apples/min"):
         with pytest.raises(ValueError, match="is no rate"):
             rate_of(text)
+
+
+def test_a_task_that_finds_no_slot_keeps_nobody_else_from_a_turn(mesh):
+    stuck = [mesh.client.options(exclusive="one").submit(fetch, takes=30) for _ in range(4)]
+    mesh.run(2)
+    mesh.client.call(fetch)
+    assert mesh.now < 5
+    for handle in stuck:
+        handle.result()
+
+
+@pytest.mark.parametrize(("delay", "options"), [(0.1, {"exclusive": "one"}), (0.6, {})])
+def test_turns_are_used_though_peers_are_far_apart(delay, options):
+    with LocalMesh(peers=3, agents=agent, seed=2) as mesh:
+        mesh.delay(delay)
+        list(mesh.client.options(deadline=120, **options).map(fetch, [{}] * 8))
+        assert busiest(begun(mesh), 10) <= 6
+
+
+def test_a_turn_that_is_used_late_counts_from_then(mesh):
+    mesh.delay(0.02)
+    mesh.client.options(exclusive="one").call(ping)  # it waits for its key after its turn
+    mesh.client.options(to="peer-1").call(ping)
+    assert busiest(begun(mesh), 1) == 1
