@@ -1,0 +1,111 @@
+"""What peers write and say of bounds, the cache and streams: it is read for ever."""
+
+import msgspec
+import pytest
+
+from protocols.tasks.bounds import (
+    Account,
+    Bounds,
+    Budget,
+    Rate,
+    Report,
+    SkillTerms,
+    Tab,
+    Terms,
+    TurnWanted,
+    call_digest,
+)
+from protocols.tasks.messages import CacheTold, CacheWanted, PartsTold, PartsWanted
+from protocols.tasks.principals import Balance
+from protocols.tasks.rates import Entries
+from protocols.tasks.records import AccountsRecorded, Envelope
+from protocols.tasks.schedule import Schedule
+from protocols.wire import encode
+
+SOME, MORE, KEY, SEVEN = (1, 2, 3, 4), (5, 6, 7, 8), b"k" * 16, msgspec.Raw(b"\x07")
+RATE = Rate(most=60, unit="tokens", window_ms=1000)
+TAB = Tab(attempt=1, floor=SOME, reported=2, spent=MORE, holds={3: SOME})
+BOUNDS = Bounds(
+    skill=SkillTerms(rate=RATE, cache_ms=1, reserve=SOME, repeats=2),
+    not_before_wall_ns=3,
+    budgets=(Budget(limits=MORE, asks=True, principal="p", payer="t"),),
+    repeats=4,
+    run="r",
+    deepest=5,
+)
+ACCOUNT = Account(
+    spent_by=(("s", SOME),),
+    held=MORE,
+    raised=1,
+    tab=TAB,
+    is_charged=True,
+    digest=KEY,
+    nth=2,
+    limited_ms=3,
+    is_cached=False,
+    fired_wall_ns=4,
+    fired=5,
+)
+FROZEN = [
+    (
+        Envelope("s", "1", "auction", b"", 0, 0, 0, 0, 0, "", "", 0, "", "", bounds=BOUNDS),
+        "dc0015a173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c29684a472617465933ca674"
+        "6f6b656e73cd03e8a863616368655f6d7301a7726573657276659401020304a7726570656174730203919494"
+        "05060708c3a170a17404a17205",
+    ),
+    (
+        AccountsRecorded((("t", ACCOUNT),)),
+        "92ae7461736b732e6163636f756e74739192a1749b9192a17394010203049405060708019501940102030402"
+        "940506070881039401020304c3c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b0203c20405",
+    ),
+    (
+        Terms(delay_ms=1, at_ms=2, budget=SOME, ask=True, repeats=3, depth=4),
+        "86a864656c61795f6d7301a561745f6d7302a66275646765749401020304a361736bc3a77265706561747303"
+        "a5646570746804",
+    ),
+    (Report(number=9, spent=SOME, open=(8, 9), most=MORE), "940994010203049208099405060708"),
+    (TurnWanted(rate=RATE, amount=1, unused_ms=2), "93933ca6746f6b656e73cd03e80102"),
+    (
+        Balance(spent=SOME, held=MORE, raised=1, since_ms=2, changed_ms=3),
+        "85a57370656e749401020304a468656c649405060708a672616973656401a873696e63655f6d7302aa636861"
+        "6e6765645f6d7303",
+    ),
+    (
+        Schedule(name="n", cron="@daily", skill="s", input=SEVEN),
+        "de0011a46e616d65a16ea463726f6ea6406461696c79a5736b696c6ca173a5696e70757407a47a6f6e65a355"
+        "5443a66d6973736564a46f6e6365a87265706c61636573c0a776657273696f6ea0aa74696d656f75745f6d73"
+        "00ab646561646c696e655f6d7300a772657472696573c0a87072696f7269747900a8726571756972657390a9"
+        "6578636c7573697665c0a76261636b6f666690a97072696e636970616ca0a57465726d73c0",
+    ),
+    (
+        CacheWanted(key=KEY, round=1),
+        "93b27461736b732e63616368652d77616e746564c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b01",
+    ),
+    (
+        CacheTold(key=KEY, round=1, is_busy=False, left_ms=2, value=SEVEN, confidence=3),
+        "97b07461736b732e63616368652d746f6c64c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b01c2020703",
+    ),
+    (
+        PartsWanted(request=1, task="t", attempt=2, take=3, count=4),
+        "96b27461736b732e70617274732d77616e74656401a174020304",
+    ),
+    (
+        PartsTold(request=1, task="t", attempt=2, take=3, first=4, parts=(SEVEN,), is_replay=True),
+        "98b07461736b732e70617274732d746f6c6401a1740203049107c3",
+    ),
+]
+
+
+@pytest.mark.parametrize(("now", "then"), FROZEN, ids=[type(now).__name__ for now, _ in FROZEN])
+def test_the_bytes_stay_as_they_are(now: msgspec.Struct, then: str) -> None:
+    assert msgspec.msgpack.decode(bytes.fromhex(then), type=type(now)) == now
+    assert encode(now).hex() == then
+
+
+def test_the_key_of_a_rate_holds_times_and_amounts() -> None:
+    assert msgspec.msgpack.decode(bytes.fromhex("91920901"), type=Entries) == [(9, 1)]
+
+
+def test_all_releases_give_a_call_the_same_digest() -> None:
+    digest = call_digest("default", "s", "1", msgspec.Raw(encode({"b": 1, "a": 2})))
+    assert digest.hex() == "b8f876578eda995c9a008d5996465801"
