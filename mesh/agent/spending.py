@@ -8,6 +8,7 @@ import threading
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from contextvars import ContextVar
 from functools import partial
+from operator import sub
 from typing import TYPE_CHECKING, Any, TypedDict, Unpack
 
 import msgspec
@@ -35,6 +36,8 @@ PARK_S = 0.1
 """A handler gives its slot back once it has waited so long."""
 FRESH_S = 0.25
 """A turn is given back where the slot to use it took longer to come."""
+OPEN_LIMIT = 1024
+"""Reservations that an attempt has or asks for: the custodian's `HOLDS_LIMIT`."""
 NOTHING = (0,) * len(UNITS)
 
 Amounts = tuple[int, ...]
@@ -114,6 +117,18 @@ class Reservation:
         if self.number or self.spent is not None:
             self._context.settle(self.most if self.spent is None else self.spent, self.number)
 
+    def take(self, spent: Amounts) -> Amounts:
+        """Counts what is spent within; returns what is to be told at once instead.
+
+        The first amount settles it, also above the most. Whoever goes on beyond that is unreserved.
+        """
+        with _lock:
+            before, whole = self.spent, _sum(self.spent or NOTHING, spent)
+            self.spent = whole
+            if self.number and before is not None:
+                self.spent = tuple(map(min, whole, map(max, before, self.most)))
+            return tuple(map(sub, whole, self.spent))
+
     def _open(self) -> None:
         self.is_open, self._outer = True, _RESERVED.get()
         _RESERVED.set(self)
@@ -164,8 +179,9 @@ class Spending(Steps):
         spent, within = amounts_of(amounts), _RESERVED.get()
         if within is not None and within.is_open:
             if within.number or not self._is_catching_up:
-                with _lock:
-                    within.spent = _sum(within.spent or NOTHING, spent)
+                excess = within.take(spent)
+                if any(excess):
+                    self.settle(excess)
             return _Optional()
         if not self._is_catching_up:
             self.settle(spent)
@@ -234,6 +250,9 @@ class Spending(Steps):
         return self._journal is not None and self._journal.is_catching_up
 
     async def _reserve(self, reservation: Reservation) -> None:
+        if any(reservation.most) and len(self.meter.open) >= OPEN_LIMIT:
+            text = f"this attempt has {OPEN_LIMIT} reservations already"
+            raise Refused("TooLarge", f"{text}: make fewer at once, or in tasks of their own")
         try:
             await self._granted(SPEND, SPEND, self.meter.report(wanted=reservation))
         except BaseException:

@@ -22,8 +22,8 @@ from mesh.client.async_waiting import (
 from mesh.client.core import Awaited, ClientCore, ClientTask, Question, Relay
 from mesh.client.mapping import WINDOW, MapWindow
 from mesh.client.outcome import Outcome, outcome_of, value_of
-from mesh.limits import BUDGETS_PREFIX, SCHEDULES_PREFIX, UNITS
-from mesh.local.amounts import by_unit
+from mesh.limits import BUDGETS_PREFIX, SCHEDULES_PREFIX
+from mesh.local.amounts import balance_of
 from mesh.local.async_blobs import AsyncBlobs
 from mesh.local.async_board import AsyncBoard
 from mesh.local.board_requests import BoardAsked
@@ -560,8 +560,9 @@ class AsyncCalls:
         said = schedule_input(cron, skill, input or {}, self._options, name, zone, missed)
         name = said["name"]
         # Read first: whoever has the name by now is in the list.
-        said["replaces"] = await self.board.strong.get(SCHEDULES_PREFIX + name)
-        if said["replaces"] is not None and await self._scheduled(name):
+        owner = await self.board.strong.get(SCHEDULES_PREFIX + name)
+        said["replaces"] = owner if owner and isinstance(owner, str) else None
+        if owner is not None and await self._scheduled(name):
             text = f"there is a schedule {name!r} already: remove it, or give this one another name"
             raise Refused("NameTaken", text)
         handle = await self._under(Options(key=self._core.new_key())).submit(SCHEDULE, **said)
@@ -617,16 +618,11 @@ class AsyncCalls:
         Raises:
             Refused: ``NoQuorum``.
         """
-        key, nothing = BUDGETS_PREFIX + principal, [0] * len(UNITS)
+        key = BUDGETS_PREFIX + principal
         balance = await self.board.strong.get(key, {})
         if reset:
             await self.board.strong.transaction(writes={key: None})
-        return {
-            "principal": principal,
-            "spent": by_unit(balance.get("spent", nothing)),
-            "reserved": by_unit(balance.get("held", nothing)),
-            "raised": balance.get("raised", 0),
-        }
+        return {"principal": principal, **balance_of(balance)}
 
     async def task(self, task: str) -> dict[str, Any]:
         """What is known of a task, by its id."""

@@ -23,8 +23,8 @@ from mesh.client.waiting import (
     submit_and_wait,
     wait_for_end,
 )
-from mesh.limits import BUDGETS_PREFIX, SCHEDULES_PREFIX, UNITS
-from mesh.local.amounts import by_unit
+from mesh.limits import BUDGETS_PREFIX, SCHEDULES_PREFIX
+from mesh.local.amounts import balance_of
 from mesh.local.blobs import Blobs
 from mesh.local.board import Board
 from mesh.local.board_requests import BoardAsked
@@ -556,8 +556,9 @@ class Calls:
         said = schedule_input(cron, skill, input or {}, self._options, name, zone, missed)
         name = said["name"]
         # Read first: whoever has the name by now is in the list.
-        said["replaces"] = self.board.strong.get(SCHEDULES_PREFIX + name)
-        if said["replaces"] is not None and self._scheduled(name):
+        owner = self.board.strong.get(SCHEDULES_PREFIX + name)
+        said["replaces"] = owner if owner and isinstance(owner, str) else None
+        if owner is not None and self._scheduled(name):
             text = f"there is a schedule {name!r} already: remove it, or give this one another name"
             raise Refused("NameTaken", text)
         handle = self._under(Options(key=self._core.new_key())).submit(SCHEDULE, **said)
@@ -613,16 +614,11 @@ class Calls:
         Raises:
             Refused: ``NoQuorum``.
         """
-        key, nothing = BUDGETS_PREFIX + principal, [0] * len(UNITS)
+        key = BUDGETS_PREFIX + principal
         balance = self.board.strong.get(key, {})
         if reset:
             self.board.strong.transaction(writes={key: None})
-        return {
-            "principal": principal,
-            "spent": by_unit(balance.get("spent", nothing)),
-            "reserved": by_unit(balance.get("held", nothing)),
-            "raised": balance.get("raised", 0),
-        }
+        return {"principal": principal, **balance_of(balance)}
 
     def task(self, task: str) -> dict[str, Any]:
         """What is known of a task, by its id."""

@@ -5,11 +5,12 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.options import Options, SkillLike, milliseconds
+from mesh.local.options import Options, SkillLike, milliseconds, typed
 
 SCHEDULE = "mesh.schedule"
 LISTED = {"states": ["scheduling"], "limit": 10_000, "everywhere": True}
 """What the verb ``tasks`` is asked for all of them."""
+NAME_LIMIT = 128
 MISSED = ("once", "all", "skip")
 _PASSED_ON = ("timeout_ms", "priority", "requires", "exclusive", "backoff", "principal", "terms")
 
@@ -26,11 +27,13 @@ def schedule_input(
     """The input of a schedule whose tasks have these options.
 
     Raises:
-        ValueError: something of it makes no sense.
+        TypeError, ValueError: something of it makes no sense.
     """
     from mesh.cron import next_after
 
-    next_after(cron, zone, 0)
+    next_after(typed("cron", cron, str), typed("zone", zone, str), 0)
+    if len(typed("name", name, str)) > NAME_LIMIT:
+        raise ValueError(f"the name of a schedule has at most {NAME_LIMIT} characters")
     if missed not in MISSED:
         raise ValueError(f"missed={missed!r}: there are {', '.join(MISSED)}")
     for option in ("key", "to", "strategy", "at"):

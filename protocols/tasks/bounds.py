@@ -23,8 +23,9 @@ _sorted = msgspec.msgpack.Encoder(order="deterministic")
 
 
 def total(amounts: Iterable[Amounts]) -> Amounts:
-    """Their sum, unit by unit; it stops growing at `AMOUNT_LIMIT`."""
-    return tuple([min(AMOUNT_LIMIT, sum(each)) for each in zip(NOTHING, *amounts, strict=True)])
+    """Their sum, unit by unit; it stays between 0 and `AMOUNT_LIMIT`."""
+    sums = map(sum, zip(NOTHING, *amounts, strict=True))
+    return tuple([0 if each < 0 else min(AMOUNT_LIMIT, each) for each in sums])
 
 
 def plus(*amounts: Amounts) -> Amounts:
@@ -107,7 +108,7 @@ class Budget(msgspec.Struct, frozen=True, array_like=True):
 
     def limit(self, unit: int, raised: int) -> int:
         """A limit after people have allowed as much again, so many times."""
-        return self.limits[unit] * (1 + raised)
+        return self.limits[unit] * (1 + raised if self.asks else 1)
 
 
 class Bounds(msgspec.Struct, frozen=True, array_like=True):

@@ -10,6 +10,7 @@ Invariants:
         attempt had reserved whose end nobody told is spent.
 """
 
+import math
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
@@ -47,7 +48,7 @@ from protocols.tasks.registers import Registers
 from protocols.tasks.steps import busy
 from protocols.tasks.store import TaskStore
 from protocols.tasks.submission import Submissions
-from protocols.tasks.task import FAILED, LEFT, REFUSED, UNDECIDED, Task, keyed_id
+from protocols.tasks.task import DONE, FAILED, LEFT, REFUSED, UNDECIDED, Task, keyed_id
 from protocols.wire import encode
 
 EXCEEDED = "BudgetExceeded"
@@ -76,6 +77,20 @@ class _Want(msgspec.Struct, eq=False):
     drawn: Amounts | None = None
 
 
+class _Spender(msgspec.Struct):
+    """What is remembered of a running attempt that has reported, beside its tab.
+
+    Attributes:
+        open: the reservations that it has or waits for, by its newest report.
+        is_overdrawn: it has spent beyond a budget once.
+        principal: the key as it was when it spent last; others forget that when it is idle.
+    """
+
+    open: frozenset[int] = frozenset()
+    is_overdrawn: bool = False
+    principal: Principal | None = None
+
+
 class Budgets:
     """The accounts of one custodian's tasks."""
 
@@ -97,11 +112,15 @@ class Budgets:
         self._waiting: dict[str, deque[_Want]] = {}
         """By the task whose budget is short, or which asks people."""
         self._changed: dict[str, None] = {}
+        self._moved_at: dict[str, int] = {}
+        """When one of those that wait for a budget went on last."""
         self._drawing: dict[Draw, _Want] = {}
         self._answered: list[Draw] = []
-        self._overdrawn: dict[Task, None] = {}
+        self._spenders: dict[Task, _Spender] = {}
         self._running: dict[Task, int] = {}
         """Attempts that hold a slot, and until when that is charged."""
+        self._metered_ms: dict[Task, int] = {}
+        """What the attempts that are out were charged so far."""
         self._look_at = self._tick_at = NEVER
 
     # What is wanted.
@@ -125,9 +144,13 @@ class Budgets:
         task = request.task
         tab = _tab_of(task)
         if report.number > tab.reported:
-            holds = {number: most for number, most in tab.holds.items() if number in report.open}
+            spender = self._spenders.setdefault(task, _Spender())
+            spender.open = frozenset(report.open)
+            holds = {number: most for number, most in tab.holds.items() if number in spender.open}
             spent = tuple(map(max, tab.spent, report.spent))
-            is_unreserved = spent != tab.spent and tab.held == NOTHING
+            # It settles no reservation, and its skill's does not cover it.
+            covered = tuple(map(max, tab.spent, tab.floor))
+            is_unreserved = holds == tab.holds and minus(spent, covered) != NOTHING
             tab = replace(tab, reported=report.number, spent=spent, holds=holds)
             self._put(task, tab)
             if is_unreserved and self._has_run_away(task, now):
@@ -147,10 +170,10 @@ class Budgets:
             short = shortage_of(budget, used.raised, used.spent, NOTHING, NOTHING, False)
             if short is None:
                 continue
-            if task in self._overdrawn:
+            if self._spenders[task].is_overdrawn:
                 self._stop(task, budget, short, now)
                 return True
-            self._overdrawn[task] = None
+            self._spenders[task].is_overdrawn = True
             break
         return False
 
@@ -167,6 +190,8 @@ class Budgets:
         task = want.task
         if not self._is_live(want):
             self._drop(want)
+            if want.request is not None and want.request.is_live:
+                want.request.answer()  # nobody listens, but its peer asks until it is answered
             return ""
         before = _tab_of(task)
         is_new = want.request is None and not task.account.is_charged
@@ -210,7 +235,7 @@ class Budgets:
             short = shortage_of(budget, has.raised, has.spent, has.held, need, is_new)
             if short is None:
                 return None
-            if not short.is_final and not self._may_be_stuck(want, now):
+            if not short.is_final and not self._may_be_stuck(want, payer, now):
                 want.task.waits_for = f"others to settle {self._name(budget, want.task, short)}"
                 return payer.id
             obstacle = self._at_end(want, budget, short, need, payer.accepted_wall, now)
@@ -219,9 +244,10 @@ class Budgets:
             self._gate.note(payer, raised=has.raised + 1)
             self._changed[payer.id] = None
 
-    def _may_be_stuck(self, want: _Want, now: Now) -> bool:
-        """Whether it has waited long, and perhaps for a reservation that waits for it."""
-        if now.monotonic_ns - want.since < PATIENCE_MS * MILLISECOND_NS:
+    def _may_be_stuck(self, want: _Want, payer: Task, now: Now) -> bool:
+        """Whether nobody has gone on for long, and a reservation may be waiting for this one."""
+        since = max(want.since, self._moved_at.get(payer.id, 0))
+        if now.monotonic_ns - since < PATIENCE_MS * MILLISECOND_NS:
             return False
         return any(_tab_of(each).held != NOTHING for each in self._charged(want.task))
 
@@ -233,7 +259,8 @@ class Budgets:
         name = self._name(budget, task, short)
         advice = ADVICE
         if budget.asks and budget.limits[unit]:
-            text = f"The{name[3:]} is at its end. Allow {in_words(unit, budget.limits[unit])} more?"
+            more = [in_words(*it) for it in enumerate(budget.limits) if 0 < it[1] < AMOUNT_LIMIT]
+            text = f"The{name[3:]} is at its end. Allow {' and '.join(more)} more?"
             key = f"budget/{keyed_id(str(since), text)}"
             asking = keyed_id(task.envelope.space, key)
             question = self._store.tasks.get(asking)
@@ -268,7 +295,11 @@ class Budgets:
         return f"the budget of {limit} for {whose}"
 
     def _is_live(self, want: _Want) -> bool:
-        return self._gate.keeps(want.task) if want.request is None else want.request.is_live
+        if want.request is None:
+            return self._gate.keeps(want.task)
+        spender = self._spenders.get(want.task)
+        is_open = spender is None or want.most == NOTHING or want.number in spender.open
+        return want.request.is_live and is_open
 
     def _refuse(self, want: _Want, text: str, now: Now) -> None:
         self._drop(want)
@@ -289,6 +320,15 @@ class Budgets:
         principal = found or Principal(name, self._answered)
         self._registers.want(principal)
         return principal
+
+    def _balance(self, name: str, spender: _Spender | None) -> Balance:
+        """The newest that is known here; the key is read again."""
+        known = principal = self._principal(name)
+        if spender is not None:
+            if not principal.time_ms and spender.principal is not None:
+                known = spender.principal
+            spender.principal = principal
+        return known.balance
 
     def _draw(self, want: _Want, draw: Draw) -> None:
         self._drawing[draw] = want
@@ -355,9 +395,10 @@ class Budgets:
         if task.id in self._waiting:
             self._changed[task.id] = None
         if task.current is None:
-            self._overdrawn.pop(task, None)
+            self._spenders.pop(task, None)
         if task.state == LEFT:
             self._running.pop(task, None)
+            self._metered_ms.pop(task, None)
             return
         self._meter(task, now.monotonic_ns)
         last = task.history[-1] if task.history else None
@@ -382,6 +423,12 @@ class Budgets:
         """Charges the time for which an attempt has held its slot."""
         since = self._running.pop(task, now)
         elapsed_ms = (now - since) // MILLISECOND_NS
+        before_ms = self._metered_ms.pop(task, 0)
+        if task.state == DONE:
+            # It may have waited at its peer, behind others: that is given back.
+            elapsed_ms = min(elapsed_ms, math.ceil(task.elapsed_us / 1000) - before_ms)
+        elif task.current is not None:
+            self._metered_ms[task] = before_ms + elapsed_ms
         if elapsed_ms:
             self._charge(task, only(SECONDS, elapsed_ms))
         if task.bounds.budgets and task.current is not None and not task.current.is_parked:
@@ -411,7 +458,7 @@ class Budgets:
             if budget.asks:
                 continue
             if budget.principal:
-                yield budget, self._principal(budget.principal).balance
+                yield budget, self._balance(budget.principal, self._spenders.get(task))
             elif (payer := self._store.tasks.get(budget.payer or task.id)) is not None:
                 yield budget, payer.account
 
@@ -431,6 +478,7 @@ class Budgets:
             for wants in waiting.values():
                 for want in wants:
                     self._try(want, now)
+            self._moved_at = {key: at for key, at in self._moved_at.items() if key in self._waiting}
         for draw in self._answered:
             self._drawn(draw, now)
         self._answered.clear()
@@ -439,6 +487,7 @@ class Budgets:
             wants = self._waiting.pop(changed, deque())
             while wants and (obstacle := self._obstacle(wants[0], now)) != changed:
                 self._wait(wants.popleft(), obstacle, now)
+                self._moved_at[changed] = now.monotonic_ns
             if wants:
                 self._waiting[changed] = wants
 

@@ -22,7 +22,7 @@ from protocols.tasks.bounds import (
     shortage_of,
 )
 from protocols.tasks.registers import Register
-from protocols.tasks.task import LEFT, Task
+from protocols.tasks.task import LEFT, UNDECIDED, Task
 from protocols.wire import encode
 
 PATIENCE_MS = 60_000
@@ -30,7 +30,7 @@ PATIENCE_MS = 60_000
 POLL_LEAST_MS, POLL_MOST_MS = 250, 4_000
 """How soon it is looked whether others have settled: after as long as nobody has."""
 DRAWS_LIMIT = 1024
-"""In one swap."""
+"""Answered by one swap."""
 
 
 class Balance(msgspec.Struct, frozen=True):
@@ -93,12 +93,22 @@ class Principal(Register):
         self._settled = len(self.settlements)
         self._drawn = []
         is_stuck = held == before.held and time_ms - before.changed_ms > PATIENCE_MS
-        for draw in islice(self.draws, DRAWS_LIMIT):
+        # Those that wait are passed over: one behind them may hold what they wait for.
+        waiting: set[tuple[Budget, Amounts, bool]] = set()
+        for draw in self.draws:
+            if len(self._drawn) == DRAWS_LIMIT:
+                break
+            if draw.task.state not in UNDECIDED:
+                draw.need = NOTHING
+            if (draw.budget, draw.need, draw.is_new) in waiting:
+                continue
             draw.shortage = shortage_of(draw.budget, raised, spent, held, draw.need, draw.is_new)
             if draw.shortage is None:
                 held, is_stuck = plus(held, draw.need), False
             if draw.shortage is None or draw.shortage.is_final or is_stuck:
                 self._drawn.append(draw)
+            else:
+                waiting.add((draw.budget, draw.need, draw.is_new))
         changed_ms = before.changed_ms if (spent, held) == (before.spent, before.held) else time_ms
         return encode(Balance(spent, held, raised, before.since_ms or time_ms, changed_ms))
 
@@ -110,7 +120,9 @@ class Principal(Register):
         for draw in self._drawn:
             self.draws.pop(draw, None)
         self._answered += self._drawn
-        if self.draws:
+        if len(self._drawn) == DRAWS_LIMIT:
+            self.due = 0
+        elif self.draws:
             quiet_ms = min(max(self.time_ms - self.balance.changed_ms, POLL_LEAST_MS), POLL_MOST_MS)
             self.due = min(self.due, now + quiet_ms * MILLISECOND_NS)
 

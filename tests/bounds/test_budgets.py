@@ -4,6 +4,7 @@ import pytest
 
 from mesh import Agent, BudgetExceeded, Context, TaskFailed
 from mesh.testing import LocalMesh
+from protocols.tasks import principals
 
 agent = Agent("spenders")
 paid = []
@@ -40,11 +41,11 @@ async def capped(ctx: Context, cap: int, most: int) -> int:
 
 
 @agent.skill
-async def careless(ctx: Context, awaits: bool) -> None:
+async def careless(ctx: Context, awaits: bool, pause: float = 1) -> None:
     while True:
         paid.append(30)
         told = ctx.spend(tokens=30)
-        await (told if awaits else ctx.sleep(1))
+        await (told if awaits else ctx.sleep(pause))
 
 
 @agent.skill
@@ -74,6 +75,22 @@ async def frugal(ctx: Context) -> int:
     except BudgetExceeded:
         await ctx.sleep(10)
         return rounds
+
+
+@agent.skill(reserve={"usd": 1})
+async def careless_of_tokens(ctx: Context) -> None:
+    await careless(ctx, awaits=False)
+
+
+@agent.skill
+async def careless_within(ctx: Context) -> None:
+    async with ctx.reserve(tokens=50):
+        await careless(ctx, awaits=False)
+
+
+@agent.skill
+async def branches(ctx: Context, count: int, takes: float) -> None:
+    await ctx.gather(*[think(ctx, 100, 1, takes) for _ in range(count)])
 
 
 @pytest.fixture
@@ -225,3 +242,62 @@ def test_a_principals_runs_share_one_budget_at_all_peers_until_it_is_reset(mesh)
 def test_what_is_no_budget_is_refused_with_the_cause(mesh, budget, said):
     with pytest.raises((TypeError, ValueError), match=said):
         mesh.client.options(budget=budget)
+
+
+@pytest.mark.parametrize(("skill", "spent"), [(careless_of_tokens, 150), (careless_within, 210)])
+def test_a_reservation_does_not_hide_a_handler_that_spends_on_and_on(mesh, skill, spent):
+    handle = mesh.client.options(budget={"tokens": 100}, deadline=30).submit(skill)
+    assert (handle.outcome().error.kind, sum(paid)) == ("BudgetExceeded", spent)
+    assert mesh.client.task(handle.id)["spent"]["tokens"] == spent
+
+
+def test_a_principals_budget_stops_a_handler_that_spends_seldom(mesh):
+    client = mesh.client.options(budget={"tokens": 100}, principal="acme", deadline=100)
+    assert client.submit(careless, awaits=False, pause=8).outcome().error.kind == "BudgetExceeded"
+
+
+def test_branches_wait_as_long_as_others_settle(mesh):
+    task = run(mesh, {"tokens": 150}, branches, count=6, takes=20)
+    assert (task["state"], task["spent"]["tokens"]) == ("done", 6)
+
+
+def test_those_who_wait_for_a_principals_budget_do_not_block_those_who_hold_it(mesh, monkeypatch):
+    monkeypatch.setattr(principals, "DRAWS_LIMIT", 3)
+    client = mesh.client.options(budget={"tokens": 150}, principal="acme")
+    assert client.call(fan, skill="priced", count=8, inputs={"used": 1}) == [None] * 8
+
+
+def test_cancelled_tasks_draw_nothing_from_a_principals_budget(mesh):
+    client = mesh.client.options(budget={"tokens": 550}, principal="acme")
+    holder = client.submit(think, most=500, used=400, takes=3)
+    mesh.run(1)
+    handle = client.submit(fan, skill="priced", count=300, inputs={"used": 0})
+    mesh.run(1)
+    handle.cancel()
+    holder.result()
+    client.options(deadline=1).call(think, most=100, used=1)
+    mesh.run(0.5)
+    assert client.budget("acme")["reserved"]["tokens"] == 0
+
+
+def test_a_yes_allows_what_was_asked_and_only_to_those_who_ask(mesh):
+    limits, client = {"tokens": 100, "usd": 5}, mesh.client.options(principal="acme")
+    handle = client.options(budget={**limits, "ask": True}).submit(think, most=150, used=150)
+    mesh.run_until(mesh.questions)
+    (question,) = mesh.questions()
+    assert question["question"].endswith("Allow 100 tokens and 5 usd more?")
+    mesh.answer(question["id"], "yes")
+    handle.result()
+    with pytest.raises(TaskFailed, match="the budget of 1,000 tokens"):
+        client.options(budget={"tokens": 1000}).call(think, most=900, used=900)
+
+
+@pytest.mark.parametrize("principal", [None, "acme"])
+def test_waiting_behind_others_at_a_peer_costs_no_seconds(mesh, principal):
+    client = mesh.client.options(budget={"seconds": 100}, principal=principal, to="peer-2")
+    handles = [client.submit(branches, count=1, takes=2) for _ in range(4)]
+    for handle in handles:
+        handle.result()
+    mesh.run(1)
+    told = [client.budget(principal)] if principal else [client.task(each.id) for each in handles]
+    assert sum(each["spent"]["seconds"] for each in told) == pytest.approx(8, abs=0.3)

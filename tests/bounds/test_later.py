@@ -107,11 +107,15 @@ def test_what_could_never_fire_is_refused_when_it_is_added(mesh):
         ("0 25 * * *", "tick", {}, "UTC", "bad hour"),
         ("0 8 31 2 *", "tick", {}, "UTC", "bad day-of-month"),
         ("@daily", "tick", {}, "../Berlin", "no time zone"),
+        (5, "tick", {}, "UTC", "cron=5"),
+        ("@daily", "tick", {}, None, "zone=None"),
         ("@daily", "tock", {}, "UTC", "did you mean tick"),
         ("@daily", "tick", {"text": 5}, "UTC", "InvalidInput"),
     ):
-        with pytest.raises((ValueError, Refused), match=said):
+        with pytest.raises((TypeError, ValueError, Refused), match=said):
             mesh.client.schedule(cron, skill, inputs, zone=zone)
+    with pytest.raises(ValueError, match="at most 128"):
+        mesh.client.schedule("@daily", tick, name="n" * 129)
     with pytest.raises(Refused, match="UnknownSchedule"):
         mesh.client.unschedule("tick")
 
