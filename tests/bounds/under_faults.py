@@ -7,11 +7,14 @@ import random
 import sys
 import traceback
 from collections import Counter, defaultdict
+from unittest.mock import patch
 
 from mesh import Agent, Context, Restart, TaskFailed
 from mesh.testing import LocalMesh
+from simulations.clock import SKEW_MOST_NS
 
 BUDGET, MOST, RATE, WINDOW_S, EVERY_S = 600, 100, 3, 5, 4
+SYNCED_NS = 20_000_000
 agent = Agent("bounded")
 
 
@@ -59,23 +62,20 @@ def tick(ctx: Context) -> None:
     ctx.log("fired")
 
 
-@agent.skill
-async def clock(ctx: Context) -> float:
-    return await ctx.now()
-
-
 def play(seed):
     rng = random.Random(seed)
-    with LocalMesh(peers=rng.choice((3, 4, 5)), agents=agent, seed=seed) as mesh:
+    faults = rng.choice((("kill",), ("kill", "all"), ("kill", "pause", "cut", "loss")))
+    # A rate is promised where clocks agree, and nothing holds an attempt up after its turn.
+    is_timely = "pause" not in faults
+    with patch("simulations.peer.SKEW_MOST_NS", SYNCED_NS if is_timely else SKEW_MOST_NS):
+        mesh = LocalMesh(peers=rng.choice((3, 4, 5)), agents=agent, seed=seed)
+    with mesh:
         mesh.run(3)  # until all shards are on three disks
         clients = [mesh.connect(peer) for peer in mesh.peers]
 
         def anywhere(**options):
             return rng.choice(clients).options(**options)
 
-        # Log time is that of whichever elector leads: windows are as exact as their clocks.
-        ahead = [mesh.client.options(to=peer).call(clock) - mesh.now for peer in mesh.peers]
-        window = WINDOW_S - (max(ahead) - min(ahead))
         first = anywhere().schedule(f"*/{EVERY_S} * * * * *", tick, missed="all")["next"]
         budget = {"tokens": BUDGET}
         top = anywhere(budget=budget).submit(run)
@@ -90,7 +90,7 @@ def play(seed):
         written = anywhere().submit(write)
         parts = written.parts()
         read = [next(parts)]
-        is_timely = strike(mesh, rng)
+        strike(mesh, rng, faults)
 
         try:
             for part in parts:
@@ -112,7 +112,7 @@ def play(seed):
         judge_budgets(mesh, did["billed"], top)
         if is_timely:
             times = [line.at for line in did["fetched"]]
-            assert all(b - a >= window for a, b in zip(times, times[RATE:], strict=False)), times
+            assert all(b - a >= WINDOW_S for a, b in zip(times, times[RATE:], strict=False)), times
         ticks = [task for task in mesh.client.tasks(limit=1000) if task["skill"] == "tick@1"]
         fired = sorted(int(task["key"].split("/")[2]) for task in ticks)
         assert len(fired) > 3
@@ -121,9 +121,7 @@ def play(seed):
             assert count == 1 or count <= mesh.client.task(task)["attempts"]
 
 
-def strike(mesh, rng):
-    """Returns whether nothing can have held an attempt up between its turn and its beginning."""
-    faults = rng.choice((("kill",), ("kill", "all"), ("kill", "pause", "cut", "loss")))
+def strike(mesh, rng, faults):
     for _ in range(3):
         mesh.run(rng.uniform(0, 2))
         fault, peer, lasts = rng.choice(faults), rng.choice(mesh.peers), rng.uniform(0.1, 6)
@@ -141,7 +139,6 @@ def strike(mesh, rng):
         mesh.loss(0)
         for each in down:
             mesh.restart(each)
-    return "pause" not in faults
 
 
 def judge_budgets(mesh, bills, top):
