@@ -28,7 +28,12 @@ from simulations.checkers.board import (
 )
 from simulations.checkers.children import ChildrenFollow
 from simulations.checkers.claims import ClaimsAreHonoured
-from simulations.checkers.custody import CopiedIsOnTwoDisks, OneCustodianATerm, ShardsAreLed
+from simulations.checkers.custody import (
+    CopiedIsOnTwoDisks,
+    LowerTermsAreRefused,
+    OneCustodianATerm,
+    ShardsAreLed,
+)
 from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons
 from simulations.checkers.keys import OneKeyOneTask
 from simulations.checkers.membership import (
@@ -219,6 +224,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         ShardsAreLed(holders, is_prompt=_hears_whoever_is_there(plan)),
         CopiedIsOnTwoDisks(),
         OneCustodianATerm(),
+        LowerTermsAreRefused(),
         NothingIsLeft(),
         AgentsAreHeeded(_is_poison_clear(plan)),
         BoardConverges(),

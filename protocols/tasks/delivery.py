@@ -30,7 +30,7 @@ AWAY_MOST_NS = 512 * SECOND_NS
 class _Batch:
     """Results sent together, not acknowledged yet."""
 
-    __slots__ = ("born", "custodian", "next_at", "number", "outcomes", "pause", "size")
+    __slots__ = ("born", "custodian", "next_at", "number", "outcomes", "pause", "size", "waited")
 
     def __init__(
         self,
@@ -47,6 +47,7 @@ class _Batch:
         self.size = size
         self.born = now
         self.pause = pause
+        self.waited = 0
         self.next_at = now + pause
 
 
@@ -160,10 +161,8 @@ class Delivery:
 
         `for_ns`: and for so long at least, since somebody was last heard to lead its shard.
         """
-        # A pause is as long as all before it, and the first one, together.
-        most = max(self._parameters.resend_first_ns, for_ns)
         batches = self._batches.values()
-        return all(batch.pause > most for batch in batches if batch.custodian == custodian)
+        return all(batch.waited > for_ns for batch in batches if batch.custodian == custodian)
 
     def recent(self, custodian: bytes, task: str, attempt: int) -> Outcome | None:
         """How an attempt ended whose result was acknowledged lately."""
@@ -180,7 +179,7 @@ class Delivery:
         """The custodian is back, or asks: what it has not acknowledged goes out again."""
         for batch in self._batches.values():
             if batch.custodian == custodian:
-                batch.pause = self._parameters.resend_first_ns
+                batch.pause, batch.waited = self._parameters.resend_first_ns, 0
                 batch.next_at = now
                 self._again_at = min(self._again_at, now)
 
@@ -195,6 +194,7 @@ class Delivery:
                 # not say that it has them: they wait for the peer itself.
                 is_away = self._outbox.is_away(batch.custodian)
                 most = AWAY_MOST_NS if is_away else self._parameters.resend_most_ns
+                batch.waited += batch.pause
                 batch.pause = min(batch.pause * 2, most)
                 batch.next_at = now + batch.pause
                 self._transmit(batch)

@@ -125,11 +125,15 @@ class Worker:
         Others are gone. What ended here for them they run again, should they come back.
         """
         return all(
-            custodian not in members
+            (custodian not in members or self._is_unkept(custodian))
             and all(job.state == ENDED for job in jobs.values())
             and not self._is_awaited(custodian, jobs)
             for custodian, jobs in self._jobs.items()
         )
+
+    def _is_unkept(self, member: bytes) -> bool:
+        """Whether nobody takes results for a member's shard: two of its disks may be lost."""
+        return self._outbox.is_held(member) and self._delivery.is_unheeded(member, HEIRS_NS)
 
     def _is_awaited(self, custodian: bytes, jobs: Jobs) -> bool:
         """Whether results for a peer that is gone are for whoever keeps its shard.

@@ -7,8 +7,11 @@ Invariants:
     on-two-disks: what is acknowledged as copied is on two disks at that moment.
     one-custodian: a shard has one custodian a term, unless an older copy of a disk votes again, or
         two of its disks forgot.
+    no-lower-term: a holder takes no entries from a leader of a lower term than its own.
     led-again: a shard of which all holders but one are there, and hear each other, is led again
         within ten seconds.
+    holders-replaced: when faults are over no shard that is led has a holder that is gone, where
+        another peer could take its place.
     copies-restored: when faults are over each peer leads its own shard, those of peers that are
         gone are led by others, and each is on as many disks as there should be.
 """
@@ -18,7 +21,8 @@ from itertools import islice
 
 import msgspec
 
-from protocols.custody.messages import ShardTold
+from protocols.custody.messages import Appended, ShardTold
+from protocols.custody.raft import LEADER
 from protocols.machine import SECOND_NS, Instant
 from protocols.tasks.events import TasksAccepted
 from simulations.observations import PeerStarted, Sent
@@ -70,6 +74,32 @@ class OneCustodianATerm:
                     raise Violation(
                         f"one-custodian: in term {told.term} the tasks of {names[0]} are kept by "
                         f"{names[1]} and by {names[2]}"
+                    )
+
+    def finish(self, world: World) -> None:
+        """Nothing is left to say."""
+
+
+class LowerTermsAreRefused:
+    """Hears what holders answer to leaders."""
+
+    hears = (Appended,)
+
+    def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
+        """Compares the term of a holder that agrees with the term in which the other one leads."""
+        match event:
+            case Sent(to, Appended(is_refused=False) as answer) if answer.last and answer.term > 1:
+                leader = world.by_id[to]
+                if leader.core is None or leader.liar is not None or peer.liar is not None:
+                    return
+                group = leader.core.custody.group(answer.shard)
+                if group is None or (group.role, group.founded) != (LEADER, answer.founded):
+                    return
+                is_lower = group.term < answer.term
+                if is_lower and not world.copies.is_outvoted(answer.shard, answer.term):
+                    raise Violation(
+                        f"no-lower-term: {peer.name} is in term {answer.term}, and follows "
+                        f"{leader.name} of term {group.term}"
                     )
 
     def finish(self, world: World) -> None:
@@ -137,10 +167,15 @@ class ShardsAreLed:
     def finish(self, world: World) -> None:
         """Each shard is where it should be."""
         running = [peer for peer in world.honest if peer.core is not None]
+        led = self._leaders(world)
+        for shard in led if len(running) >= self._wanted else ():
+            gone = [each for each in self._holders[shard][1] if world.by_id[each].core is None]
+            if gone:
+                names = [world.by_id[each].name for each in (gone[0], shard)]
+                raise Violation(f"holders-replaced: {names[0]} still holds tasks of {names[1]}")
         if self._wanted == 1 or len(running) < self._wanted or len(running) < len(world.honest):
             # Of peers that are gone the shards may have been lost as well.
             running = [peer for peer in running if not world.copies.is_doubted(peer.peer)]
-        led = self._leaders(world)
         for peer in running if self._wanted > 1 else ():
             keeper = led.get(peer.peer)
             if keeper is not peer:

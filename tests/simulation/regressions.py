@@ -107,4 +107,6 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody-brief", 2837),
     # Two custodians of one key send one worker attempt 1, and a child goes to the wrong one.
     ("custody-brief", 2940),
+    # A draining worker waits for ever for a member whose shard has lost two disks.
+    ("custody", 88),
 )
