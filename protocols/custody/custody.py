@@ -502,6 +502,10 @@ class Custody:
         if told.term > term + LEAP_LIMIT:
             self._out.blame(link, IMPOSSIBLE)
         elif not self._may_speak(link, told.shard):
+            is_first = before is None and not self.known.is_claimed(told.shard)
+            if is_first and told.shard == self._me and told.shard not in self._groups:
+                # It may be true, so this peer denies no task until it has a group again.
+                self._out.emit(CustodianKnown(self._me, ALONE, NOBODY, 0, ()))
             self.known.claim(link, told)
         else:
             self.known.name(told.shard, told.holders)

@@ -18,7 +18,7 @@ from protocols.tasks.commands import AwaitTasks
 from protocols.tasks.copying import CustodianOutbox
 from protocols.tasks.events import ChildrenSettled, Settled
 from protocols.tasks.jobs import HANDED, PARKED
-from protocols.tasks.keepers import NamingOutbox
+from protocols.tasks.keepers import UNSURE_NS, NamingOutbox
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     LATER,
@@ -140,12 +140,14 @@ class Followers:
 class _Awaited:
     """What is awaited of one custodian, and when it is asked again."""
 
-    __slots__ = ("ask_at", "tasks")
+    __slots__ = ("ask_at", "denied_at", "tasks")
 
     def __init__(self, ask_at: int) -> None:
         self.tasks: dict[str, int] = {}
         """And by how many calls each."""
         self.ask_at = ask_at
+        self.denied_at = NEVER
+        """When it first said that it does not know one, since it was last heard to be back."""
 
 
 class Following:
@@ -212,6 +214,11 @@ class Following:
                 self._outbox.is_away(link) or not self._outbox.is_sure(link, now)
             ):
                 continue  # another one may have it: the shard's own peer alone, or a holder
+            if not end.state and self._outbox.is_held(link):
+                # A wiped disk counts its starts anew, so its restart may have gone unnoticed.
+                awaited.denied_at = min(awaited.denied_at, now)
+                if now < awaited.denied_at + UNSURE_NS:
+                    continue
             if end.state not in ("", LATER, *SETTLED):
                 self._outbox.blame(link, "an end of a task that is none")
                 continue
@@ -231,6 +238,7 @@ class Following:
         awaited = self._awaited.get(peer)
         if awaited is not None:
             awaited.ask_at = self._ask_at = now
+            awaited.denied_at = NEVER
 
     def wake(self, now: int) -> None:
         """Asks again what is due."""

@@ -109,4 +109,6 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody-brief", 2940),
     # A draining worker waits for ever for a member whose shard has lost two disks.
     ("custody", 88),
+    # A wiped peer, back unnoticed, denies a child that others hold, and a workflow is told so.
+    ("custody-brief", 4333),
 )
