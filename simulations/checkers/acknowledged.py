@@ -9,7 +9,7 @@ import msgspec
 
 from protocols.machine import MILLISECOND_NS, Instant
 from protocols.tasks.events import AttemptsStarted, ChildrenSettled, TasksAccepted, TasksSettled
-from protocols.tasks.messages import Results, ResultsAck
+from protocols.tasks.messages import JobKey, Results, ResultsAck
 from protocols.tasks.task import CANCELLED
 from simulations import agents
 from simulations.observations import JobHanded, Sent, ShardForgot
@@ -72,10 +72,17 @@ class AcknowledgedResultsCount:
                     # one release, in which messages go before events.
                     _, at = self._acknowledged.get((peer.peer, key.task), (0, world.now))
                     is_twofold = world.copies.is_twofold(peer.peer, key.task)
-                    if at + AT_ONCE_NS < world.now and not is_twofold:
+                    is_late = at + AT_ONCE_NS < world.now and not is_twofold
+                    if is_late and not self._is_overtaken(world, peer.peer, key):
                         raise Violation(
                             f"acknowledged-counts: {peer.name} had the result of {key.task}"
                         )
+
+    def _is_overtaken(self, world: World, shard: bytes, key: JobKey) -> bool:
+        """Whether a custodian that was stopped tells of an attempt that its successor replaced."""
+        return world.copies.has_moved(shard) and any(
+            (shard, peer.peer, key.task, key.attempt + 1) in self._started for peer in world.peers
+        )
 
     def _forget(self, peer: SimulatedPeer, event: ShardForgot) -> None:
         """A custodian that forgot attempts says yes to their results, and may run them anew."""

@@ -112,3 +112,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     # A wiped peer, back unnoticed, denies a child that others hold, and a workflow is told so.
     ("custody-brief", 4333),
 )
+BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
+    # A custodian that was stopped tells of an attempt that its successor has long replaced.
+    ("everything-at-once", 1713755308),
+)
+"""Those that failed in the brief runs of fresh seeds."""

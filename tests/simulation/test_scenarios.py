@@ -23,7 +23,7 @@ from simulations.plan import Plan, draw, save
 from simulations.run import Run
 from simulations.scenario import SCENARIOS, Scenario
 from tests.conftest import RUN_SEED
-from tests.simulation.regressions import LOADS_THEN, SEEDS
+from tests.simulation.regressions import BRIEF_SEEDS, LOADS_THEN, SEEDS
 
 FRESH_SEEDS = int(os.environ.get("MESH_SIM_SEEDS", "144"))
 PARTS = 8
@@ -83,6 +83,12 @@ def test_everything_at_once_holds_under_fresh_seeds(
 def test_a_seed_that_once_failed_holds(name: str, seed: int) -> None:
     scenario = msgspec.structs.replace(SCENARIOS[name], **LOADS_THEN.get(name, {}))
     assert Run(draw(scenario, seed)).execute().seed == seed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "seed"), BRIEF_SEEDS)
+def test_a_brief_run_that_once_failed_holds(name: str, seed: int, tmp_path: Path) -> None:
+    assert held(brief(name, seed), tmp_path) > 0
 
 
 def test_the_same_seed_gives_the_same_trace_in_another_process(run_seed: int) -> None:
