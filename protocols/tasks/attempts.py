@@ -224,7 +224,7 @@ class Attempts:
             if attempt is None or attempt.number != outcome.attempt or attempt.peer != link:
                 attempt = task.attempt(outcome.attempt, link)
             if attempt is None:
-                if not is_blamed and task.is_fresh and task.state not in SETTLED:
+                if not is_blamed and self._would_know(task, outcome.attempt):
                     self._outbox.blame(link, "a result of an attempt that it was never given")
                     is_blamed = True
                 continue
@@ -256,6 +256,11 @@ class Attempts:
             self._outbox.rests_on_copies()
         else:
             self._outbox.alone_since(mark)
+
+    def _would_know(self, task: Task, attempt: int) -> bool:
+        """Whether nobody else can have given an attempt: another may lead the shard by now."""
+        is_on_record = attempt <= task.attempts and self._outbox.known == self._outbox.number
+        return task.is_fresh and task.state not in SETTLED and (is_on_record or not task.is_copied)
 
     def rejected(self, link: bytes, message: Rejected, now: Now) -> None:
         """A worker's peer will not run these; slots that it does not honour are given up."""

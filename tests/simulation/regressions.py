@@ -111,6 +111,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody", 88),
     # A wiped peer, back unnoticed, denies a child that others hold, and a workflow is told so.
     ("custody-brief", 4333),
+    # A custodian that was stopped blames a worker for the result of its successor's attempt.
+    ("exclusive", 0),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
