@@ -1,6 +1,7 @@
 """How one attempt turns into its end: inputs in, the handler's value or error out."""
 
 import time
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
@@ -106,9 +107,9 @@ def end_with_error(
     kind = type(error)
     text = redactor.clean(text_of(error) if kind is InvalidInput else story_of(error))
     status, retry_after_ms, name = "failed", 0, name_of(error)
-    if issubclass(kind, TaskFailed | StepFailed) and _said(error, "kind") in OF_THE_RUN:
-        status, name = "rejected", _said(error, "kind")
-        text = redactor.clean(text_of(_said(error, "message")))
+    if (bound := next(filter(_is_of_the_run, _behind(error)), None)) is not None:
+        status, name = "rejected", _said(bound, "kind")
+        text = redactor.clean(text_of(_said(bound, "message")))
     elif issubclass(kind, InvalidInput | NoRetry | Refused):
         status = "rejected"
     elif issubclass(kind, WorkflowChanged):
@@ -116,7 +117,7 @@ def end_with_error(
     elif issubclass(kind, RetryAfter):
         seconds = _said(error, "seconds")
         retry_after_ms = milliseconds(seconds) if type(seconds) in (int, float) else 0
-    elif _is_of_a_child(error):
+    elif any(map(_is_of_a_child, _behind(error))):
         status = "spent"
     elif backoff is not None and not issubclass(kind, backoff.errors or BaseException):
         status = "rejected"
@@ -131,21 +132,29 @@ def end_with_error(
 
 
 def _is_of_a_child(error: BaseException) -> bool:
-    """Whether a child that failed for good is behind an error, or among those of a group."""
+    """Whether it is that of a child that failed for good."""
+    return issubclass(type(error), TaskFailed) and _said(error, "state") in FAILED_FOR_GOOD
+
+
+def _is_of_the_run(error: BaseException) -> bool:
+    is_ours = issubclass(type(error), TaskFailed | StepFailed | Refused)
+    return is_ours and _said(error, "kind") in OF_THE_RUN
+
+
+def _behind(error: BaseException) -> Iterator[BaseException]:
+    """An error, its causes, and those of a group."""
     waiting: list[BaseException | None] = [error]
     for _ in range(CHAIN_LIMIT):
         if not waiting:
-            return False
+            return
         each = waiting.pop()
         if each is None:
             continue
+        yield each
         # Whatever an error's author made of its attributes: by those that all errors have.
-        if issubclass(type(each), TaskFailed) and _said(each, "state") in FAILED_FOR_GOOD:
-            return True
         waiting.append(BaseException.__dict__["__cause__"].__get__(each))
         if issubclass(type(each), BaseExceptionGroup):
             waiting += BaseExceptionGroup.__dict__["exceptions"].__get__(each)
-    return False
 
 
 def _said(error: BaseException, name: str) -> Any:

@@ -34,13 +34,16 @@ DRAWS_LIMIT = 1024
 
 
 class Balance(msgspec.Struct, frozen=True):
-    """The value of the key; it was made at `since_ms` of the log."""
+    """The value of the key; it was made at `since_ms` of the log.
+
+    `changed_ms` says of each unit when it was last reserved or settled.
+    """
 
     spent: Amounts = NOTHING
     held: Amounts = NOTHING
     raised: Amount = 0
     since_ms: Amount = 0
-    changed_ms: Amount = 0
+    changed_ms: Amounts = NOTHING
 
 
 class Draw(msgspec.Struct, eq=False):
@@ -92,7 +95,7 @@ class Principal(Register):
                 spent, held = plus(spent, each.spent), minus(held, each.released)
         self._settled = len(self.settlements)
         self._drawn = []
-        is_stuck = held == before.held and time_ms - before.changed_ms > PATIENCE_MS
+        changed_ms = _stamped(before.changed_ms, minus(before.held, held), time_ms)
         # Those that wait are passed over: one behind them may hold what they wait for.
         waiting: set[tuple[Budget, Amounts, bool]] = set()
         for draw in self.draws:
@@ -104,12 +107,12 @@ class Principal(Register):
                 continue
             draw.shortage = shortage_of(draw.budget, raised, spent, held, draw.need, draw.is_new)
             if draw.shortage is None:
-                held, is_stuck = plus(held, draw.need), False
-            if draw.shortage is None or draw.shortage.is_final or is_stuck:
+                held, changed_ms = plus(held, draw.need), _stamped(changed_ms, draw.need, time_ms)
+            short = draw.shortage
+            if short is None or short.is_final or time_ms - changed_ms[short.unit] > PATIENCE_MS:
                 self._drawn.append(draw)
             else:
                 waiting.add((draw.budget, draw.need, draw.is_new))
-        changed_ms = before.changed_ms if (spent, held) == (before.spent, before.held) else time_ms
         return encode(Balance(spent, held, raised, before.since_ms or time_ms, changed_ms))
 
     def agreed(self, now: int) -> None:
@@ -123,8 +126,8 @@ class Principal(Register):
         if len(self._drawn) == DRAWS_LIMIT:
             self.due = 0
         elif self.draws:
-            quiet_ms = min(max(self.time_ms - self.balance.changed_ms, POLL_LEAST_MS), POLL_MOST_MS)
-            self.due = min(self.due, now + quiet_ms * MILLISECOND_NS)
+            quiet_ms = max(self.time_ms - max(self.balance.changed_ms), POLL_LEAST_MS)
+            self.due = min(self.due, now + min(quiet_ms, POLL_MOST_MS) * MILLISECOND_NS)
 
     def stalled(self, why: str, may_have_changed: bool) -> None:
         """Of what may have been settled only that is said again which no reservation covered."""
@@ -133,5 +136,15 @@ class Principal(Register):
                 Settlement(each.task, minus(each.spent, each.released), NOTHING)
                 for each in self.settlements[: self._settled]
             ]
+        # However long this lasts, there is one for each task, and no new task begins.
+        merged: dict[Task, Settlement] = {}
+        for task, spent, released in self.settlements:
+            _, more, freed = merged.get(task, (task, NOTHING, NOTHING))
+            merged[task] = Settlement(task, plus(spent, more), plus(released, freed))
+        self.settlements = list(merged.values())
         for draw in islice(self.draws, DRAWS_LIMIT):
             draw.task.waits_for = f"the budget of {draw.budget.principal!r}, and for {why}"
+
+
+def _stamped(times_ms: Amounts, moved: Amounts, time_ms: int) -> Amounts:
+    return tuple([time_ms if much else then for then, much in zip(times_ms, moved, strict=True)])

@@ -58,6 +58,14 @@ def careless_in_a_thread(ctx: Context) -> str:
 
 
 @agent.skill
+async def grouped(ctx: Context) -> None:
+    try:
+        await ctx.spend(tokens=2)
+    except BudgetExceeded as error:
+        raise ExceptionGroup("as of a task group", [error]) from None
+
+
+@agent.skill
 async def nested(ctx: Context) -> int:
     async with ctx.reserve(tokens=80):
         return await ctx.call(think, most=80, used=1)
@@ -301,3 +309,18 @@ def test_waiting_behind_others_at_a_peer_costs_no_seconds(mesh, principal):
     mesh.run(1)
     told = [client.budget(principal)] if principal else [client.task(each.id) for each in handles]
     assert sum(each["spent"]["seconds"] for each in told) == pytest.approx(8, abs=0.3)
+
+
+def test_the_end_keeps_its_kind_in_a_group_of_errors(mesh):
+    task = run(mesh, {"tokens": 1}, grouped)
+    assert (task["error"]["kind"], task["attempts"]) == ("BudgetExceeded", 1)
+
+
+def test_calls_that_go_on_keep_nobody_waiting_for_tokens_that_are_never_settled(mesh):
+    client = mesh.client.options(budget={"tokens": 100}, principal="acme")
+    client.submit(think, most=80, used=1, takes=100)
+    mesh.run(1)
+    waiting = client.submit(think, most=80, used=1)
+    for _ in range(4):
+        client.call(think, most=0, used=0, takes=20)
+    assert waiting.state == "failed"

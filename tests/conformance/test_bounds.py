@@ -66,7 +66,7 @@ FROZEN = [
     (Report(number=9, spent=SOME, open=(8, 9), most=MORE), "940994010203049208099405060708"),
     (TurnWanted(rate=RATE, amount=1, unused_ms=2), "93933ca6746f6b656e73cd03e80102"),
     (
-        Balance(spent=SOME, held=MORE, raised=1, since_ms=2, changed_ms=3),
+        Balance(spent=SOME, held=MORE, raised=1, since_ms=2, changed_ms=(3, 0, 0, 0)),
         "85a57370656e749401020304a468656c649405060708a672616973656401a873696e63655f6d7302aa636861"
         "6e6765645f6d7303",
     ),
