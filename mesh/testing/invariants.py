@@ -124,6 +124,10 @@ class Invariants:
             Violation: a task is accepted, and nothing happens to it any more.
         """
         if not advance(lambda: not self.open_tasks, PEACE_S):
+            # An end that came to count as its shard changed hands is told only to whoever asks.
+            for peer in world.peers:
+                self._attach(peer)
+        if not advance(lambda: not self.open_tasks, QUIET_S):
             stuck = [key for key in self.open_tasks if not _is_away(world, *key)]
             runs = any(peer.workers is not None and peer.workers.handlings for peer in world.peers)
             if stuck and not runs:

@@ -68,7 +68,7 @@ FROZEN = [
     (
         Balance(spent=SOME, held=MORE, raised=1, since_ms=2, changed_ms=(3, 0, 0, 0)),
         "85a57370656e749401020304a468656c649405060708a672616973656401a873696e63655f6d7302aa636861"
-        "6e6765645f6d7303",
+        "6e6765645f6d739403000000",
     ),
     (
         Schedule(name="n", cron="@daily", skill="s", input=SEVEN),
