@@ -107,4 +107,15 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody-brief", 2837),
     # Two custodians of one key send one worker attempt 1, and a child goes to the wrong one.
     ("custody-brief", 2940),
+    # A draining worker waits for ever for a member whose shard has lost two disks.
+    ("custody", 88),
+    # A wiped peer, back unnoticed, denies a child that others hold, and a workflow is told so.
+    ("custody-brief", 4333),
+    # A custodian that was stopped blames a worker for the result of its successor's attempt.
+    ("exclusive", 0),
 )
+BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
+    # A custodian that was stopped tells of an attempt that its successor has long replaced.
+    ("everything-at-once", 1713755308),
+)
+"""Those that failed in the brief runs of fresh seeds."""
