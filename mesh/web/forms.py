@@ -41,8 +41,6 @@ def form(
         problem = text(classes="notice bad").props("role=alert")
         with box("bar"):
             text(verb, "button primary", "button")
-            if within is not None:
-                button("Close", within.close)
 
 
 def _input(field: Field) -> ui.input | ui.select:
@@ -74,6 +72,7 @@ def dialog(title: str, explanation: str = "") -> Iterator[ui.dialog]:
         opened.props["aria-labelledby"] = text(title, tag="h2").html_id
         text(explanation, "muted")
         yield opened
+        button("Close", opened.close, "small close")
     opened.on("hide", opened.delete, []).open()
 
 

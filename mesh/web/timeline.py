@@ -16,6 +16,7 @@ from mesh.telemetry.stories import MICROS, TaskStory, from_view
 
 WORKING, WAITING, FAILED = "working", "waiting", "failed"
 BAD_ENDS = ("failed", "timeout", "crashed", "lost", "rejected", "spent")
+NEVER_BEGUN = ("refused", "returned")
 STEP_NAMES = {
     "begin": "step",
     "note": "step",
@@ -113,11 +114,11 @@ def _stretches(story: TaskStory, end: float, awaited: Sequence[Span]) -> Iterato
     for step in costs.path(story, {}, {}):
         at = (story.begin_us + step.at_us) / MICROS
         until = at + step.took_us / MICROS
-        if step.step not in (costs.RUNNING, costs.ELSEWHERE):
+        status = story.attempts[step.attempt].status if step.attempt else ""
+        if step.step not in (costs.RUNNING, costs.ELSEWHERE) or status in NEVER_BEGUN:
             is_named = step.step in (costs.DELAYED, costs.LIMITED)
             yield Stretch(at, until, WAITING, step.step if is_named else WAITING)
             continue
-        status = story.attempts[step.attempt].status
         kind, what = (FAILED, status) if status in BAD_ENDS else (WORKING, WORKING)
         for first, last in awaited:
             if first < until and last > at:

@@ -59,6 +59,11 @@ def test_a_task_waits_while_its_calls_and_questions_are_open():
     ]
 
 
+def test_an_attempt_that_was_given_back_is_no_work():
+    root = tree(task("top", 10, 15, (10, 14, "refused"), (14, 15, "ok")))
+    assert drawn(root) == [(10, 14, "waiting", ""), (14, 15, "working", "p2")]
+
+
 def test_the_critical_path_leaves_out_what_nobody_waited_for():
     critical = [lane.name for lane, _ in RUN.walk() if lane.is_critical]
     assert critical == ["top", "slow", "last", "question: Go?"]

@@ -18,6 +18,10 @@ from mesh.web.wording import amounts, counted, duration, line, whole
 
 TASKS_LIMIT = 1_000
 """Of one run; those nearest to its top."""
+TASK_S = 0.005
+"""Between two listings, for each task of the run: a large one costs no more than a small one."""
+ENDED_S = 15.0
+"""How seldom a run is listed again in which all has ended."""
 SLACK_S = 60.0
 """Events are read from so long before a run to so long after it: the clocks of hosts differ."""
 
@@ -30,6 +34,7 @@ class RunView:
         self._selected, self._top = task, ""
         self._tasks: dict[str, dict[str, Any]] = {}
         self._listed_at = 0.0
+        self._picked = ("", "")
         self._listed = asyncio.Event()
         self._events = RunEvents(viewer.folder.path)
         self._reading = threading.Lock()
@@ -73,6 +78,9 @@ class RunView:
         """See `viewer.Read`."""
         ask, now = self._viewer.ask, time.time()
         picked = await ask("why", task=self._selected)
+        if self._may_stand(picked, now):
+            await self.task.show(picked, is_top=picked["task"] == self._top)
+            return 1
         self._top = self._top or await self._top_of(picked)
         told = await ask("tasks", limit=TASKS_LIMIT, everywhere=True, only={"run": self._top})
         tasks = {task["task"]: task for task in (*told["tasks"], picked)}
@@ -81,12 +89,21 @@ class RunView:
         await self.task.show(picked, is_top=picked["task"] == self._top)
         self._viewer.tell_silent(told["silent"])
         self._tasks, self._listed_at = tasks, now
+        self._picked = (picked["task"], picked["state"])
         self._show(tasks[self._top], told["left"])
         if not self._all.visible:  # from now on it is drawn with what the events add
             self._draw()
         self._all.visible = True
         self._listed.set()
         return None if tasks[self._top]["settled"] else 1
+
+    def _may_stand(self, picked: dict[str, Any], now: float) -> bool:
+        """Whether the last listing is recent enough."""
+        if (picked["task"], picked["state"]) != self._picked:
+            return False
+        ended = max(task["settled"] or now for task in self._tasks.values())
+        is_over = self._listed_at > ended + 1  # with its last lines in the log
+        return now - self._listed_at < (ENDED_S if is_over else TASK_S * len(self._tasks))
 
     def _show(self, top: dict[str, Any], left: int) -> None:
         name, _, version = top["skill"].rpartition("@")
