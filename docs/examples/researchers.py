@@ -52,6 +52,7 @@ ROUNDS = 3  # of criticism, at most
 SOURCES = 3  # passages for a section
 SENTENCES = 4  # of a section, at most
 BACKED = 0.7  # the share of a sentence's words that one passage must have
+VERBATIM = 0.9  # and from which the critic takes it for a quotation
 ALIKE = 0.5  # the share of words by which two texts say the same
 REPEATED = 0.8  # and by which a sentence says nothing new
 CONCERNS = ("accuracy", "completeness", "relevance")
@@ -204,6 +205,7 @@ def search(ctx: Context, question: str, folder: str = "") -> list[Passage]:
 def write(ctx: Context, section: Section) -> str:
     """Drafts a section, or replaces the sentences that the critic objects to."""
     prompt = f"{quoted(section)}Question: {section.question}\n"
+    draft = [each for each in sentences(section.text) if each not in section.objections]
     if not section.rounds:
         task = "Answer in three sentences, using only the text above."
         text = model.ask_sync(prompt + task, max_tokens=PARAGRAPH)
@@ -211,19 +213,18 @@ def write(ctx: Context, section: Section) -> str:
         task = f"The text does not say: {' '.join(section.objections)}\nWhat does it say?"
         text = model.ask_sync(prompt + task, max_tokens=SENTENCE)
     else:
-        text = quotation(prompt, section)
+        text = quotation(prompt, section, " ".join(draft))
     ctx.log(f"writer: draft {section.rounds + 1}: {section.question}")
-    draft = [each for each in sentences(section.text) if each not in section.objections]
     for sentence in sentences(text):
         if share(sentence, " ".join(draft)) <= REPEATED:
             draft.append(sentence)
     return " ".join(draft[:SENTENCES])
 
 
-def quotation(prompt: str, section: Section) -> str:
+def quotation(prompt: str, section: Section, draft: str) -> str:
     """A writer's last resort: the type lets it say nothing but a sentence of the sources."""
     said = sentences("\n".join(passage.text for passage in section.passages).replace('"', "'"))
-    new = [each for each in said if len(each) < 300 and share(each, section.text) <= REPEATED]
+    new = [each for each in said if len(each) < 300 and share(each, draft) <= REPEATED]
     choices = tuple(each for each in new if share(section.question, each) >= ALIKE)
     if not choices:
         return ""
@@ -233,15 +234,21 @@ def quotation(prompt: str, section: Section) -> str:
 @critic.skill
 def criticise(ctx: Context, section: Section) -> list[str]:
     """Names the sentences that the sources do not back."""
-    objections = [
-        sentence
-        for sentence in sentences(section.text)
-        if not source_of(sentence, section.passages)
-        or not agrees(f"{quoted(section)}Claim: {sentence}\nDoes the text above say this?")
-    ]
+    objections = [each for each in sentences(section.text) if not is_backed(each, section)]
     verdict = f"{len(objections)} to replace" if objections else "no objection"
     ctx.log(f"critic: round {section.rounds}, {verdict}: {section.question}")
     return objections
+
+
+def is_backed(sentence: str, section: Section) -> bool:
+    """The words decide clear cases, and the model those in between."""
+    source = source_of(sentence, section.passages)
+    if source is None:
+        return False
+    if share(sentence, source.text) >= VERBATIM:
+        return True
+    prompt = f"{source.text}\n\nClaim: {sentence}\nIs the claim true, by the text? Say yes or no."
+    return model.ask_sync(prompt, type=Literal["yes", "no"]) == "yes"
 
 
 # Asked whether a text is good, a small model says yes. So each reviewer sets it a test.
@@ -258,7 +265,7 @@ def review_accuracy(ctx: Context, section: Section) -> bool:
 def review_completeness(ctx: Context, section: Section) -> bool:
     """Answers the question from the section alone. Was that enough, or did it have to guess?"""
     answer = brief_answer(f"{section.text}\n\n", section.question)
-    return vote(ctx, section, share(answer, section.text) >= BACKED)
+    return vote(ctx, section, share(answer, section.text) >= ALIKE)
 
 
 @reviewers.skill
@@ -322,12 +329,8 @@ def brief_answer(text: str, question: str) -> str:
     return next(iter(sentences(answer)), answer)
 
 
-def agrees(prompt: str) -> bool:
-    return model.ask_sync(f"{prompt} Say yes or no.", type=Literal["yes", "no"]) == "yes"
-
-
 def quoted(section: Section) -> str:
-    """How all prompts on a section begin, so that the model's server reads it only once."""
+    """How prompts on a section begin, so that the model's server reads it only once."""
     return "".join(f"{passage.title}: {passage.text}\n\n" for passage in section.passages)
 
 

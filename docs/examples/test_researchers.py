@@ -72,23 +72,26 @@ def test_the_report_has_what_is_backed_and_approved_though_a_peer_dies(folder, a
     assert report["sources"] == ["moon.md:3", "spring.py:2"][: 2 if answer == "yes" else 1]
 
 
-@pytest.mark.parametrize("critic", ["yes", "no"])
-def test_a_writer_that_keeps_inventing_has_to_quote(folder, monkeypatch, critic):
+@pytest.mark.parametrize("is_approved", [True, False])
+def test_a_writer_that_keeps_inventing_has_to_quote(folder, monkeypatch, is_approved):
     def stubborn(prompt, type=None, **_):
         if "Quote the sentence" in prompt:
             return get_args(type)[0]
         if "yes or no" in prompt:
-            return critic
-        if type:
-            return researchers.Plan([]) if type is researchers.Plan else QUESTION
-        return MOON if "one short sentence" in prompt else INVENTED
+            return "no"
+        if type is researchers.Plan:
+            return type([])
+        if type or "one short sentence" in prompt:
+            return MOON if is_approved else INVENTED
+        return f"{INVENTED} The pull of the moon never causes tides."
 
     monkeypatch.setattr(researchers.model, "ask_sync", stubborn)
     with LocalMesh(agents=AGENTS) as mesh:
         report = mesh.client.call("research", question=QUESTION, folder=folder)
-    assert (f"{MOON} [1]" if critic == "yes" else "No answer passed the review") in report["text"]
+    assert (f"{MOON} [1]" if is_approved else "No answer passed the review") in report["text"]
     assert f"after draft {researchers.ROUNDS}" in report["text"]
     assert "Whales" not in report["text"]
+    assert "never" not in report["text"]
 
 
 @pytest.mark.parametrize("question", ["Who bakes bread?", '"* OR (', "?"])

@@ -182,9 +182,8 @@ def _answer(question: dict[str, Any], yes: bool) -> str:
         print(f"{question['question']} [y/n] ", end="", file=sys.stderr, flush=True)
         line = sys.stdin.readline() if sys.stdin else ""
         if not line:
-            answer = "yes" if 2 * sum(about["votes"].values()) > len(about["votes"]) else "no"
-            say(f"{answer}, as most of them say: there is no input to read an answer from")
-            return answer
+            say("yes, for there is no input to read an answer from; the report shows the votes")
+            return "yes"
         for answer in ("yes", "no"):
             if line.strip().lower() in (answer, answer[0]):
                 return answer

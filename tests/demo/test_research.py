@@ -34,7 +34,7 @@ def asked_for(words, model):
 
 
 def test_the_report_comes_though_a_peer_is_killed_and_no_draft_is_paid_twice(tmp_path, model):
-    held = model.hold(lambda body: "Claim:" in json.dumps(body))
+    held = model.hold(lambda body: "does not say" in json.dumps(body))
     demo = start_demo(tmp_path, model, "--yes", "--json")
     assert any("with SIGKILL" in line for line in demo.stderr)
     held.release()
@@ -53,7 +53,7 @@ def test_the_report_comes_though_a_peer_is_killed_and_no_draft_is_paid_twice(tmp
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("typed", "is_kept"), [("perhaps\nn\n", False), ("", True)])
-def test_a_person_decides_or_without_one_the_majority(tmp_path, model, typed, is_kept):
+def test_a_person_decides_and_without_one_the_section_stays(tmp_path, model, typed, is_kept):
     demo = start_demo(tmp_path, model, "--no-chaos", pipe_in=True)
     out, err = demo.communicate(typed, timeout=PATIENCE_S)
     assert demo.returncode == 0, err
