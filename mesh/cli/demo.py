@@ -7,7 +7,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -16,6 +16,7 @@ import typer
 from mesh.cli.interrupts import on_interrupt
 from mesh.cli.options import JsonOption
 from mesh.cli.output import FAILED, USAGE, fail, line_of, plain, print_json, say
+from mesh.cli.ui import need_ui, page_beside
 
 if TYPE_CHECKING:
     from mesh.demo.research import Inquiry
@@ -89,6 +90,7 @@ def demo(
             "--url", help="An OpenAI-compatible endpoint of --model; its key in MESH_SECRET_MODEL."
         ),
     ] = "",
+    ui: Annotated[bool, typer.Option("--ui", help="Show it in a browser while it runs.")] = False,
     as_json: JsonOption = False,
 ) -> None:
     """Audit a source tree with specialist agents, lose a peer to SIGKILL, finish all the same.
@@ -97,6 +99,8 @@ def demo(
 
     Exit status 1 where a task was lost or failed, or --verify found a difference.
     """
+    if ui:
+        need_ui()
     if ask is not None:
         if verify or liar or limit:
             fail(
@@ -104,7 +108,7 @@ def demo(
             )
         from mesh.demo.research import Inquiry
 
-        _research(Inquiry(ask.strip(), path, out, model, url, chaos), yes, as_json)
+        _research(Inquiry(ask.strip(), path, out, model, url, chaos), yes, ui, as_json)
         return
     if yes or model or url:
         fail('--yes, --model and --url need a question: add --ask "QUESTION"', USAGE)
@@ -115,7 +119,7 @@ def demo(
     options = DemoOptions(path=path, out=out, limit=limit or 0, chaos=chaos)
     try:
         check(options)
-        outcome = _run(options, verify, liar)
+        outcome = _run(options, verify, liar, ui)
     except NothingToAudit as error:
         fail(str(error), USAGE)
     except TaskWentWrong as error:
@@ -129,12 +133,16 @@ def demo(
         raise SystemExit(FAILED)
 
 
-def _run(options: Any, verified: bool, liar: bool) -> Any:
+def _run(options: Any, verified: bool, liar: bool, ui: bool) -> Any:
     from mesh.demo import face
     from mesh.demo.narration import narrator_for
     from mesh.demo.run import run_demo, verify
 
-    with _running(face.placed(liar)) as mesh, closing(narrator_for(sys.stderr)) as narrator:
+    with (
+        _running(face.placed(liar)) as mesh,
+        _shown(mesh, ui),
+        closing(narrator_for(sys.stderr)) as narrator,
+    ):
         outcome = run_demo(options, mesh, narrator)
     if verified:
         with closing(narrator_for(sys.stderr)) as narrator:
@@ -142,7 +150,7 @@ def _run(options: Any, verified: bool, liar: bool) -> Any:
     return outcome
 
 
-def _research(inquiry: "Inquiry", yes: bool, as_json: bool) -> None:
+def _research(inquiry: "Inquiry", yes: bool, ui: bool, as_json: bool) -> None:
     from mesh.demo import research
     from mesh.demo.narration import PlainNarrator
     from mesh.local.errors import TaskFailed
@@ -153,7 +161,7 @@ def _research(inquiry: "Inquiry", yes: bool, as_json: bool) -> None:
             research.prepare(inquiry)
         except (ValueError, NoModel) as error:
             fail(str(error), USAGE)
-        with _running(research.placed()) as mesh:
+        with _running(research.placed()) as mesh, _shown(mesh, ui):
             narrator = PlainNarrator(sys.stderr)
             try:
                 outcome = research.run(
@@ -217,6 +225,21 @@ def _running(agents: Mapping[str, Sequence[Path]]) -> Iterator[RunningMesh]:
             launcher.stop(folder, list(launcher.running(folder)))
         if not kept:
             shutil.rmtree(scratch, ignore_errors=True)
+
+
+@contextmanager
+def _shown(mesh: RunningMesh, is_wanted: bool) -> Iterator[None]:
+    """The page, meanwhile; a person at a terminal may go on looking afterwards."""
+    if not is_wanted:
+        yield
+        return
+    with page_beside(mesh.folder.path) as url:
+        say(f"watch it at {url}")
+        yield
+        if os.isatty(0):
+            say(f"it is done, and stays at {url} until you press Enter")
+            with suppress(KeyboardInterrupt):
+                sys.stdin.readline()
 
 
 def _need_extra() -> None:

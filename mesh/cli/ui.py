@@ -37,7 +37,7 @@ def ui(
     Beyond loopback viewers need a token: $MESH_UI_TOKEN, or else a new one,
     which is printed. Where that variable is set, they need it on loopback too.
     """
-    need_extra()
+    need_ui()
     import asyncio
     import secrets
 
@@ -67,7 +67,7 @@ def ui(
     asyncio.run(serve(Guard(app, given or drawn), listener, serving, websockets=True))
 
 
-def need_extra() -> None:
+def need_ui() -> None:
     """Ends the verb where the page cannot be served."""
     if find_spec("nicegui") is None:
         fail("the page needs the extra `ui`: pip install 'stigmesh[ui]'", USAGE)
