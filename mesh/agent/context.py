@@ -232,7 +232,7 @@ class Context(Spending):
                 ``traceparent`` and ``tracestate``, as `Client.options` has them; ``fresh``, for a
                 child that no earlier attempt made; and in a workflow ``repeatable``, see `step`.
         """
-        if "principal" in changes:
+        if changes.get("principal"):
             raise TypeError("a handler names no principal: its calls are those of its own")
         view = copy.copy(self)
         vars(view)["_options"] = self._options.changed(changes)

@@ -46,6 +46,7 @@ class Changes(TypedDict, total=False):
     backoff: "Backoff | float | None"
     awaited: bool | None
     budget: Mapping[str, Any] | None
+    principal: str | None
     delay: float | None
     at: datetime | str | float | None
     repeats: int | None

@@ -9,7 +9,7 @@ Invariants:
 
 import msgspec
 
-from protocols.tasks.events import CacheHit, QuestionOpened, TasksSettled
+from protocols.tasks.events import QuestionOpened, TasksSettled
 from protocols.tasks.people import PEOPLE
 from simulations.observations import JobFinished, JobHanded
 from simulations.peer import SimulatedPeer
@@ -56,7 +56,7 @@ class ResultsAreEarned:
     it was never handed it can end as little as anyone.
     """
 
-    hears = (JobHanded, JobFinished, QuestionOpened, CacheHit, TasksSettled)
+    hears = (JobHanded, JobFinished, QuestionOpened, TasksSettled)
 
     def __init__(self) -> None:
         self._finished: dict[tuple[bytes, str, bytes], int] = {}
@@ -64,7 +64,7 @@ class ResultsAreEarned:
         self._latest: dict[tuple[bytes, str], int] = {}
         self._told: dict[tuple[bytes, str], None] = {}
         self._put: dict[str, None] = {}
-        """Tasks that people answer, or the cache."""
+        """Tasks that people answer."""
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Compares producers with what handlers did."""
@@ -80,8 +80,6 @@ class ResultsAreEarned:
                        if k in self._finished):  # fmt: skip
                     world.coverage["a task runs to its end twice"] += 1
                 self._finished[event.custodian, event.task, peer.peer] = event.attempt
-            case CacheHit():
-                self._put[event.task] = None
             case QuestionOpened() if event.skill == PEOPLE:
                 self._put[event.task] = None
             case TasksSettled():
@@ -92,6 +90,9 @@ class ResultsAreEarned:
                         self._check(world, peer, settled.task, settled.producer)
 
     def _check(self, world: World, peer: SimulatedPeer, task: str, producer: bytes) -> None:
+        views = (each.core.tasks.view(task) for each in world.peers if each.core is not None)
+        if not producer and any(view is not None and view.is_cached for view in views):
+            return
         key = (peer.peer, task, producer)
         attempt = self._finished.get(key, self._handed_to_liars.get(key))
         if attempt is None and world.copies.is_twofold(peer.peer, task):
