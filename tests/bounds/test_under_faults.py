@@ -7,7 +7,7 @@ from protocols.tasks.gate import Gate
 from tests.bounds.under_faults import play
 
 
-@pytest.mark.parametrize("seed", [2, 4])
+@pytest.mark.parametrize("seed", [2, 13, 122])
 def test_all_bounds_hold_under_faults(seed):
     play(seed)
 

@@ -10,11 +10,10 @@ from collections import Counter, defaultdict
 from unittest.mock import patch
 
 from mesh import Agent, Context, Restart, TaskFailed
-from mesh.testing import LocalMesh
-from simulations.clock import SKEW_MOST_NS
+from mesh.testing import LocalMesh, electorate
 
 BUDGET, MOST, RATE, WINDOW_S, EVERY_S = 600, 100, 3, 5, 4
-SYNCED_NS = 20_000_000
+SYNCED_MS = 20
 agent = Agent("bounded")
 
 
@@ -67,7 +66,8 @@ def play(seed):
     faults = rng.choice((("kill",), ("kill", "all"), ("kill", "pause", "cut", "loss")))
     # A rate is promised where clocks agree, and nothing holds an attempt up after its turn.
     is_timely = "pause" not in faults
-    with patch("simulations.peer.SKEW_MOST_NS", SYNCED_NS if is_timely else SKEW_MOST_NS):
+    apart_ms = SYNCED_MS if is_timely else electorate.CLOCKS_APART_MS
+    with patch.object(electorate, "CLOCKS_APART_MS", apart_ms):
         mesh = LocalMesh(peers=rng.choice((3, 4, 5)), agents=agent, seed=seed)
     with mesh:
         mesh.run(3)  # until all shards are on three disks
