@@ -448,7 +448,8 @@ class Custody:
     def _on_down(self, member: MemberDown, now: Now) -> None:
         peer = member.peer
         self._peers.down(member, now.monotonic_ns)
-        self.known.withdraw(peer)
+        # What it said of the own shard stands while it may come back: else there were two groups.
+        self.known.withdraw(peer, but=NOBODY if self._peers.is_gone(peer) else self._me)
         if member.reason == REVOKED and peer in self._groups:
             self._drop(self._groups[peer], now)
         for group in tuple(self._groups.values()):
@@ -502,16 +503,22 @@ class Custody:
         if told.term > term + LEAP_LIMIT:
             self._out.blame(link, IMPOSSIBLE)
         elif not self._may_speak(link, told.shard):
-            is_first = before is None and not self.known.is_claimed(told.shard)
-            if is_first and told.shard == self._me and told.shard not in self._groups:
-                # It may be true, so this peer denies no task until it has a group again.
-                self._out.emit(CustodianKnown(self._me, ALONE, NOBODY, 0, ()))
+            if told.shard == self._me and before is None and not self.known.is_claimed(self._me):
+                self._await_holders(now)
             self.known.claim(link, told)
         else:
             self.known.name(told.shard, told.holders)
             self._standing.pop(told.shard, None)  # it may have to be told otherwise
             if told.term > term or (told.term == term and told.custodian):
                 self._believe(told, now)
+
+    def _await_holders(self, now: Now) -> None:
+        """Others may hold the own shard: this peer founds no second group, and denies no task."""
+        group = self._groups.get(self._me)
+        if group is not None and group.members.voters == (self._me,) and not group.may_hold:
+            self._drop(group, now)
+        if self._me not in self._groups:
+            self._out.emit(CustodianKnown(self._me, ALONE, NOBODY, 0, ()))
 
     def _believe(self, told: ShardTold, now: Now) -> None:
         """Somebody who may speak of a shard has news of it."""

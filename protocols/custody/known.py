@@ -106,10 +106,10 @@ class Known:
         for known in self._shards.values():
             yield KnownRecord(known.shard, known.term, known.holders)
 
-    def withdraw(self, peer: bytes) -> None:
-        """A peer is gone, and with it what it alone said."""
+    def withdraw(self, peer: bytes, but: bytes) -> None:
+        """A peer is gone, and with it what it alone said of all shards but one."""
         for shard, claims in tuple(self._claims.items()):
-            if claims.pop(peer, None) is not None and not claims:
+            if shard != but and claims.pop(peer, None) is not None and not claims:
                 del self._claims[shard]
 
     def check(self) -> None:

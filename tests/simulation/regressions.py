@@ -113,6 +113,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody-brief", 4333),
     # A custodian that was stopped blames a worker for the result of its successor's attempt.
     ("exclusive", 0),
+    # The one holder that told a wiped peer of its shard dies, and the peer founds a second group.
+    ("custody", 139),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
