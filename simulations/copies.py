@@ -141,6 +141,10 @@ class Copies:
         known = self._of(shard)
         return len(known.forgot) > 1 or term <= known.forgotten_term
 
+    def is_lost(self, world: "World", shard: bytes) -> bool:
+        """Whether two of its disks forgot, and nobody leads it."""
+        return len(self._of(shard).forgot) > 1 and not self.is_led(world, shard, shard)
+
     def moved(self, shard: bytes) -> None:
         """Another peer than its own speaks in its name."""
         self._of(shard).has_moved = True

@@ -3,7 +3,7 @@
 Invariants:
     idle-is-quiet: without work a peer makes few steps a second.
     no-orphan-handlers: when every task has ended no handler runs; one whose custodian is gone, and
-        kept its task alone, runs until its time is up.
+        kept its task alone, or whose shard was lost with two disks, runs until its time is up.
     drained-is-idle: a peer that is drained says so, has nothing undecided, and starts nothing.
 """
 
@@ -93,7 +93,8 @@ class NothingIsLeft:
             if steps > STEPS_PER_SECOND_LIMIT and len(world.honest) == len(world.peers):
                 raise Violation(f"idle-is-quiet: {peer.name} makes {steps} steps a second")
         for name, key in self._handlings(world):
-            if key not in self._alone or world.by_id[key[0]].core is not None:
+            is_gone = key in self._alone and world.by_id[key[0]].core is None
+            if not is_gone and not world.copies.is_lost(world, key[0]):
                 raise Violation(f"no-orphan-handlers: {key[1]}/{key[2]} runs at {name}")
         world.run_until(lambda: not self._handlings(world), LONGEST_NS, SECOND_NS)
         for name, key in self._handlings(world):

@@ -115,6 +115,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("exclusive", 0),
     # The one holder that told a wiped peer of its shard dies, and the peer founds a second group.
     ("custody", 139),
+    # Two disks of a shard are gone, and nobody can stop its handlers before their time is up.
+    ("custody", 170),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
