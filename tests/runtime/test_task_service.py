@@ -214,7 +214,7 @@ def test_tasks_of_all_peers_come_with_the_names_of_those_who_said_nothing() -> N
         made.tasks.notify(events.TasksListed(command.request, (view("t"),), (BOSS,)))
     here, all_of_them = [msgspec.msgpack.decode(answer.value) for answer in made.heard]
     assert here == ["t"]
-    assert all_of_them == {"tasks": ["t"], "silent": ["anna"]}
+    assert all_of_them == {"tasks": ["t"], "left": 0, "silent": ["anna"]}
 
 
 def test_dead_letters_are_redriven_everywhere_where_that_is_asked() -> None:
