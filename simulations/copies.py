@@ -171,6 +171,9 @@ class Copies:
             shard.forgot_at = world.now
             if not is_noticed and self._was_ahead(world, peer, owner.peer):
                 shard.forgot[b""] = max(since, shard.whole_at - SURE_NS)
+            if peer.is_gone and self._is_one_of_two(world, peer, owner.peer):
+                world.coverage["one of two voters is gone for good"] += 1
+                shard.forgot[b""] = since  # the third had left, and nobody has its place yet
             if owner is peer and self._wanted > 1:
                 shard.is_alone_forgotten = True
                 self._forgot_copying(peer, since)
@@ -202,6 +205,12 @@ class Copies:
         if group is None:
             return _Reached()
         return _Reached(group.term, (group.log.last_term, group.log.last), group.members.voters)
+
+    def _is_one_of_two(self, world: "World", peer: "SimulatedPeer", shard: bytes) -> bool:
+        """Whether the holder that has come furthest has no other voter beside it than this one."""
+        reached = [self._reached(each, shard) for each in world.peers if not each.is_gone]
+        voters = max(reached, key=lambda each: each.last, default=_Reached()).voters
+        return len(voters) == 2 and peer.peer in voters
 
     def _was_ahead(self, world: "World", peer: "SimulatedPeer", shard: bytes) -> bool:
         """Whether a holder that is down had a term or an entry that another voter lacks."""

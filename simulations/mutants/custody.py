@@ -74,7 +74,7 @@ CUSTODY_MUTANTS = (
         lambda: patch.object(Group, "_has", lambda self, peer: self.log.last),
         _BOTH,
     ),
-    Mutant("a custodian of a lower term is obeyed", _lower_terms, ("custody-brief", "custody")),
+    Mutant("a custodian of a lower term is obeyed", _lower_terms, ("custody",)),
     Mutant("a restart forgets which term was promised", _terms_forgotten, ("custody",)),
     Mutant("a holder that forgot votes like any other", _all_votes_alike, ("custody",)),
     Mutant(

@@ -117,6 +117,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody", 139),
     # Two disks of a shard are gone, and nobody can stop its handlers before their time is up.
     ("custody", 170),
+    # A holder is lost for good before the place of one that left is taken.
+    ("custody", 174),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
