@@ -708,7 +708,7 @@ class Custody:
             return ""
         if wanted == 1:
             return "tasks are not copied"
-        if self.known.is_claimed(known.shard):
+        if known.term == ALONE and self.known.is_claimed(known.shard):
             return "others have held these tasks, and are awaited"
         if not known.custodian:
             return "fewer than two of its holders can be reached"

@@ -38,11 +38,17 @@ class CopiedIsOnTwoDisks:
 
     hears = (TasksAccepted,)
 
+    def __init__(self) -> None:
+        self._found: dict[tuple[bytes, bytes], None] = {}
+
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Whoever says that there are copies is taken at its word."""
         if not isinstance(event, TasksAccepted) or event.copies < 2 or peer.liar is not None:
             return
         task = event.tasks[0].encode()
+        if (peer.peer, task) in self._found and world.copies.is_doubted(peer.peer):
+            return  # its key is named again, and a disk that had it has forgotten since
+        self._found[peer.peer, task] = None
         disks = list(islice((each.name for each in world.peers if each.disk.has(task)), 2))
         if len(disks) < 2:
             raise Violation(

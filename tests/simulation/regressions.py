@@ -119,6 +119,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody", 170),
     # A holder is lost for good before the place of one that left is taken.
     ("custody", 174),
+    # A key is named again after the second disk with its task lost power.
+    ("custody-brief", 4510),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
