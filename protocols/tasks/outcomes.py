@@ -44,7 +44,7 @@ from protocols.tasks.messages import (
     SUSPECT,
     Outcome,
 )
-from protocols.tasks.parameters import HISTORY_LIMIT, TaskParameters
+from protocols.tasks.parameters import HISTORY_LIMIT, INPUT_KEPT_BYTES, TaskParameters
 from protocols.tasks.people import PEOPLE, PLACE
 from protocols.tasks.records import AttemptsEnded, End, Ending, EndsRecorded, KeptStep
 from protocols.tasks.steps import Steps
@@ -247,8 +247,8 @@ class Outcomes:
         target_ms = 0 if known is None else known.target_ms
         if target_ms or task.bounds.not_before_wall_ns:
             ended.timed.append(_timing(task, target_ms))
-        # A dead letter may be redriven. Its input points into all that it came with.
-        task.input = task.input.copy() if task.state == DEAD else NIL
+        # Its input points into all that it came with.
+        task.input = task.input.copy() if _keeps_input(task) else NIL
         store = self._store
         if (
             task.steps is not None
@@ -609,7 +609,7 @@ class Outcomes:
                 attempt.message = end.attempt_message or end.error_message
             task.producer = attempt.peer
             task.decided = attempt.number
-        if task.state != DEAD:
+        if not _keeps_input(task):
             task.input = NIL
         self._store.settle(task, now.monotonic_ns)
 
@@ -682,6 +682,11 @@ class Suspicions:
         is_convicted = _elsewhere(task, peer)
         _suspect(task, peer)
         return task if is_convicted else None
+
+
+def _keeps_input(task: Task) -> bool:
+    """A dead letter may be redriven; of other ends people want to see what went in."""
+    return task.state == DEAD or len(task.input) <= INPUT_KEPT_BYTES
 
 
 def _timing(task: Task, target_ms: int) -> Timing:

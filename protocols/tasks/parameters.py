@@ -28,6 +28,8 @@ RECENT_LIMIT = 4096
 RECENT_VALUE_LIMIT = 16 * 1024
 MESSAGE_BYTES = 48 * 1024
 """Jobs and outcomes are packed into messages of about this size, which travel whole."""
+INPUT_KEPT_BYTES = 4096
+"""An input up to this size stays with its task's end."""
 HISTORY_LIMIT = 64
 """Attempts shown in a `TaskView`, the newest."""
 WANTED_LIMIT = 1024

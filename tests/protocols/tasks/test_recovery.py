@@ -213,7 +213,7 @@ def test_a_wall_clock_that_jumps_makes_nobody_forget_a_key(restarts: bool) -> No
 
 def test_settled_tasks_are_kept_up_to_so_many_bytes() -> None:
     made = mesh(settled_bytes=1000)
-    ids = made["a"].submit(*[spec(value=b"x" * 300) for _ in range(5)])
+    ids = made["a"].submit(*[spec(value=b"x" * 150) for _ in range(5)])  # in, and out
     made.settle()
     assert sum(made["a"].tasks.view(task) is not None for task in ids) == 3
 
@@ -255,7 +255,8 @@ def test_a_task_is_looked_up_here_or_at_any_member() -> None:
     made.run(20 * MILLISECOND_NS)
     for name in "ac":
         (answer,) = made[name].seen(events.TaskLookedUp)
-        assert msgspec.structs.replace(answer.view, breakers=()) == made["a"].view(task)
+        whole = msgspec.structs.replace(made["a"].view(task), input=b"\x05")
+        assert msgspec.structs.replace(answer.view, breakers=()) == whole
         assert [breaker.peer for breaker in answer.view.breakers] == [answer.view.producer]
         assert answer.view.value == raw(5)
 

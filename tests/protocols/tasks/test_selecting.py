@@ -4,6 +4,7 @@ from protocols.machine import SECOND_NS
 from protocols.tasks.commands import LookUpTask
 from protocols.tasks.events import TaskLookedUp
 from protocols.tasks.messages import Selection
+from protocols.tasks.parameters import INPUT_KEPT_BYTES
 from protocols.tasks.queries import INPUT_SHOWN_BYTES
 from tests.protocols.tasks.mesh import hanging, spec
 from tests.protocols.tasks.test_searching import answer, listed, plain
@@ -55,4 +56,12 @@ def test_any_peer_is_shown_an_input_unless_it_is_large():
     made = plain("a", "b")
     made["a"].run = made["b"].run = hanging
     tasks = made["b"].submit(spec(value=7), spec(value="x" * INPUT_SHOWN_BYTES))
+    assert [input_of(made, task) for task in tasks] == [b"\x07", b""]
+
+
+def test_a_small_input_stays_when_its_task_has_ended():
+    made = plain("a", "b")
+    tasks = made["b"].submit(spec(value=7), spec(value="x" * INPUT_KEPT_BYTES))
+    made.run(SECOND_NS)
+    assert [made["b"].view(task).state for task in tasks] == ["done", "done"]
     assert [input_of(made, task) for task in tasks] == [b"\x07", b""]
