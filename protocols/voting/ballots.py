@@ -134,6 +134,11 @@ class Ballots:
         """Who signed against itself, as far as this peer knows."""
         return self._evidence.suspects()
 
+    def certificates(self) -> Iterator[tuple[bytes, bytes]]:
+        """(ballot, certificate) of the decisions that it remembers, the last first."""
+        for asked, certificate in self._history.last_certificates():
+            yield ballot_id(asked.request), certificate
+
     def read(self, certificate: bytes) -> Decision:
         """What a certificate's file says.
 

@@ -90,3 +90,14 @@ def test_the_log_of_a_run_has_its_newest_lines_once(mesh, monkeypatch):
             tasks.append(run.id)
     assert logged(begun) == []
     until(lambda: logged(time.time()) == ["a", "b", "b"], "the lines")
+
+
+def test_certificates_outlast_a_restart(mesh):
+    with mesh.client() as client:
+        decision = client.decide("fact_check", {"claim": "it lasts"})
+    mesh.cli("down")
+    mesh.up()
+    with mesh.client() as client:
+        newest = client.ask("certificates")[0]
+        assert newest["certificate"] == decision.certificate
+        assert newest not in client.ask("certificates", {"known": [newest["ballot"]]})

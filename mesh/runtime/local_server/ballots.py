@@ -28,6 +28,7 @@ from protocols.identity import text_id
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import Settled, SubmissionRefused, TasksAccepted, TasksSettled
+from protocols.voting.ballot_history import REMEMBERED_LIMIT
 from protocols.voting.commands import (
     AdoptElectorate,
     AskVoter,
@@ -48,8 +49,6 @@ ROOM_S = 30.0
 """How long a ballot waits where too many are open."""
 REASONS_KEPT = 1_000
 """Ballots of which it is remembered why this peer abstained; the oldest make room."""
-CERTIFICATES_KEPT, CERTIFICATES_BYTES = 256, 4 * 1024 * 1024
-"""Of the newest decisions, for people who look."""
 
 
 def shared_by(distinct: Iterable[str], voters: Iterable[tuple[str, Sequence[str]]]) -> str:
@@ -133,7 +132,7 @@ class BallotService:
         self._tasks: dict[str, bytes] = {}
         self._waiting: dict[int, _Waiting] = {}
         self._reasons: dict[bytes, str] = {}
-        self._decided: deque[tuple[BallotDecided, float]] = deque(maxlen=CERTIFICATES_KEPT)
+        self._decided: deque[tuple[bytes, float]] = deque(maxlen=REMEMBERED_LIMIT)
 
     @property
     def agents_are_up(self) -> bool:
@@ -232,16 +231,17 @@ class BallotService:
         return {"reason": self._reasons.get(asked.ballot)}
 
     def certificates(self, arguments: Any) -> list[dict[str, Any]]:
-        """Answers the verb ``certificates``: what this elector saw decided since its start.
+        """Answers the verb ``certificates``: what this elector remembers as decided.
 
         Raises:
             Refused: InvalidInput.
         """
         known = checked(arguments, _CertificatesWanted).known
+        times = dict(self._decided)
         return [
-            {"ballot": event.ballot, "certificate": event.certificate, "decided": at}
-            for event, at in self._decided
-            if event.ballot not in known
+            {"ballot": ballot, "certificate": certificate, "decided": times.get(ballot, 0)}
+            for ballot, certificate in self._core.voting.certificates()
+            if ballot not in known
         ]
 
     def electorate(self, arguments: Any) -> dict[str, Any]:
@@ -344,7 +344,7 @@ class BallotService:
                     self._settled(end)
             case BallotDecided() | BallotEnded():
                 if isinstance(event, BallotDecided):
-                    self._remember(event)
+                    self._decided.append((event.ballot, time.time()))
                 for request in event.requests:
                     waiting = self._waiting.get(request)
                     if waiting is not None:
@@ -358,11 +358,6 @@ class BallotService:
                 pass
 
     # Inside.
-
-    def _remember(self, event: BallotDecided) -> None:
-        self._decided.append((event, time.time()))
-        while sum([len(each.certificate) for each, _ in self._decided]) > CERTIFICATES_BYTES:
-            self._decided.popleft()
 
     def _settled(self, end: Settled) -> None:
         ballot = self._tasks.pop(end.task, None)
