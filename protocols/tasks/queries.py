@@ -249,12 +249,12 @@ def view_of(task: Task, me: bytes, store: TaskStore, with_value: bool = True) ->
 
 
 def _schedule_of(task: Task) -> ScheduleView | None:
-    if task.envelope.skill != SCHEDULE:
+    if task.envelope.skill != SCHEDULE or task.state not in UNDECIDED:
         return None
     try:
         it = schedule_of(task.input)
     except ValueError:
-        return None  # it has ended
+        return None  # another peer took it for one
     return ScheduleView(it.name, it.cron, it.zone, it.skill, it.missed, task.account.fired)
 
 

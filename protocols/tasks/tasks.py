@@ -234,7 +234,7 @@ class Tasks:
         return next((view for view in views if view is not None), None)
 
     def input(self, task: str) -> msgspec.Raw | None:
-        """What a task that is kept here was called with; None where it has ended, or is none."""
+        """What a task that is kept here was called with; None where that is not known."""
         custodian = self._shards.keeping(task)
         found = None if custodian is None else custodian.store.tasks[task]
         return msgspec.Raw(found.input) if found is not None and found.input else None
