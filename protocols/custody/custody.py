@@ -236,6 +236,8 @@ class Custody:
     def _wants_tick(self) -> bool:
         if any(group.role == LEADER for group in self._groups.values()):
             return True
+        if self._is_stranded():
+            return True
         return self._parameters.holders > 1 and (self._may_found() or bool(self._peers.silent()))
 
     def _tick(self, now: Now) -> None:
@@ -243,7 +245,9 @@ class Custody:
         for peer in self._peers.silent():
             if self._peers.beat(peer):
                 self._introduce(peer)
-        if self._may_found():
+        if self._is_stranded():
+            self._drop(self._groups[self._me], now)
+        elif self._may_found():
             self._found(now)
         for group in tuple(self._groups.values()):
             group.beat(now)
@@ -282,6 +286,16 @@ class Custody:
             and group.role != LEADER
             and not group.may_hold
             and self.known.of(self._me) is None
+        )
+
+    def _is_stranded(self) -> bool:
+        """Whether this peer was called into a half-founded group of its shard that is no more."""
+        group = self._groups.get(self._me)
+        return (
+            group is not None
+            and not group.log.last
+            and self._is_half_founded(group)
+            and not self._is_held_elsewhere()
         )
 
     def _found(self, now: Now) -> None:
@@ -586,6 +600,8 @@ class Custody:
             if group.may_hold or message.shard not in (self._me, link):
                 self._answer_other_group(link, group)
                 return
+            if message.shard == self._me:
+                self._ask(self._me, now)  # whether anything was copied in the other one
             self._drop(group, now)  # nothing was copied there, and nothing will be
             group = None
         if group is None:

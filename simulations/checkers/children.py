@@ -53,6 +53,7 @@ CLAIMED_NS = 3 * SECOND_NS
 HEALED_NS = 20 * SECOND_NS
 """So long after faults stop every worker has heard what its custodian wants stopped."""
 CLAIM_NS = 30 * SECOND_NS
+WAKING_NS = 10 * MILLISECOND_NS
 LOST = "lost"
 OWN_ENDS = ("failed", "timeout")
 """How attempts end after which a plain handler's children are made anew."""
@@ -142,7 +143,8 @@ class ChildrenFollow:
             case Sent(to, StepsTold() as told) if told.number and not told.refusal:
                 kept = self._of(peer.peer, told.task)
                 is_other = told.attempt == kept.attempt and to != kept.peer
-                if kept.peer and (is_other or told.attempt < kept.attempt):
+                is_old = kept.peer and (is_other or told.attempt < kept.attempt)
+                if is_old and not self._has_two_keepers(world, peer, told.task):
                     where = world.by_id[to].name
                     raise Violation(f"current-attempt-alone: {where} has steps of {told.task} kept")
             case AttemptBegan():
@@ -184,6 +186,12 @@ class ChildrenFollow:
                 for name in [name for name in self._tasks if name[0] == peer.peer]:
                     if event.frees(name[1]):
                         del self._tasks[name]
+
+    def _has_two_keepers(self, world: World, peer: SimulatedPeer, task: str) -> bool:
+        """Whether it is there twice, or its peer wakes up and has yet to read of its successor."""
+        wakes = peer.paused_until <= world.now < peer.paused_until + WAKING_NS
+        is_replaced = wakes and world.copies.has_moved(peer.peer)
+        return is_replaced or world.copies.is_twofold(peer.peer, task)
 
     def _may_begin(self, task: str, kept: Kept) -> None:
         """No attempt follows one that was spent, as far as the custodian heard how it ended."""

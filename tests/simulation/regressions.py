@@ -121,6 +121,11 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody", 174),
     # A key is named again after the second disk with its task lost power.
     ("custody-brief", 4510),
+    # A peer that founds its shard anew is called into the group that it gave up, and stays there.
+    ("custody-brief", 5019),
+    # Steps are told to an older attempt: by a custodian that wakes up, and of a task kept twice.
+    ("custody-brief", 4992),
+    ("custody-brief", 5080),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
