@@ -55,8 +55,6 @@ class _Shard:
         self.forgot_at: Instant = 0
         self.reached: dict[bytes, _Reached] = {}
         """Of each peer, when its last process ended."""
-        self.whole_at: Instant = 0
-        """When its custodian showed last that all disks have everything."""
         self.is_alone_forgotten = False
         self.is_forgotten = False
         self.has_moved = False
@@ -137,7 +135,7 @@ class Copies:
         return bool(self._of(shard).forgot)
 
     def is_outvoted(self, shard: bytes, term: int) -> bool:
-        """Whether disks may have voted twice in a term: an older copy, or two that forgot."""
+        """Whether disks may have voted twice in a term: two that forgot."""
         known = self._of(shard)
         return len(known.forgot) > 1 or term <= known.forgotten_term
 
@@ -153,14 +151,8 @@ class Copies:
         """Whether another peer than its own ever kept it."""
         return self._of(shard).has_moved
 
-    def forgot(
-        self, world: "World", peer: "SimulatedPeer", since: Instant, *, is_noticed: bool
-    ) -> None:
-        """A disk holds nothing any more of what was written since then.
-
-        Where its peer cannot notice that, an older copy may outvote the only other disk that has
-        what was written while the third was away.
-        """
+    def forgot(self, world: "World", peer: "SimulatedPeer", since: Instant) -> None:
+        """A disk holds nothing any more of what was written since then."""
         for owner in world.peers:
             shard = self._of(owner.peer)
             is_held = shard.holders.get(peer.peer, -HELD_NS) + HELD_NS > world.now
@@ -169,8 +161,6 @@ class Copies:
                 continue
             shard.forgot[peer.peer] = min(since, shard.forgot.get(peer.peer, since))
             shard.forgot_at = world.now
-            if not is_noticed and self._was_ahead(world, peer, owner.peer):
-                shard.forgot[b""] = max(since, shard.whole_at - SURE_NS)
             if peer.is_gone and self._is_one_of_two(world, peer, owner.peer):
                 world.coverage["one of two voters is gone for good"] += 1
                 shard.forgot[b""] = since  # the third had left, and nobody has its place yet
@@ -211,14 +201,6 @@ class Copies:
         reached = [self._reached(each, shard) for each in world.peers if not each.is_gone]
         voters = max(reached, key=lambda each: each.last, default=_Reached()).voters
         return len(voters) == 2 and peer.peer in voters
-
-    def _was_ahead(self, world: "World", peer: "SimulatedPeer", shard: bytes) -> bool:
-        """Whether a holder that is down had a term or an entry that another voter lacks."""
-        had = self._reached(peer, shard)
-        reached = {each.peer: self._reached(each, shard) for each in world.peers}
-        # Who was replaced while it was away still takes itself for a voter.
-        others = (its for each, its in reached.items() if each in (*had.voters, *its.voters))
-        return any(other.term < had.term or other.last < had.last for other in others)
 
     def _lost(self, world: "World", owner: "SimulatedPeer", shard: _Shard) -> None:
         """Two disks forgot: nothing binds that neither remembers."""
@@ -279,8 +261,6 @@ class Copies:
                 if view.custodian == peer.peer and view.term:
                     self._kept(world, view.shard, peer, view.term)
                 is_whole = view.custodian == peer.peer and view.copies >= self._wanted
-                if is_whole:
-                    shard.whole_at = world.now
                 if is_whole and shard.forgot_at + SURE_NS < world.now:
                     shard.forgot.clear()
 

@@ -144,7 +144,8 @@ class Injector:
         image = self._images.pop(peer.name, None)
         if image is not None:
             # Whose disk is empty knows that. An older copy looks as good as any.
-            peer.forgot(peer.disk.restore(image), is_noticed=image.boot == 0)
+            peer.forgot(peer.disk.restore(image))
+            peer.is_doubted |= image.boot > 0  # a journal notices that it is a copy
         if moved:
             world.coverage["a peer comes back at another door"] += 1
             peer.door = f"{peer.address}/{peer.disk.boot + 1}"

@@ -84,7 +84,7 @@ class SimulatedPeer:
         self.steps = 0
         self.starts = 0
         self.is_gone = False
-        self._is_doubted = False
+        self.is_doubted = False
         """The machine lost power, or the log was damaged: its next process is told so."""
         self.links: dict[bytes, FrameWriter] = {}
         self.workers: Executor | None = None
@@ -131,7 +131,7 @@ class SimulatedPeer:
         world.copies.begin(world)
         world.observe(self, PeerStarted(self.disk.boot))
         torn_since = self.disk.recover()
-        self._is_doubted |= torn_since is not None
+        self.is_doubted |= torn_since is not None
         self.forgot(torn_since)
         try:
             core.restore(self.disk, self.clock())
@@ -142,8 +142,8 @@ class SimulatedPeer:
             self.stop("corrupt")
             return
         self.blobs.keep_only([blob for blob, _, _ in core.blobs.listed()])
-        if self._is_doubted:
-            self._is_doubted = False
+        if self.is_doubted:
+            self.is_doubted = False
             self.submit(DiskDoubted())
         self.submit(Announce(self.name, self.door))
         self.sick = ()
@@ -187,7 +187,7 @@ class SimulatedPeer:
         self.workers = None
         world.observe(self, PeerStopped(why))
         if why == "power":
-            self._is_doubted = not self.disk.always_sync
+            self.is_doubted = not self.disk.always_sync
             self.forgot(self.disk.lose_power(world.faults_rng), is_synced=False)
             self.blobs.lose_power(world.faults_rng)
         for other in world.peers:
@@ -195,14 +195,12 @@ class SimulatedPeer:
                 # Some notice only after a quick restart.
                 world.after(world.faults_rng.randint(1, NOTICED_NS), other.link_broken(self))
 
-    def forgot(
-        self, since: Instant | None, is_synced: bool = True, *, is_noticed: bool = True
-    ) -> None:
+    def forgot(self, since: Instant | None, is_synced: bool = True) -> None:
         """Its disk holds nothing any more of what was written since then."""
         if since is not None:
             self._world.coverage["a disk forgets what it held"] += 1
             self._world.observe(self, DiskForgot(since, is_synced))
-            self._world.copies.forgot(self._world, self, since, is_noticed=is_noticed)
+            self._world.copies.forgot(self._world, self, since)
 
     def clocks_changed(self) -> None:
         """Its timers are set anew, by the clocks as they run now."""

@@ -100,7 +100,7 @@ class TaskStore:
         is_partial: tasks of the same shard may be elsewhere, so what is not here is not unknown:
             copied ones while another peer leads the shard, or those that its own peer keeps alone.
         partial_since: since when another peer may lead it, by the monotonic clock.
-        blank_until: until then this peer, which was started without a task on its disk, may not
+        blank_until: until then this peer, whose disk may be empty or an older copy, may not
             have heard yet that others hold its shard.
     """
 

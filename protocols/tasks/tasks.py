@@ -63,7 +63,7 @@ from protocols.trust import Trust
 from protocols.wire import BULK_LIMIT, Codec
 
 BLANK_NS = 20 * SECOND_NS
-"""So long after its start a peer whose disk is empty acknowledges no result that it knows not."""
+"""So long after its start a peer acknowledges no result that it knows not."""
 _codec = Codec(FOR_CUSTODIANS | FROM_CUSTODIANS)
 
 
@@ -199,7 +199,8 @@ class Tasks:
         self._returning.restored()
         if not self._custodian.store.tasks:
             self._joining.started(now.monotonic_ns)
-            self._custodian.store.blank_until = now.monotonic_ns + BLANK_NS
+        # Also with tasks: it may have accepted these since its disk forgot the others.
+        self._custodian.store.blank_until = now.monotonic_ns + BLANK_NS
 
     def check(self) -> None:
         """Asserts the invariants that the modules of this package state."""

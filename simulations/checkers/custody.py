@@ -25,7 +25,7 @@ from protocols.custody.messages import Appended, ShardTold
 from protocols.custody.raft import LEADER
 from protocols.machine import SECOND_NS, Instant
 from protocols.tasks.events import TasksAccepted
-from simulations.observations import PeerStarted, Sent
+from simulations.observations import PeerStarted, PeerStopped, Sent
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World
 
@@ -36,13 +36,17 @@ LOOKED_EVERY_NS = SECOND_NS
 class CopiedIsOnTwoDisks:
     """Looks for the first task of each acknowledgement in what disks hold."""
 
-    hears = (TasksAccepted,)
+    hears = (TasksAccepted, PeerStopped)
 
     def __init__(self) -> None:
         self._found: dict[tuple[bytes, bytes], None] = {}
+        self._before_cut: dict[str, tuple[int, bytes]] = {}
+        """When each disk lost power last, and what it held: its word may still be on its way."""
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Whoever says that there are copies is taken at its word."""
+        if isinstance(event, PeerStopped) and event.why == "power":
+            self._before_cut[peer.name] = (world.now, b"".join(peer.disk))
         if not isinstance(event, TasksAccepted) or event.copies < 2 or peer.liar is not None:
             return
         task = event.tasks[0].encode()
@@ -50,6 +54,11 @@ class CopiedIsOnTwoDisks:
             return  # its key is named again, and a disk that had it has forgotten since
         self._found[peer.peer, task] = None
         disks = list(islice((each.name for each in world.peers if each.disk.has(task)), 2))
+        disks += [
+            name
+            for name, (when, held) in self._before_cut.items()
+            if name not in disks and world.now - when < SECOND_NS and task in held
+        ]
         if len(disks) < 2:
             raise Violation(
                 f"on-two-disks: {event.tasks[0]} of {peer.name} is on {event.copies} disks, as it "

@@ -126,6 +126,12 @@ SEEDS: tuple[tuple[str, int], ...] = (
     # Steps are told to an older attempt: by a custodian that wakes up, and of a task kept twice.
     ("custody-brief", 4992),
     ("custody-brief", 5080),
+    # An older copy of a disk, which is not doubted, votes a second time in one term.
+    ("custody-brief", 5665),
+    # The second disk loses power while its acknowledgement is on its way.
+    ("custody-brief", 6031),
+    # A peer on an older disk, started twice, acknowledges a result that it does not know.
+    ("custody-brief", 6134),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
