@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from mesh.agent import Unanswered as Unanswered
     from mesh.agent import Vote as Vote
     from mesh.agent import WorkflowChanged as WorkflowChanged
-    from mesh.agent import current_context as current_context
     from mesh.client import AsyncClient as AsyncClient
     from mesh.client import Client as Client
     from mesh.local.blob_requests import BlobRef as BlobRef
@@ -68,7 +67,6 @@ _HOMES = {
     "Refused": "mesh.local.errors",
     "BudgetExceeded": "mesh.local.errors",
     "Restart": "mesh.local.streams",
-    "current_context": "mesh.agent",
     "Result": "mesh.agent",
     "RetryAfter": "mesh.agent",
     "Sensitive": "mesh.local.sensitive",

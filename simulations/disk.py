@@ -127,6 +127,10 @@ class Disk:
         """Whether these bytes are in any record; it looks at the newest first."""
         return any(text in record for group in reversed(self._groups) for record in group.records)
 
+    def contents(self) -> bytes:
+        """All its records, damaged or not."""
+        return b"".join(record for group in self._groups for record in group.records)
+
     def __len__(self) -> int:
         """How many records a restart reads."""
         return self._records

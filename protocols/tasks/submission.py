@@ -31,6 +31,7 @@ from protocols.tasks.messages import (
 from protocols.tasks.outcomes import REDRIVEN, Change, Outcomes
 from protocols.tasks.parameters import (
     EXCLUSIVE_LIMIT,
+    LOOKUPS_LIMIT,
     NEVER,
     PARKED_SUBMISSIONS_LIMIT,
     TaskParameters,
@@ -60,6 +61,7 @@ from protocols.trace_context import TRACESTATE_LIMIT, is_sampled
 
 STRATEGIES = ("auction", "board", "direct", "least_loaded")
 BUSY_RETRY_NS = 100 * MILLISECOND_NS
+REDRIVEN_NS = 10_000 * MILLISECOND_NS
 UNKNOWN_HERE = "not known here"
 """What a custodian says of a dead letter that it does not keep."""
 NAME_LIMIT = 128
@@ -142,6 +144,8 @@ class Submissions:
         self._parked: dict[int, tuple[SubmitTasks, int]] = {}
         """Submissions that wait for a skill's spec, and until when."""
         self._parked_counter = 0
+        self._redriven: dict[tuple[bytes, int, int], int] = {}
+        """Requests that were carried out, by peer, boot and number: until when they may come."""
 
     def submit(self, command: SubmitTasks, now: Now) -> None:
         """Accepts a submission, or parks it until its skill's spec is here.
@@ -328,12 +332,24 @@ class Submissions:
         self._outbox.emit(TasksRedriven(command.request, *self._redrive(wanted, now)))
 
     def redrive_for(self, link: bytes, message: RedriveWanted, now: Now) -> None:
-        """Another peer wants dead letters run again."""
+        """Another peer wants dead letters run again; asked twice, it is done once.
+
+        What goes to a shard's new custodian reaches the shard's own peer once more.
+        """
+        member, mono = self._catalogue.members.get(link), now.monotonic_ns
+        asked = (link, 0 if member is None else member.boot, message.request)
+        if mono < self._redriven.pop(asked, 0):
+            self._redriven[asked] = mono + REDRIVEN_NS
+            return
         wanted = message.tasks or self._store.dead_letters(message.skill)[:REDRIVEN_LIMIT]
         try:
             redriven, refused = self._redrive(wanted, now)
         except Refused as error:
             redriven, refused = (), tuple([(task, error.message) for task in wanted])
+        if redriven:
+            self._redriven[asked] = mono + REDRIVEN_NS
+            if len(self._redriven) > LOOKUPS_LIMIT:
+                del self._redriven[next(iter(self._redriven))]
         self._outbox.send(link, RedriveTold(message.request, redriven, refused))
 
     def _redrive(

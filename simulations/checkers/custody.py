@@ -46,7 +46,7 @@ class CopiedIsOnTwoDisks:
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Whoever says that there are copies is taken at its word."""
         if isinstance(event, PeerStopped) and event.why == "power":
-            self._before_cut[peer.name] = (world.now, b"".join(peer.disk))
+            self._before_cut[peer.name] = (world.now, peer.disk.contents())
         if not isinstance(event, TasksAccepted) or event.copies < 2 or peer.liar is not None:
             return
         task = event.tasks[0].encode()

@@ -97,5 +97,7 @@ def test_a_task_goes_on_once_after_all_peers_were_killed(
         trio_of_peers.up()
         until(lambda: held.starts == 2, "the handler to begin again")
         held.gate.touch()
-        assert held.result() == 2
+        # Attempts that peer-3 refuses until its agents are up have numbers, and do not count.
+        assert held.result() >= 2
+        assert client.task(held.id)["attempts"] == 2
     assert held.starts == 2

@@ -132,6 +132,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody-brief", 6031),
     # A peer on an older disk, started twice, acknowledges a result that it does not know.
     ("custody-brief", 6134),
+    # One redrive reaches a peer twice, the second time with the new custodian of its shard.
+    ("custody-brief", 7478),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
