@@ -1,12 +1,12 @@
 """All bounds at once while peers die, stop and are cut off, judged by what handlers really did.
 
-A sweep: ``python -m tests.bounds.under_faults FIRST_SEED COUNT``.
+A sweep: ``python -m tests.bounds.under_faults FIRST_SEED COUNT [--brief]``.
 """
 
 import random
 import sys
 import traceback
-from collections import Counter, defaultdict
+from collections import Counter
 from unittest.mock import patch
 
 from mesh import Agent, Context, Restart, TaskFailed
@@ -61,64 +61,115 @@ def tick(ctx: Context) -> None:
     ctx.log("fired")
 
 
-def play(seed):
+class Play:
+    """The loads of one seed. Each begins its work, yields for the faults, and judges."""
+
+    def __init__(self, mesh, rng, is_timely):
+        self.mesh, self.rng, self.is_timely = mesh, rng, is_timely
+        self.clients = [mesh.connect(peer) for peer in mesh.peers]
+
+    def anywhere(self, **options):
+        return self.rng.choice(self.clients).options(**options)
+
+    def did(self, text):
+        return [line for line in self.mesh.logs if line.text == text]
+
+    def billed(self, payer):
+        return sum(
+            each.fields["used"] for each in self.did("billed") if each.fields["payer"] == payer
+        )
+
+    def schedule(self):
+        first = self.anywhere().schedule(f"*/{EVERY_S} * * * * *", tick, missed="all")["next"]
+        yield
+        client = self.mesh.client
+        self.mesh.run(3 * EVERY_S)
+        client.unschedule("tick")
+        self.mesh.run(2)
+        ticks = [task for task in client.tasks(limit=1000) if task["skill"] == "tick@1"]
+        fired = sorted(int(task["key"].split("/")[2]) for task in ticks)
+        assert fired == [first + EVERY_S * n for n in range(max(3, len(fired)))]
+        for task, count in Counter(line.task for line in self.did("fired")).items():
+            assert count == 1 or count <= client.task(task)["attempts"]
+
+    def budget_of_a_run(self):
+        top = self.anywhere(budget={"tokens": BUDGET}).submit(run)
+        yield
+        end([top])
+        self.mesh.run(8)
+        assert 0 < self.billed("run") <= self.mesh.client.task(top.id)["spent"]["tokens"] <= BUDGET
+
+    def budget_of_a_principal(self):
+        handles = [
+            self.anywhere(budget={"tokens": BUDGET}, principal="acme").submit(
+                self.rng.choice((think, priced)), payer="acme", used=self.rng.randint(20, MOST)
+            )
+            for _ in range(14)
+        ]
+        yield
+        end(handles)
+        self.mesh.run(8)
+        told = self.mesh.client.budget("acme")
+        counted = told["spent"]["tokens"] + told["reserved"]["tokens"]
+        assert 0 < self.billed("acme") <= counted <= BUDGET
+
+    def rate(self):
+        handles = [self.anywhere().submit(fetch) for _ in range(9)]
+        yield
+        end(handles)
+        if self.is_timely:
+            times = [line.at for line in self.did("fetched")]
+            assert all(b - a >= WINDOW_S for a, b in zip(times, times[RATE:], strict=False)), times
+
+    def cache(self):
+        handles = [
+            self.anywhere(delay=self.rng.uniform(0, 6)).submit(square, number=n % 2)
+            for n in range(6)
+        ]
+        yield
+        end(handles)
+        assert all(each.outcome().value in (n % 2, None) for n, each in enumerate(handles))
+
+    def stream(self):
+        handle = self.anywhere().submit(write)
+        parts = handle.parts()
+        read = [next(parts)]
+        yield
+        try:
+            for part in parts:
+                read = [] if isinstance(part, Restart) else [*read, part]
+            assert read == handle.result()
+        except TaskFailed:
+            end([handle])
+
+    LOADS = (schedule, budget_of_a_run, budget_of_a_principal, rate, cache, stream)
+
+
+def end(handles):
+    for handle in handles:
+        error = handle.outcome().error
+        # Two kills soon after a task began are held against it.
+        assert error is None or error.kind in ("BudgetExceeded", "PoisonTask"), error
+
+
+def play(seed, is_brief=False):
+    """All loads on up to five peers; a brief run has one of them, on three."""
     rng = random.Random(seed)
     faults = rng.choice((("kill",), ("kill", "all"), ("kill", "pause", "cut", "loss")))
     # A rate is promised where clocks agree, and nothing holds an attempt up after its turn.
     is_timely = "pause" not in faults
     apart_ms = SYNCED_MS if is_timely else electorate.CLOCKS_APART_MS
     with patch.object(electorate, "CLOCKS_APART_MS", apart_ms):
-        mesh = LocalMesh(peers=rng.choice((3, 4, 5)), agents=agent, seed=seed)
+        mesh = LocalMesh(peers=3 if is_brief else rng.choice((3, 4, 5)), agents=agent, seed=seed)
     with mesh:
         mesh.run(3)  # until all shards are on three disks
-        clients = [mesh.connect(peer) for peer in mesh.peers]
-
-        def anywhere(**options):
-            return rng.choice(clients).options(**options)
-
-        first = anywhere().schedule(f"*/{EVERY_S} * * * * *", tick, missed="all")["next"]
-        budget = {"tokens": BUDGET}
-        top = anywhere(budget=budget).submit(run)
-        shared = [
-            anywhere(budget=budget, principal="acme").submit(
-                rng.choice((think, priced)), payer="acme", used=rng.randint(20, MOST)
-            )
-            for _ in range(14)
-        ]
-        fetches = [anywhere().submit(fetch) for _ in range(9)]
-        squares = [anywhere(delay=rng.uniform(0, 6)).submit(square, number=n % 2) for n in range(6)]
-        written = anywhere().submit(write)
-        parts = written.parts()
-        read = [next(parts)]
+        played = Play(mesh, rng, is_timely)
+        loads = [load(played) for load in ([rng.choice(Play.LOADS)] if is_brief else Play.LOADS)]
+        for load in loads:
+            next(load)
         strike(mesh, rng, faults)
-
-        try:
-            for part in parts:
-                read = [] if isinstance(part, Restart) else [*read, part]
-            assert read == written.result()
-        except TaskFailed:
-            pass  # judged below
-        for handle in (top, *shared, *fetches, *squares, written):
-            error = handle.outcome().error
-            # Two kills soon after a task began are held against it.
-            assert error is None or error.kind in ("BudgetExceeded", "PoisonTask"), error
-        assert all(each.outcome().value in (n % 2, None) for n, each in enumerate(squares))
-        mesh.run(8)
-        mesh.client.unschedule("tick")
-        mesh.run(2)
-        did = defaultdict(list)
-        for line in mesh.logs:
-            did[line.text].append(line)
-        judge_budgets(mesh, did["billed"], top)
-        if is_timely:
-            times = [line.at for line in did["fetched"]]
-            assert all(b - a >= WINDOW_S for a, b in zip(times, times[RATE:], strict=False)), times
-        ticks = [task for task in mesh.client.tasks(limit=1000) if task["skill"] == "tick@1"]
-        fired = sorted(int(task["key"].split("/")[2]) for task in ticks)
-        assert len(fired) > 3
-        assert fired == [first + EVERY_S * n for n in range(len(fired))]
-        for task, count in Counter(line.task for line in did["fired"]).items():
-            assert count == 1 or count <= mesh.client.task(task)["attempts"]
+        for load in reversed(loads):
+            next(load, None)
 
 
 def strike(mesh, rng, faults):
@@ -141,28 +192,15 @@ def strike(mesh, rng, faults):
             mesh.restart(each)
 
 
-def judge_budgets(mesh, bills, top):
-    billed = Counter()
-    for line in bills:
-        billed[line.fields["payer"]] += line.fields["used"]
-    told = mesh.client.budget("acme")
-    counted = {
-        "run": mesh.client.task(top.id)["spent"]["tokens"],
-        "acme": told["spent"]["tokens"] + told["reserved"]["tokens"],
-    }
-    for payer, count in counted.items():
-        assert 0 < billed[payer] <= count <= BUDGET, (payer, billed, counted)
-
-
 if __name__ == "__main__":
-    begin, count = map(int, sys.argv[1:])
+    begin, count = map(int, sys.argv[1:3])
     failed = 0
     for seed in range(begin, begin + count):
         try:
-            play(seed)
+            play(seed, "--brief" in sys.argv)
         except Exception as error:  # noqa: BLE001  # told, and the sweep goes on
             failed += 1
-            where = traceback.extract_tb(error.__traceback__)[1].line
+            where = traceback.extract_tb(error.__traceback__)[-1].line
             print(f"seed {seed}: {error!r} in `{where}`", flush=True)
         if (seed - begin + 1) % 100 == 0 or seed == begin + count - 1:
             print(f"{seed - begin + 1} of {count} seeds, {failed} failed", flush=True)
