@@ -26,7 +26,7 @@ from protocols.signals import (
     ShardWanted,
     SwapAnswered,
 )
-from protocols.tasks.commands import CancelTasks, LeaseTold
+from protocols.tasks.commands import CancelTasks, LeaseTold, LookUpTask
 from protocols.tasks.copying import CustodianOutbox, records_of
 from protocols.tasks.custodian import Custodian, Means
 from protocols.tasks.events import (
@@ -203,31 +203,36 @@ class Shards:
             self._last += custodian.outbox.take()
 
     def _tell_left(self, held: tuple[Effect, ...], left: list[str], now: Now) -> None:
-        """Whoever waits for an answer here gets one, though what it rests on may not count."""
-        emit = self._outbox.emit
+        """Whoever waits for an answer here gets one, without what may never count."""
+        emit, kept = self._outbox.emit, self.home.store.tasks
         tasks = dict.fromkeys(left)
         for effect in held:
             match effect:
                 case Emit(TasksAccepted(request, ids)) if request:
                     emit(self._unconfirmed(request, ids))
                 case Emit(CancelAnswered(request, task, _)):
-                    self._cancel_again(CancelTasks(request, task), now)
+                    self._again(CancelTasks(request, task), CancelAnswered(request, task, ""), now)
                 case Emit(TasksRedriven(request, ids, refused)):
                     emit(TasksRedriven(request, (), (*refused, *[(task, CHANGED) for task in ids])))
                 case Emit(TasksSettled(settled)):
                     tasks.update((one.task, None) for one in settled)
-                case Emit(event) if isinstance(event, TasksAttached | TasksListed | TaskLookedUp):
+                case Emit(TaskLookedUp(request, view)) if view and view.task not in kept:
+                    self._again(LookUpTask(request, view.task), TaskLookedUp(request, None), now)
+                case Emit(TasksListed() as listed):
+                    views = tuple([each for each in listed.views if each.task in kept])
+                    emit(msgspec.structs.replace(listed, views=views))
+                case Emit(event) if isinstance(event, TasksAttached | TaskLookedUp):
                     emit(event)
         if tasks:
             emit(TasksLeft(tuple(tasks)))
             self._left |= dict.fromkeys(islice(tasks, max(0, LEFT_LIMIT - len(self._left))))
 
-    def _cancel_again(self, command: CancelTasks, now: Now) -> None:
-        """Whoever keeps the task now may not have heard of it."""
+    def _again(self, command: CancelTasks | LookUpTask, unknown: msgspec.Struct, now: Now) -> None:
+        """Asks whoever keeps the task now; where that cannot be, the answer is `unknown`."""
         try:
             self._searching.want(command, now)
         except Refused:
-            self._outbox.emit(CancelAnswered(command.request, command.task, ""))
+            self._outbox.emit(unknown)
 
     def _unconfirmed(self, request: int, ids: tuple[str, ...]) -> SubmissionRefused:
         """A submission may have been accepted or not, and nobody here can say which."""

@@ -134,6 +134,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody-brief", 6134),
     # One redrive reaches a peer twice, the second time with the new custodian of its shard.
     ("custody-brief", 7478),
+    # A custodian that loses its shard shows an end that never counted.
+    ("custody-brief", 8152),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
