@@ -42,6 +42,8 @@ def test_a_review_survives_a_partition_and_a_bad_network():
         handle = mesh.client.submit("review", files=FILES)
         mesh.run(2)
         mesh.partition(["peer-1", "peer-2", "peer-3"], ["peer-4", "peer-5"])
+        mesh.run(60)
+        mesh.heal()  # it goes on where two of its holders are, which may be the other side
         assert handle.result() == EXPECTED
 
 

@@ -24,13 +24,19 @@ ALONE = 1
 class AttemptsRunOnce:
     """A core hands an attempt to its agents once; no two peers ever get the same one."""
 
-    hears = (JobHanded,)
+    hears = (JobHanded, JobFinished)
 
     def __init__(self) -> None:
         self._handed: dict[Attempt, tuple[str, int]] = {}
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Takes note of what agents are given; a custodian that forgets counts anew."""
+        if isinstance(event, JobFinished) and event.status == "returned":
+            # It never began, and is sent again where word of that is lost.
+            for is_alone in (False, True):
+                attempt = (event.custodian, event.task, event.attempt, is_alone)
+                if self._handed.get(attempt) == (peer.name, peer.starts):
+                    self._handed[attempt] = (peer.name, 0)
         if not isinstance(event, JobHanded) or world.by_id[event.custodian].liar is not None:
             return
         attempt = (event.custodian, event.task, event.attempt, event.term <= ALONE)

@@ -140,5 +140,7 @@ SEEDS: tuple[tuple[str, int], ...] = (
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
     ("everything-at-once", 1713755308),
+    # An attempt that was given back before it began is sent again.
+    ("everything-at-once", 1594444890),
 )
 """Those that failed in the brief runs of fresh seeds."""
