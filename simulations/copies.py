@@ -6,7 +6,7 @@ shard remember it. Who holds a shard, and whether all three have caught up, is t
 show to people.
 """
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -110,6 +110,10 @@ class Copies:
             if is_end and len(owners) == 1 and not is_keyed(settled.task):
                 yield TasksSettled((settled,), next(iter(owners)))
 
+    def owners(self, task: str) -> tuple[bytes, ...]:
+        """The shards that accepted a task."""
+        return tuple(self._owners.get(task, ()))
+
     def is_twofold(self, shard: bytes, task: str) -> bool:
         """Whether a task may be there twice, copied and alone: both run, and may end otherwise."""
         return (shard, task) in self._twofold
@@ -120,8 +124,7 @@ class Copies:
 
     def is_forgotten(self, task: str) -> bool:
         """Whether a task may have been forgotten, or be there twice, whoever keeps it."""
-        owners = self._owners.get(task, {})
-        return any(self.may_be_forgotten(owner, task) for owner in owners)
+        return any(self.may_be_forgotten(owner, task) for owner in self.owners(task))
 
     def may_be_forgotten(self, shard: bytes, task: str) -> bool:
         """Whether something that is about a task may have been forgotten, at any time."""
@@ -216,14 +219,16 @@ class Copies:
 
     # What is shown.
 
-    def shows_end(self, world: "World", shard: bytes, task: str) -> bool:
+    def shows_end(
+        self, world: "World", shard: bytes, task: str, ends: Container[str] = SETTLED
+    ) -> bool:
         """Whether a peer shows, to whoever asks, that a task of a shard has ended."""
         if self._wanted == 1:
             return False
         views = (peer.core.tasks.view(task) for peer in world.peers if peer.core is not None)
         keeper = self._of(shard).keeper
         return any(
-            view.state in SETTLED
+            view.state in ends
             # Of two with one key that it keeps, for itself and for another, a peer shows one.
             and (shard == (view.shard or view.custodian) or view.custodian == keeper)
             for view in views

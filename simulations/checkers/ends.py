@@ -20,6 +20,7 @@ from protocols.tasks.events import (
     TasksAccepted,
     TasksSettled,
 )
+from protocols.tasks.task import CANCELLED
 from simulations.clock import SKEW_MOST_NS
 from simulations.observations import (
     Asked,
@@ -202,5 +203,12 @@ class CancelledStaysCancelled:
         """What was confirmed has that end."""
         for task in self._confirmed:
             ends = [state for (_, each), state in self._settled.items() if each == task]
-            if ends and "cancelled" not in ends and not world.copies.is_forgotten(task):
+            if not ends or "cancelled" in ends or world.copies.is_forgotten(task):
+                continue
+            # A key that is named at two peers is two tasks, and nobody may await the first.
+            owners = world.copies.owners(task)
+            untold = [owner for owner in owners if (owner, task) not in self._settled]
+            if not any(
+                world.copies.shows_end(world, owner, task, (CANCELLED,)) for owner in untold
+            ):
                 raise Violation(f"cancelled-stays: {task} is {ends[0]} after all")

@@ -142,5 +142,7 @@ BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     ("everything-at-once", 1713755308),
     # An attempt that was given back before it began is sent again.
     ("everything-at-once", 1594444890),
+    # A key is cancelled where nobody awaits it any more, and named anew at another peer.
+    ("failover", 2596067065),
 )
 """Those that failed in the brief runs of fresh seeds."""
