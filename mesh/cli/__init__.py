@@ -4,16 +4,20 @@ Exit status: 0 done; 1 the task or check failed; 2 usage; 3 no peer reachable;
 4 timed out.
 """
 
+import atexit
+import functools
+import gc
 import io
 import sys
+from collections.abc import Callable
 
 
 def main() -> None:
     """Runs the verb on the command line."""
+    command = _command_line()
+
     import typer
 
-    from mesh.cli.app import app
-    from mesh.cli.inputs import mistaken_texts
     from mesh.cli.output import FAILED, NO_PEER, TIMED_OUT, USAGE, fail
 
     for stream in (sys.stdout, sys.stderr):
@@ -21,7 +25,7 @@ def main() -> None:
             # Under a locale without them, other letters would end the verb with a traceback.
             stream.reconfigure(encoding="utf-8", errors="backslashreplace")
     try:
-        status = app(standalone_mode=False)
+        status = command(standalone_mode=False)
     except typer.Abort:
         raise SystemExit(FAILED) from None
     except typer.Exit as end:
@@ -33,6 +37,7 @@ def main() -> None:
         sys.stderr.close()
         raise SystemExit(FAILED) from None
     except Exception as error:
+        from mesh.cli.inputs import mistaken_texts
         from mesh.local.errors import MeshError as LocalError
         from mesh.local.errors import NoPeer, Refused
         from protocols.errors import ConfigurationError, MeshError
@@ -57,6 +62,24 @@ def main() -> None:
             raise SystemExit(usage) from None
         raise
     raise SystemExit(status or 0)
+
+
+@functools.cache
+def _command_line() -> Callable[..., int | None]:
+    """Loads typer, once in a process, and keeps the collector from what is there to stay.
+
+    Modules are no garbage. Searching them for some, while they are imported and again when the
+    interpreter ends, would take much of a short verb's time.
+    """
+    gc.disable()
+    try:
+        from mesh.cli.commands import command_line
+
+        return command_line()
+    finally:
+        gc.freeze()
+        gc.enable()
+        atexit.register(gc.freeze)
 
 
 def _show_refusal(error: object) -> None:

@@ -21,15 +21,7 @@ from mesh.cli.work import (
     with_options,
 )
 
-schedule = typer.Typer(
-    name="schedule",
-    help="Work that comes again: kept by the mesh, and never fired twice.",
-    no_args_is_help=True,
-    context_settings={"help_option_names": ["-h", "--help"]},
-)
 
-
-@schedule.command("add")
 def add(
     cron: Annotated[str, typer.Argument(metavar="CRON", help='When, such as "0 8 * * 1-5".')],
     skill: SkillArgument,
@@ -68,7 +60,6 @@ def add(
         print_value(f"{row['name']}: next on {_next(row)}")
 
 
-@schedule.command("ls")
 def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
     """List the schedules of the mesh, whichever peer keeps them."""
     from mesh.local.schedules import LISTED, schedule_row
@@ -83,7 +74,6 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
     print_table([{**row, "next": _next(row)} for row in rows], columns)
 
 
-@schedule.command("rm")
 def rm(
     name: Annotated[str, typer.Argument(metavar="NAME", help="As `mesh schedule ls` shows it.")],
     folder: DirOption = None,

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from mesh.cli.inputs import json_given
-from mesh.cli.options import DirOption, JsonOption, TakesNumbers, duration_option
+from mesh.cli.options import DirOption, JsonOption, duration_option
 from mesh.cli.output import (
     FAILED,
     TIMED_OUT,
@@ -32,13 +32,6 @@ WHY_NOT = {
     "full": "the strong board is full; delete what is not needed",
 }
 
-strong = typer.Typer(
-    name="strong",
-    help="A few keys and leases that a quorum of the electors settles before a verb returns.",
-    no_args_is_help=True,
-    context_settings={"help_option_names": ["-h", "--help"]},
-)
-
 KeyArgument = Annotated[str, typer.Argument(metavar="KEY", help="A key of the strong board.")]
 NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="What is leased.")]
 TokenArgument = Annotated[int, typer.Argument(metavar="TOKEN", help="The lease's token.")]
@@ -52,7 +45,6 @@ TtlOption = Annotated[
 ]
 
 
-@strong.command("get")
 def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
     """Print a value, with all that was settled before. Exit status 1 where it is absent."""
     value = _asked(at, lambda board: board.get(key))
@@ -66,7 +58,6 @@ def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> 
         raise SystemExit(FAILED)
 
 
-@strong.command("set", cls=TakesNumbers)
 def set_key(
     key: KeyArgument,
     value: Annotated[str, typer.Argument(metavar="VALUE", help="Text, or JSON with --parse.")],
@@ -84,7 +75,6 @@ def set_key(
     _tell(_asked(at, lambda board: board.transaction(checks=checks, writes=writes)), as_json)
 
 
-@strong.command("delete")
 def delete(
     key: KeyArgument,
     expected: ExpectedOption = None,
@@ -97,7 +87,6 @@ def delete(
     _tell(_asked(at, lambda board: board.transaction(checks=checks, writes={key: None})), as_json)
 
 
-@strong.command("transact")
 def transact(
     parts: Annotated[
         str, typer.Argument(metavar="JSON", help='{"checks": {}, "writes": {}, "reads": []}')
@@ -117,7 +106,6 @@ def transact(
     _tell(_asked(at, lambda board: board.transaction(**wanted)), as_json)
 
 
-@strong.command("lease")
 def lease(
     name: NameArgument,
     ttl: TtlOption = 30.0,
@@ -136,7 +124,6 @@ def lease(
     _tell_grant(name, grant, why_not, as_json, holding)
 
 
-@strong.command("held")
 def held(name: NameArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
     """Print who holds a lease, and until when. Exit status 1 where nobody does."""
     holding = _asked(at, lambda board: board.held(name))
@@ -150,7 +137,6 @@ def held(name: NameArgument, at: DirOption = None, as_json: JsonOption = False) 
         raise SystemExit(FAILED)
 
 
-@strong.command("renew")
 def renew(
     name: NameArgument,
     token: TokenArgument,
@@ -163,7 +149,6 @@ def renew(
     _tell_grant(name, grant, f"that lease of {name} has ended", as_json)
 
 
-@strong.command("release")
 def release(
     name: NameArgument, token: TokenArgument, at: DirOption = None, as_json: JsonOption = False
 ) -> None:

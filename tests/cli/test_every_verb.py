@@ -1,6 +1,5 @@
 """Every verb with wrong arguments, where there is no mesh, and where the mesh is stopped."""
 
-import functools
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -60,8 +59,6 @@ TAKING_ANY = (
     "electors recover",
 )  # fmt: skip
 """Verbs that take any number of words, or are wrong without one."""
-COMMAND = functools.cache(typer.main.get_command)
-"""The command line is made once: hundreds of times over it takes most of the tests' time."""
 NAMED = {**ASKING, **SIGNALS, **FOLDER_ONLY}
 
 
@@ -85,7 +82,6 @@ class Said:
         self, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], folder: Path
     ) -> None:
         self._monkeypatch, self._capsys = monkeypatch, capsys
-        monkeypatch.setattr(typer.main, "get_command", COMMAND)
         monkeypatch.chdir(folder)
         monkeypatch.delenv("MESH_DIR", raising=False)
         (folder / "inputs.jsonl").write_text('{"text": "x"}\n')

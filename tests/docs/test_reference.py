@@ -115,7 +115,5 @@ def test_what_the_page_lacks_would_be_found() -> None:
 
 @pytest.mark.parametrize(("verb", "command"), found(), ids=[verb for verb, _ in found()])
 def test_the_help_of_a_verb_fits_a_terminal_of_80_columns(verb: str, command: TyperCommand) -> None:
-    # Below the first paragraph, the help keeps the lines of the docstring: longer ones break twice.
-    _, *paragraphs = (command.help or "").split("\n\n")
-    lines = [line for each in paragraphs if "\n" in each.strip() for line in each.splitlines()]
-    assert [line for line in lines if len(line) > 78] == [], verb
+    text = command.get_help(typer.Context(command, info_name=verb, terminal_width=78))
+    assert [line for line in text.splitlines() if len(line) > 80] == [], verb

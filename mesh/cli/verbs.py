@@ -1,0 +1,215 @@
+"""Which verbs there are, under which heading, and where each lives.
+
+A verb's module is imported when the verb runs, or is listed in a help. So that the help stays
+quick, these modules import what is heavy, msgspec and the client included, in their functions.
+"""
+
+from collections.abc import Callable
+from importlib import import_module
+
+
+class Verb:
+    """A function of a module in `mesh.cli`; its docstring is the help.
+
+    Args:
+        place: ``module:function``.
+        takes_numbers: whether `-5` is a value, and no option.
+    """
+
+    def __init__(self, place: str, takes_numbers: bool = False) -> None:
+        self._module, _, self._function = place.partition(":")
+        self.takes_numbers = takes_numbers
+
+    def load(self) -> Callable[..., None]:
+        """The function, for which its module is imported."""
+        module = import_module(f"mesh.cli.{self._module}")
+        function: Callable[..., None] = getattr(module, self._function)
+        return function
+
+    @property
+    def summary(self) -> str:
+        """The first paragraph of its help."""
+        return " ".join((self.load().__doc__ or "").partition("\n\n")[0].split())
+
+
+class Group:
+    """Verbs behind one word.
+
+    Args:
+        summary: what they are for.
+        sections: the verbs by their names, under the headings that the help has for them.
+    """
+
+    def __init__(self, summary: str, sections: "dict[str, dict[str, Verb | Group]]") -> None:
+        self.summary = summary
+        self.sections = sections
+        self.verbs = {name: each for verbs in sections.values() for name, each in verbs.items()}
+
+
+def _group(summary: str, verbs: dict[str, Verb | Group]) -> Group:
+    return Group(summary, {"Commands": verbs})
+
+
+_SCHEDULE = _group(
+    "Work that comes again: kept by the mesh, and never fired twice.",
+    {
+        "add": Verb("schedules:add"),
+        "ls": Verb("schedules:ls"),
+        "rm": Verb("schedules:rm"),
+    },
+)
+_ISSUER = _group(
+    "Who may sign credentials: every mesh may have several issuers.",
+    {
+        "add": Verb("credentials:add_issuer"),
+        "ls": Verb("credentials:list_issuers"),
+    },
+)
+_ELECTORS = _group(
+    "Who decides: a list that the root signs, and that changes through the log.",
+    {
+        "ls": Verb("electors:list_electors"),
+        "add": Verb("electors:add"),
+        "remove": Verb("electors:remove"),
+        "replace": Verb("electors:replace"),
+        "recover": Verb("electors:recover"),
+    },
+)
+_ROOT = _group(
+    "The key that everything in a mesh goes back to.",
+    {
+        "rotate": Verb("credentials:rotate"),
+    },
+)
+_STRONG = _group(
+    "A few keys and leases that a quorum of the electors settles before a verb returns.",
+    {
+        "get": Verb("strong:get"),
+        "set": Verb("strong:set_key", takes_numbers=True),
+        "delete": Verb("strong:delete"),
+        "transact": Verb("strong:transact"),
+        "lease": Verb("strong:lease"),
+        "held": Verb("strong:held"),
+        "renew": Verb("strong:renew"),
+        "release": Verb("strong:release"),
+    },
+)
+_BOARD = _group(
+    "The blackboard: one memory that all peers share, each on its own disk.",
+    {
+        "put": Verb("board:put", takes_numbers=True),
+        "get": Verb("board:get"),
+        "delete": Verb("board:delete"),
+        "ls": Verb("board:ls"),
+        "copy": Verb("board:copy"),
+        "export": Verb("board:export"),
+        "import": Verb("board:import_entries"),
+        "watch": Verb("board:watch"),
+        "increment": Verb("board:increment", takes_numbers=True),
+        "add": Verb("board:add", takes_numbers=True),
+        "remove": Verb("board:remove", takes_numbers=True),
+        "set": Verb("board:set_field", takes_numbers=True),
+        "unset": Verb("board:unset"),
+        "append": Verb("board:append", takes_numbers=True),
+        "deposit": Verb("board:deposit", takes_numbers=True),
+        "sense": Verb("board:sense"),
+        "sql": Verb("board:sql"),
+        "search": Verb("board:search"),
+        "events": Verb("board:events"),
+        "strong": _STRONG,
+    },
+)
+_BLOB = _group(
+    "Large values by their content: put here, got anywhere, to 64 MiB.",
+    {
+        "put": Verb("blobs:put"),
+        "get": Verb("blobs:get"),
+        "ls": Verb("blobs:ls"),
+        "rm": Verb("blobs:rm"),
+    },
+)
+_SIM = _group(
+    "Break it: the production core in virtual time, under faults that a seed draws.",
+    {
+        "list": Verb("sim:list_scenarios"),
+        "invariants": Verb("sim:list_invariants"),
+        "run": Verb("sim:run"),
+        "sweep": Verb("sim:sweep"),
+        "replay": Verb("sim_plans:replay"),
+        "shrink": Verb("sim_plans:shrink"),
+        "report": Verb("sim_plans:report"),
+        "experiment": Verb("sim:experiment"),
+    },
+)
+
+MESH = Group(
+    "A decentralised mesh of agents: no broker, no head node, no database server.",
+    {
+        "Peers on this machine": {
+            "up": Verb("local:up"),
+            "down": Verb("local:down"),
+            "peers": Verb("local:peers"),
+            "kill": Verb("local:kill"),
+            "pause": Verb("local:pause"),
+            "resume": Verb("local:resume"),
+            "reload": Verb("reload:reload"),
+            "drain": Verb("remove:drain"),
+            "remove": Verb("remove:remove"),
+        },
+        "Many hosts": {
+            "init": Verb("hosts:init"),
+            "invite": Verb("hosts:invite"),
+            "join": Verb("hosts:join"),
+            "serve": Verb("hosts:serve"),
+            "connect": Verb("hosts:connect"),
+            "revoke": Verb("credentials:revoke"),
+            "renew": Verb("credentials:renew"),
+            "issuer": _ISSUER,
+            "root": _ROOT,
+        },
+        "Work": {
+            "call": Verb("work:call"),
+            "submit": Verb("work:submit"),
+            "map": Verb("work:map_inputs"),
+            "tasks": Verb("tasks:tasks"),
+            "task": Verb("tasks:task"),
+            "cancel": Verb("tasks:cancel"),
+            "redrive": Verb("tasks:redrive"),
+            "why": Verb("tasks:why"),
+            "workflows": Verb("workflows:workflows"),
+            "send": Verb("workflows:send", takes_numbers=True),
+            "budget": Verb("budgets:budget"),
+            "schedule": _SCHEDULE,
+        },
+        "People": {
+            "questions": Verb("questions:questions"),
+            "answer": Verb("questions:answer", takes_numbers=True),
+            "mcp": Verb("mcp:mcp"),
+        },
+        "Decisions": {
+            "decide": Verb("decisions:decide"),
+            "verify": Verb("decisions:verify"),
+            "electors": _ELECTORS,
+        },
+        "Seeing": {
+            "ui": Verb("ui:ui"),
+            "top": Verb("top:top"),
+            "logs": Verb("logs:logs"),
+            "trace": Verb("trace:trace"),
+            "doctor": Verb("doctor.doctor:doctor"),
+            "metrics": Verb("metrics:metrics"),
+            "spans": Verb("metrics:spans"),
+        },
+        "Trying": {
+            "demo": Verb("demo:demo"),
+        },
+        "Shared memory": {
+            "board": _BOARD,
+            "blob": _BLOB,
+        },
+        "Breaking it": {
+            "sim": _SIM,
+        },
+    },
+)
+"""All of the command line."""
