@@ -9,7 +9,6 @@ import typer
 
 from mesh.cli.options import DirOption, JsonOption, duration_option
 from mesh.cli.output import FAILED, USAGE, fail, print_json, print_table, say
-from mesh.local.texts import parse_json, read_at_most
 
 if TYPE_CHECKING:
     from mesh.client import Client
@@ -54,6 +53,7 @@ def put(
 def _content(file: str) -> Any:
     """A file, or all that comes out of stdin or a pipe."""
     from mesh.local.blob_requests import BLOB_LIMIT
+    from mesh.local.texts import read_at_most
 
     path = Path(file)
     if file != "-" and path.is_file():
@@ -190,6 +190,7 @@ def _running(at: Path | None, peer: str) -> list[tuple[str, "Client"]]:
 
 def _ref(text: str) -> "BlobRef":
     from mesh.local.blob_requests import ref_of
+    from mesh.local.texts import parse_json
 
     try:
         given = ref_of(parse_json(text) if text.startswith("{") else text)

@@ -12,7 +12,6 @@ from mesh.cli.options import DirOption, JsonOption, duration_option
 from mesh.cli.output import FAILED, TIMED_OUT, USAGE, fail, print_json, print_value, say
 from mesh.cli.stories import apart, file_of, reason_of
 from mesh.cli.work import InputsArgument, SkillArgument
-from mesh.local.texts import read_at_most
 
 if TYPE_CHECKING:
     from mesh.local.deciding import Decision
@@ -117,6 +116,7 @@ def verify(
 
     Exit status 1 where it proves nothing; the reason says why.
     """
+    from mesh.local.texts import read_at_most
     from mesh.runtime.local_server.decisions import read_decision
     from protocols.identity import text_id
     from protocols.voting.certificate import CertificateRefused

@@ -4,7 +4,6 @@ import os
 import shutil
 import signal
 import sys
-import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
@@ -200,6 +199,8 @@ def _answer(question: dict[str, Any], yes: bool) -> str:
 @contextmanager
 def _running(agents: Mapping[str, Sequence[Path]]) -> Iterator[RunningMesh]:
     """A mesh of peers with these agent files, of which nothing is left afterwards."""
+    import tempfile
+
     from mesh.runtime.process import launcher
     from mesh.runtime.process.converging import wait_converged
 

@@ -8,8 +8,6 @@ from typing import Any
 
 import typer
 
-from mesh.local.texts import parse_json, read_at_most, shortened, text_of
-
 STDIN = "-"
 
 
@@ -19,6 +17,8 @@ def parse_inputs(words: list[str]) -> dict[str, Any]:
     Raises:
         typer.BadParameter: a word is neither, a key comes twice, or the JSON does not parse.
     """
+    from mesh.local.texts import parse_json, shortened
+
     inputs: dict[str, Any] = {}
     for word in words:
         key, equals, text = word.partition("=")
@@ -46,6 +46,8 @@ def json_given(text: str, option: str) -> Any:
     Raises:
         typer.BadParameter: it is none.
     """
+    from mesh.local.texts import parse_json
+
     try:
         return parse_json(text)
     except ValueError as error:
@@ -69,6 +71,8 @@ def text_from_stdin(argument: str) -> str:
     Raises:
         typer.BadParameter: it is no text, or too long.
     """
+    from mesh.local.texts import read_at_most, text_of
+
     try:
         text = text_of(read_at_most(sys.stdin.buffer))
     except ValueError as error:
@@ -101,6 +105,8 @@ def mistaken_texts(refusal: str, words: list[str]) -> str:
     Returns:
         A line for each that would do as JSON; "" where there is none.
     """
+    from mesh.local.texts import parse_json
+
     hints = ""
     for word in words:
         key, _, text = word.partition("=")

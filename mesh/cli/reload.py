@@ -3,13 +3,15 @@
 import contextlib
 import time
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import FAILED, NO_PEER, TIMED_OUT, USAGE, fail, print_json, say
-from mesh.local.discovery import PeerEntry
+
+if TYPE_CHECKING:
+    from mesh.local.discovery import PeerEntry
 
 MARGIN_S = 10.0
 LOOK_S = 0.5
@@ -58,7 +60,7 @@ def reload(
             fail(kept, FAILED)
 
 
-def _round(entries: list[PeerEntry], file: Path | None, as_json: bool) -> str:
+def _round(entries: list["PeerEntry"], file: Path | None, as_json: bool) -> str:
     """Replaces at one peer after the other; says why it ended early, or ""."""
     for entry in entries:
         rows = _reload(entry, file)
@@ -89,7 +91,7 @@ def _watch(folder: Any, names: list[str], file: Path | None, as_json: bool) -> N
     say("all peers have ended")
 
 
-def _files(entry: PeerEntry) -> list[Path]:
+def _files(entry: "PeerEntry") -> list[Path]:
     from mesh.agent.loading import split_target
 
     return [split_target(target)[0] for target in entry.agents]
@@ -118,7 +120,7 @@ def _stamps(files: list[Path]) -> dict[Path, tuple[int, int]]:
     return stamps
 
 
-def _reload(entry: PeerEntry, file: Path | None) -> list[dict[str, Any]]:
+def _reload(entry: "PeerEntry", file: Path | None) -> list[dict[str, Any]]:
     from mesh.local.ask import NoAnswer, QuestionRefused, ask
     from mesh.runtime.workers.replacing import REPLACE_S
 

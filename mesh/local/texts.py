@@ -10,7 +10,6 @@ import ast
 import codecs
 import json
 import re
-import tomllib
 import warnings
 from collections import Counter
 from typing import Any, BinaryIO
@@ -107,6 +106,8 @@ def parse_toml(data: bytes) -> dict[str, Any]:
     Raises:
         ValueError: it is none.
     """
+    import tomllib
+
     text = text_of(data)
     try:
         return tomllib.loads(text)

@@ -5,13 +5,13 @@ import sys
 import textwrap
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-import msgspec
-
-from mesh.cli.doctor.finding import Finding
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import FAILED, line_of, print_json
+
+if TYPE_CHECKING:
+    from mesh.cli.doctor.finding import Finding
 
 MARKS = {"ok": "ok", "warning": "warning", "problem": "PROBLEM"}
 COLOURS = {"warning": "\x1b[33m", "problem": "\x1b[31m"}
@@ -24,6 +24,8 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
 
     Works without a running mesh, and without any. Status 1 where there is a problem.
     """
+    import msgspec
+
     counts = dict.fromkeys(MARKS, 0)
     for finding in examine(at):
         counts[finding.level] += 1
@@ -38,7 +40,7 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
         raise SystemExit(FAILED)
 
 
-def examine(at: Path | None) -> Iterator[Finding]:
+def examine(at: Path | None) -> Iterator["Finding"]:
     """Everything that is looked at, in the order in which it is told.
 
     Raises:
@@ -48,6 +50,7 @@ def examine(at: Path | None) -> Iterator[Finding]:
     from mesh.cli.doctor import machine as machine_checks
     from mesh.cli.doctor import peers as peer_checks
     from mesh.cli.doctor import targets as target_checks
+    from mesh.cli.doctor.finding import Finding
     from mesh.local.discovery import find_folder
     from mesh.local.errors import NoPeer
     from mesh.storage.folder import MeshFolder
@@ -76,7 +79,7 @@ def _size_of(peers: list[Any]) -> int:
     return max([len(peers), *(len(peer.status.get("members", ())) + 1 for peer in peers)])
 
 
-def told(finding: Finding, columns: int) -> list[str]:
+def told(finding: "Finding", columns: int) -> list[str]:
     """A finding in lines no longer than the terminal is wide."""
     width = max(40, columns)
     first = f"{MARKS[finding.level]:{MARK_WIDTH}}  {finding.check}: {finding.subject}: "
