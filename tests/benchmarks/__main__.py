@@ -12,6 +12,7 @@ import msgspec
 from tests.benchmarks.figures import Figure
 
 BENCHMARKS = (
+    "command_line",
     "start_up",
     "small_starts",
     "one_task",
