@@ -12,6 +12,7 @@ from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, ParamSpec, Self, TypeVar, overload
 
+from mesh import local
 from mesh.client.async_waiting import (
     AsyncCarrier,
     as_they_end,
@@ -24,9 +25,6 @@ from mesh.client.mapping import WINDOW, MapWindow
 from mesh.client.outcome import Outcome, outcome_of, value_of
 from mesh.limits import BUDGETS_PREFIX, SCHEDULES_PREFIX
 from mesh.local.amounts import balance_of
-from mesh.local.async_blobs import AsyncBlobs
-from mesh.local.async_board import AsyncBoard
-from mesh.local.board_requests import BoardAsked
 from mesh.local.codec import encode_arguments
 from mesh.local.deciding import Decision, decision_of, wanted
 from mesh.local.errors import ConnectionLost, NoPeer, Refused
@@ -50,6 +48,7 @@ if TYPE_CHECKING:
 
     from mesh.agent.context import Context
     from mesh.agent.outcome import Result
+    from mesh.local.board_requests import BoardAsked
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -780,16 +779,16 @@ class AsyncCalls:
         return core.entry(order, 0, encode_inputs(inputs), self._options.key)
 
     @property
-    def board(self) -> AsyncBoard:
+    def board(self) -> "local.AsyncBoard":
         """The blackboard."""
-        return AsyncBoard(self._ask_board)
+        return local.AsyncBoard(self._ask_board)
 
     @property
-    def blobs(self) -> AsyncBlobs:
+    def blobs(self) -> "local.AsyncBlobs":
         """Large values by their content, to 64 MiB: put here, and got at any peer."""
-        return AsyncBlobs(self._ask_board)
+        return local.AsyncBlobs(self._ask_board)
 
-    async def _ask_board(self, asked: BoardAsked) -> Any:
+    async def _ask_board(self, asked: "BoardAsked") -> Any:
         ask = Ask(request=0, verb=asked.verb, arguments=encode_arguments(asked.arguments))
         until = self._core.clock() + BUSY_S
         while True:

@@ -13,6 +13,7 @@ from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, ParamSpec, Self, TypeVar, overload
 
+from mesh import local
 from mesh.client.core import Awaited, ClientCore, ClientTask, Question, Relay
 from mesh.client.mapping import WINDOW, MapWindow
 from mesh.client.outcome import Outcome, outcome_of, value_of
@@ -25,9 +26,6 @@ from mesh.client.waiting import (
 )
 from mesh.limits import BUDGETS_PREFIX, SCHEDULES_PREFIX
 from mesh.local.amounts import balance_of
-from mesh.local.blobs import Blobs
-from mesh.local.board import Board
-from mesh.local.board_requests import BoardAsked
 from mesh.local.codec import encode_arguments
 from mesh.local.deciding import Decision, decision_of, wanted
 from mesh.local.errors import ConnectionLost, NoPeer, Refused
@@ -51,6 +49,7 @@ if TYPE_CHECKING:
 
     from mesh.agent.context import Context
     from mesh.agent.outcome import Result
+    from mesh.local.board_requests import BoardAsked
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -772,16 +771,16 @@ class Calls:
         return core.entry(order, 0, encode_inputs(inputs), self._options.key)
 
     @property
-    def board(self) -> Board:
+    def board(self) -> "local.Board":
         """The blackboard."""
-        return Board(self._ask_board)
+        return local.Board(self._ask_board)
 
     @property
-    def blobs(self) -> Blobs:
+    def blobs(self) -> "local.Blobs":
         """Large values by their content, to 64 MiB: put here, and got at any peer."""
-        return Blobs(self._ask_board)
+        return local.Blobs(self._ask_board)
 
-    def _ask_board(self, asked: BoardAsked) -> Any:
+    def _ask_board(self, asked: "BoardAsked") -> Any:
         ask = Ask(request=0, verb=asked.verb, arguments=encode_arguments(asked.arguments))
         until = self._core.clock() + BUSY_S
         while True:

@@ -2,3 +2,29 @@
 
 See docs/reference/local-protocol.md.
 """
+
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from mesh.local.async_blobs import AsyncBlobs as AsyncBlobs
+    from mesh.local.async_board import AsyncBoard as AsyncBoard
+    from mesh.local.blobs import Blobs as Blobs
+    from mesh.local.board import Board as Board
+
+_HOMES = {
+    "AsyncBlobs": "mesh.local.async_blobs",
+    "AsyncBoard": "mesh.local.async_board",
+    "Blobs": "mesh.local.blobs",
+    "Board": "mesh.local.board",
+}
+"""What most clients never use; by these names, hints can say it before it is loaded."""
+
+
+def __getattr__(name: str) -> Any:
+    """Loads a name from its home."""
+    if name not in _HOMES:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    value = getattr(import_module(_HOMES[name]), name)
+    globals()[name] = value
+    return value
