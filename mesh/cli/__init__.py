@@ -9,15 +9,18 @@ import functools
 import gc
 import io
 import sys
-from collections.abc import Callable
+
+FIRST_COLLECTION = 100_000
+"""After so many objects garbage is first looked for; a short verb makes fewer."""
 
 
 def main() -> None:
     """Runs the verb on the command line."""
-    command = _command_line()
+    _spare_collections()
 
     import typer
 
+    from mesh.cli.commands import command_line
     from mesh.cli.output import FAILED, NO_PEER, TIMED_OUT, USAGE, fail
 
     for stream in (sys.stdout, sys.stderr):
@@ -25,7 +28,7 @@ def main() -> None:
             # Under a locale without them, other letters would end the verb with a traceback.
             stream.reconfigure(encoding="utf-8", errors="backslashreplace")
     try:
-        status = command(standalone_mode=False)
+        status = command_line()(standalone_mode=False)
     except typer.Abort:
         raise SystemExit(FAILED) from None
     except typer.Exit as end:
@@ -65,21 +68,21 @@ def main() -> None:
 
 
 @functools.cache
-def _command_line() -> Callable[..., int | None]:
-    """Loads typer, once in a process, and keeps the collector from what is there to stay.
+def _spare_collections() -> None:
+    """Keeps the collector from searching modules for garbage; once in a process.
 
-    Modules are no garbage. Searching them for some, while they are imported and again when the
-    interpreter ends, would take much of a short verb's time.
+    It would do so while they are imported, and again when the interpreter ends: much of a short
+    verb's time. Only the first collection is put off, so a verb that stays collects as ever.
     """
-    gc.disable()
-    try:
-        from mesh.cli.commands import command_line
+    usual = gc.get_threshold()
 
-        return command_line()
-    finally:
-        gc.freeze()
-        gc.enable()
-        atexit.register(gc.freeze)
+    def as_usual(*_: object) -> None:
+        if gc.get_threshold()[0] == FIRST_COLLECTION:
+            gc.set_threshold(*usual)
+
+    gc.set_threshold(FIRST_COLLECTION)
+    gc.callbacks.append(as_usual)
+    atexit.register(gc.freeze)
 
 
 def _show_refusal(error: object) -> None:

@@ -63,7 +63,7 @@ def test_a_call_loads_nothing_heavy_and_no_other_verb(tmp_path):
 
 def test_a_client_loads_nothing_heavy():
     _, _, loaded = python("import sys; from mesh import Client; print('\\nloaded:', *sys.modules)")
-    assert loaded & {*HEAVY, "subprocess", "typer"} == set()
+    assert loaded & {*HEAVY, "subprocess", "typer", "mesh.local.board_requests"} == set()
 
 
 def helps(command, parent=None):
@@ -104,3 +104,17 @@ def test_a_mistyped_verb_is_wrong_usage():
     status, said, _ = mesh("cal")
     assert status == 2
     assert "No such command 'cal'" in said
+
+
+def test_a_verb_that_stays_collects_garbage_as_ever():
+    program = """\
+import contextlib, gc
+from mesh.cli import FIRST_COLLECTION, main
+usual = gc.get_threshold()
+with contextlib.suppress(SystemExit):
+    main()
+kept = [[] for _ in range(2 * FIRST_COLLECTION)]
+assert gc.isenabled() and gc.get_threshold() == usual
+print("\\nloaded:")
+"""
+    assert python(program, "--help")[0] == 0
