@@ -12,6 +12,7 @@ A span's id is a hash of what it is of, so that whoever has to do with a task na
 ids without a word between them.
 """
 
+import functools
 import hashlib
 import re
 
@@ -35,7 +36,12 @@ _ENTRY = re.compile(r"([a-z0-9][a-z0-9_*/@-]{0,255})=[ -+\--<>-~]{0,255}[!-+\--<
 
 def continued(text: str) -> str:
     """A trace context that somebody passed on, as version 00 says it; "" where it is none."""
-    text = text.strip(" \t")
+    return _continued(text.strip(" \t")[: _LENGTH + 1]) if text else ""
+
+
+@functools.lru_cache(maxsize=64)
+def _continued(text: str) -> str:
+    """Remembered: that of a task is read again at each turn of its way."""
     found = _FORM.fullmatch(text)
     if found is None or (found[1] == "00" and len(text) != _LENGTH):
         return ""

@@ -170,6 +170,16 @@ def load_agents(target: str, *, own_process: bool = True) -> list[Agent]:
     return unique
 
 
+def names_beside(target: str) -> set[str]:
+    """What may be imported from the folder that comes first for a target."""
+    file = split_target(target)[0].resolve()
+    folder = _root_of(target, file) or file.parent
+    try:
+        return {name.partition(".")[0] for name in os.listdir(folder)}
+    except OSError:
+        return set()  # importing it says what is wrong
+
+
 def _root_of(target: str, file: Path) -> Path | None:
     """The folder that a file's package is imported from; None where it is a script."""
     said = _said_root(target)

@@ -9,7 +9,6 @@ It is written for anyio, so that handlers may want asyncio or trio. A coroutine 
 does not tell which, so all agents of one file say so, and share a loop.
 """
 
-import argparse
 import contextlib
 import importlib.util
 import os
@@ -37,7 +36,7 @@ from mesh.agent.outcome import Cancelled
 from mesh.agent.parking import Parking
 from mesh.agent.threads import ThreadRunner
 from mesh.agent.vault import vault
-from mesh.local.codec import ProtocolError, for_local
+from mesh.local.codec import RECEIVE_BYTES, ProtocolError, for_local
 from mesh.local.messages import (
     Accepted,
     Answer,
@@ -66,7 +65,6 @@ EXIT_BAD_AGENT = 3
 """An agent file cannot be used; starting the worker again cannot help."""
 EXIT_REFUSED = 4
 """The peer would not have this worker."""
-RECEIVE_BYTES = 1 << 18
 
 
 class Worker:
@@ -434,35 +432,42 @@ def _check_interpreter(agent: Agent, target: str, chosen: str) -> None:
 
 def main() -> None:
     """The command line of a worker."""
+    import argparse
+
     parser = argparse.ArgumentParser(prog="python -m mesh.agent.worker", description=__doc__)
     parser.add_argument("--socket", required=True, help="the local socket of the peer")
     parser.add_argument("--parent", type=int, default=0, help="end with this process")
     parser.add_argument("--chosen", default="", help="the interpreter that was chosen for it")
     parser.add_argument("targets", nargs="+", metavar="FILE[:NAME]")
     options = parser.parse_args()
+    serve(options.socket, options.targets, options.parent, options.chosen)
+
+
+def serve(at: str, targets: list[str], parent: int = 0, chosen: str = "") -> None:
+    """Makes this process the worker of the peer at a socket; arguments as on the command line."""
     process.clean_output()
     # Else any handler's error may be Ctrl-C, and Ctrl-C any handler's error.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    if options.parent:
-        process.die_with(options.parent)
+    if parent:
+        process.die_with(parent)
         process.offer_itself_first()
     try:
-        _choose_interpreter(options.targets, options.chosen)
-        agents, loop = _load(options.targets, options.chosen)
+        _choose_interpreter(targets, chosen)
+        agents, loop = _load(targets, chosen)
     except BadAgentFile as error:
         print(f"mesh worker: {error}", file=sys.stderr)
         process.leave(EXIT_BAD_AGENT)
     except Exception:  # noqa: BLE001  # a user's file may raise anything
-        print(f"mesh worker: cannot load {' '.join(options.targets)}:", file=sys.stderr)
+        print(f"mesh worker: cannot load {' '.join(targets)}:", file=sys.stderr)
         traceback.print_exc()
         process.leave(EXIT_BAD_AGENT)
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        sock.connect(options.socket)
+        sock.connect(at)
     except OSError as error:
-        print(f"mesh worker: no peer at {options.socket}: {error}", file=sys.stderr)
+        print(f"mesh worker: no peer at {at}: {error}", file=sys.stderr)
         process.leave(1)
-    Worker(sock, agents, loop, may_inline=not options.chosen).run()
+    Worker(sock, agents, loop, may_inline=not chosen).run()
 
 
 if __name__ == "__main__":

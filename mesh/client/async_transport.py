@@ -23,7 +23,7 @@ from mesh.client import forks, homes
 from mesh.client import transport as limits
 from mesh.client.core import Awaited, ClientCore
 from mesh.client.homes import Addresses, Homes, Introduction, pause_of, summary, tries
-from mesh.local.codec import ProtocolError
+from mesh.local.codec import RECEIVE_BYTES, ProtocolError
 from mesh.local.connecting import AGAIN_S, is_connected, open_socket
 from mesh.local.errors import ConnectionLost, NoPeer, Refused
 from mesh.local.messages import Welcome
@@ -360,7 +360,7 @@ async def _received(sock: socket.socket) -> bytes:
     while True:
         await anyio.wait_readable(sock)
         with contextlib.suppress(BlockingIOError):
-            return sock.recv(limits.RECEIVE_BYTES)
+            return sock.recv(RECEIVE_BYTES)
 
 
 def _running_loop() -> object:

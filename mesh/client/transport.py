@@ -32,7 +32,7 @@ from mesh.client.homes import (
     summary,
     tries,
 )
-from mesh.local.codec import ProtocolError, Unpacker, for_local
+from mesh.local.codec import RECEIVE_BYTES, ProtocolError, Unpacker, for_local
 from mesh.local.connecting import connected
 from mesh.local.errors import ConnectionLost, MeshError, NoPeer
 from mesh.local.messages import FromPeer, Welcome
@@ -41,7 +41,6 @@ PING_S = 1.0
 FAIL_OVER_S = 10.0
 """How long all peers may be unreachable before a wait gives up."""
 PAUSE_S = 0.1
-RECEIVE_BYTES = 1 << 18
 SHORTEST_WAIT_S = 0.001
 
 

@@ -17,6 +17,8 @@ Invariants:
 
 from collections import deque
 
+import msgspec
+
 from mesh.core.records import StepRecord, encode_entries
 from protocols.effects import Effect, Persist
 
@@ -29,6 +31,7 @@ class Gate:
 
     Attributes:
         touched: the machines that take part in this step, in the order in which they came.
+        must_sync: whether a record waits to be written that a power cut must not undo.
     """
 
     def __init__(self) -> None:
@@ -36,10 +39,12 @@ class Gate:
         self._durable = 0
         self._newest: dict[str, int] = {}
         self._pending: list[StepRecord] = []
+        self.must_sync = False
         self._held: deque[tuple[int, Effect]] = deque()
         self._ready: list[Effect] = []
         # The step being made.
-        self._entries: list[tuple[str, Persist]] = []
+        self._entries: list[tuple[str, msgspec.Struct]] = []
+        self._syncs = False
         self._effects: list[Effect] = []
         self._owners: list[str] = []
         """Whose record each of the effects waits for."""
@@ -49,11 +54,6 @@ class Gate:
     def has_pending_records(self) -> bool:
         """Whether records wait to be written or to be reported as durable."""
         return self._durable < self._next_number - 1
-
-    @property
-    def must_sync(self) -> bool:
-        """Whether a record waits to be written that a power cut must not undo."""
-        return any(record.sync for record in self._pending)
 
     def add(self, machine: str, effect: Effect, prompt: bool) -> None:
         """Takes one effect of the step that is to leave."""
@@ -70,7 +70,8 @@ class Gate:
 
     def persist(self, machine: str, effect: Persist) -> None:
         """Takes a part of the step's record."""
-        self._entries.append((machine, effect))
+        self._entries.append((machine, effect.record))
+        self._syncs = self._syncs or effect.sync
 
     def end_step(self) -> None:
         """Closes the step: at most one record, and its effects released or held.
@@ -81,9 +82,9 @@ class Gate:
         if self._entries:
             number = self._next_number
             self._next_number += 1
-            data = encode_entries((machine, p.record) for machine, p in self._entries)
-            sync = any(persist.sync for _, persist in self._entries)
-            self._pending.append(StepRecord(number, data, sync))
+            self._pending.append(StepRecord(number, encode_entries(self._entries), self._syncs))
+            self.must_sync = self.must_sync or self._syncs
+            self._syncs = False
             for machine in self.touched:
                 self._newest[machine] = number
             self._entries.clear()
@@ -117,6 +118,7 @@ class Gate:
             return ()
         records = tuple(self._pending)
         self._pending.clear()
+        self.must_sync = False
         return records
 
     def recorded(self, number: int) -> None:

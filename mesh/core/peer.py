@@ -44,6 +44,7 @@ from mesh.core.routing import (
     INTERNAL,
     MACHINE_OF,
     RECORD_KINDS,
+    ROUTED,
     TASKS,
     Routed,
     route,
@@ -360,7 +361,8 @@ class PeerCore:
                 event = effect.event
                 if type(event) in OBSERVED:
                     self._observe(event)
-                self._enqueue(route(event))
+                if type(event) in ROUTED:
+                    self._enqueue(route(event))
                 if type(event) not in INTERNAL:
                     add(name, effect, False)
             elif type(effect) is Persist:

@@ -51,7 +51,7 @@ _decoder = msgspec.msgpack.Decoder(tuple[MachineRecord, ...])
 
 def encode_entries(entries: Iterable[tuple[str, msgspec.Struct]]) -> bytes:
     """One record of what machines persisted in one step, in order."""
-    return encode([(machine, record) for machine, record in entries])
+    return encode(list(entries))
 
 
 def decode_entries(data: bytes) -> tuple[MachineRecord, ...]:

@@ -183,6 +183,10 @@ ROUTES: dict[type[msgspec.Struct], Callable[[Any], list[Routed]]] = {
 }
 
 
+ROUTED = frozenset((*TAKERS, *ROUTES))
+"""Events that some machine takes."""
+
+
 def route(event: msgspec.Struct) -> list[Routed]:
     """What follows for which machines from an event of one of them."""
     kind = type(event)

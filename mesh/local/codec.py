@@ -11,6 +11,9 @@ from mesh.local.messages import MESSAGE_LIMIT, Ask, FromLocal, FromPeer, LocalMe
 from mesh.local.messages import Refused as RefusedMessage
 
 LENGTH_BYTES = 4
+RECEIVE_BYTES = 96 * 1024
+"""Asked of a socket at once. From 128 KiB on the C library maps memory anew for each read, which
+takes three system calls more than the read itself."""
 ARGUMENTS_DEPTH = 8
 """Levels of the arguments of a question, beside those of a value in them."""
 TOO_DEEP = f"a value nested deeper than {DEPTH_LIMIT}"

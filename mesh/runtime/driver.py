@@ -18,6 +18,7 @@ If the journal fails, nothing that waited for it ever leaves: `run` ends with
 journal's watchdog calls `end_hung_process` from its own.
 """
 
+import contextlib
 import math
 import os
 import sqlite3
@@ -138,6 +139,23 @@ class Host(Protocol):
         """A peer broke a protocol."""
 
 
+class Batch(Protocol):
+    """What hosts say inside ``with`` leaves at its end. Who else opens it, flushes the driver."""
+
+    depth: int
+    """How many ``with`` are open."""
+
+    def __enter__(self) -> None:
+        """Begins to gather."""
+
+    def __exit__(self, *error: object) -> None:
+        """Sends, where it is the outermost."""
+
+
+class _NoBatch(contextlib.nullcontext[None]):
+    depth = 0
+
+
 class Alarm:
     """Wakes one task at an instant that can be moved without waking it.
 
@@ -184,6 +202,7 @@ class Driver:
         self._clock = clock
         self._hosts: list[Host] = []
         self._transmit: Callable[[bytes, tuple[bytes, ...]], None] | None = None
+        self._batch: Batch | _NoBatch = _NoBatch()
         self._dirty = True
         self._flushing = False
         self._failure: JournalFailed | None = None
@@ -196,6 +215,10 @@ class Driver:
     def carry_with(self, transmit: Callable[[bytes, tuple[bytes, ...]], None]) -> None:
         """Names what carries messages to peers; without it they are dropped."""
         self._transmit = transmit
+
+    def answer_in(self, batch: Batch) -> None:
+        """What hosts say to clients and workers during a flush leaves at its end."""
+        self._batch = batch
 
     def submit(self, command: msgspec.Struct) -> None:
         """Takes a local command; what it causes leaves with the next flush.
@@ -223,18 +246,19 @@ class Driver:
         if self._flushing:
             return
         self._refuse_after_failure()
-        self._flushing = True
-        try:
-            for _ in range(ROUNDS_PER_FLUSH):
-                if not self._dirty:
-                    break
-                self._dirty = False
-                if self._core.must_sync:
-                    self._release()  # what waits for no record need not wait for the disk either
-                self._write()
-                self._release()
-        finally:
-            self._flushing = False
+        with self._batch:
+            self._flushing = True
+            try:
+                for _ in range(ROUNDS_PER_FLUSH):
+                    if not self._dirty:
+                        break
+                    self._dirty = False
+                    if self._core.must_sync:
+                        self._release()  # what waits for no record need not wait for the disk
+                    self._write()
+                    self._release()
+            finally:
+                self._flushing = False
         self._set_alarm()
 
     async def run(self) -> None:
@@ -250,7 +274,7 @@ class Driver:
 
     def _mark(self) -> None:
         self._dirty = True
-        if not self._flushing:
+        if not self._flushing and not self._batch.depth:
             self._alarm.set(0)  # whoever submits may flush itself, which sets it anew
 
     def _set_alarm(self) -> None:
@@ -287,19 +311,18 @@ class Driver:
             self._carry_out(outward)
 
     def _carry_out(self, outward: Outward) -> None:
-        match outward:
-            case Transmit():
-                if self._transmit is not None:
-                    self._transmit(outward.to, outward.messages)
-            case Notify():
-                for host in self._hosts:
-                    host.notify(outward.event)
-            case Execute():
-                for host in self._hosts:
-                    host.execute(outward.job)
-            case Accuse():
-                for host in self._hosts:
-                    host.accuse(outward)
+        # By type, not by `match`, which takes longer.
+        if type(outward) is Notify:
+            for host in self._hosts:
+                host.notify(outward.event)
+        elif type(outward) is Execute:
+            for host in self._hosts:
+                host.execute(outward.job)
+        elif type(outward) is Accuse:
+            for host in self._hosts:
+                host.accuse(outward)
+        elif type(outward) is Transmit and self._transmit is not None:
+            self._transmit(outward.to, outward.messages)
 
     def _refuse_after_failure(self) -> None:
         if self._failure is not None:

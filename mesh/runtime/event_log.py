@@ -277,10 +277,11 @@ class EventLog:
         """Appends an event of the core soon, with the time that it is now; answers are none."""
         if type(event) in ANSWERS:
             return
+        if not self._noted:
+            self._has_noted.set()
         self._noted.append((self._wall_ns(), event))
         if len(self._noted) >= NOTED_LIMIT:
             self.write_noted()
-        self._has_noted.set()
 
     async def run(self) -> None:
         """Writes what was noted until cancelled."""

@@ -17,11 +17,11 @@ from typing import Any, Protocol
 from urllib.parse import urlsplit
 
 import msgspec
-import structlog
 import trio
 
 from mesh.local.json_values import json_bytes
 from mesh.runtime.driver import CommandSink
+from mesh.runtime.log import get_logger
 from protocols.errors import ConfigurationError
 from protocols.signals import CustodianKnown
 from protocols.tasks.commands import QuestionsTold
@@ -163,6 +163,8 @@ class Questions(Protocol):
 class Teller:
     """Tells one target of each new question of one peer."""
 
+    hears = (QuestionOpened, CustodianKnown)
+
     def __init__(
         self,
         tell: Tell | None,
@@ -185,7 +187,7 @@ class Teller:
         self._driver = driver
         self._shown = shown
         self._show = show
-        self._log = structlog.get_logger("mesh.telling")
+        self._log = get_logger("mesh.telling")
         self._news = trio.Event()
         self._pauses: dict[str, tuple[float, float]] = {}
         """When to try again, and how long that pause is, of questions that were not told."""

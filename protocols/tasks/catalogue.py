@@ -209,13 +209,15 @@ class Catalogue:
 
         Those that can work somewhere now come before those that can nowhere.
         """
+        versions = [version for name, version in self._hosts if name == skill]
+        if len(versions) == 1 and not peer and not requires and self._hosts[skill, versions[0]]:
+            return versions[0]
         found: list[tuple[bool, Order, str]] = []
-        for (name, version), hosts in self._hosts.items():
-            if name != skill:
-                continue
+        for version in versions:
+            hosts = self._hosts[skill, version]
             fit = [p for p in hosts if peer in (b"", p) and not self.lacks(p, requires)]
             if fit:
-                sick = self._sick.get((name, version), {})
+                sick = self._sick.get((skill, version), {})
                 is_well = any(each not in sick for each in fit)
                 found.append((is_well, version_order(version), version))
         return max(found)[2] if found else None

@@ -194,7 +194,7 @@ class Keeping:
 
     def deadline(self) -> int:
         """When `wake` is wanted."""
-        return min((due for _, due in self._parked.values()), default=NEVER)
+        return min(due for _, due in self._parked.values()) if self._parked else NEVER
 
     # Keeping.
 

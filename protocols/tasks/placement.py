@@ -129,7 +129,7 @@ class Pools:
             return LeastLoadedPool(
                 key, target_us, breakers, self._catalogue, self._rng, self._listeners
             )
-        return Pool(key, target_us, breakers)
+        return Pool(key, target_us, breakers, self._me)
 
     def spread(self) -> list[Pool]:
         """Pools with work that no auction places: who can take it may have changed."""

@@ -233,8 +233,9 @@ class Reaching:
 
     def deadline(self) -> int:
         """When `wake` is wanted."""
-        dues = (min(wish.due, wish.gifts_due, wish.again_at) for wish in self._wishes.values())
-        return min(dues, default=NEVER)
+        if not self._wishes:
+            return NEVER
+        return min(min(wish.due, wish.gifts_due, wish.again_at) for wish in self._wishes.values())
 
     def _give_up(self, number: int, now: int) -> None:
         """Time is up for those that did not answer."""

@@ -130,6 +130,7 @@ class Slots:
         "claimed_us",
         "count",
         "heard_at",
+        "is_home",
         "lot",
         "observed_at",
         "owed",
@@ -147,6 +148,7 @@ class Slots:
         self.breaker = pool.breaker_of(peer)
         self.lot = lot
         self.peer = peer
+        self.is_home = peer == pool.home
         self.count = 0
         self.owed = 0
         self.claimed_us = claimed_us
@@ -176,6 +178,10 @@ class Slots:
         """How long a task would last here: measured, else claimed; 0 where unknown."""
         return self.pace.expected_us(weight_us) or float(self.claimed_us)
 
+    def answer_us(self) -> float:
+        """How long until the result of a task would be back from here."""
+        return self.expected_us(0) + (0.0 if self.is_home else self.pace.round_trip_us)
+
     def grow(self, target_us: int) -> None:
         """Results came: the window may double, up to what the pace allows."""
         self.window = min(max(self.window * 2, 2), self.pace.window(target_us, FAR), BATCH_LIMIT)
@@ -184,8 +190,10 @@ class Slots:
 class Pool:
     """One skill's queue, slots and demand."""
 
-    def __init__(self, key: Key, target_us: int, breakers: Breakers) -> None:
+    def __init__(self, key: Key, target_us: int, breakers: Breakers, home: bytes = b"") -> None:
         self.key = key
+        self.home = home
+        """The peer that this is at: the way to its own slots takes no time."""
         self.skill, self.version, self.to, self.requires, self.placing = key
         self.queue = Queue()
         self.slots: dict[tuple[str, bytes], Slots] = {}
@@ -295,14 +303,14 @@ class Pool:
     # Binding.
 
     def fill(self, now: int) -> Iterator[tuple[Slots, list[Task]]]:
-        """Yields tasks for slots, fastest first; the caller binds them before going on."""
+        """Yields tasks for slots, soonest back first; the caller binds them before going on."""
         self.again_at = NEVER
         self.avoiding = 0
         if not len(self.queue) or not self.free:
             return
         ready = list(self.free)
         if len(ready) > 1:
-            ready.sort(key=lambda slots: slots.expected_us(0))
+            ready.sort(key=Slots.answer_us)
         for slots in ready:
             if not len(self.queue):
                 return

@@ -318,7 +318,7 @@ class Submissions:
     @property
     def due(self) -> int:
         """When those that wait for a spec are to be looked at."""
-        return min((due for _, due in self._parked.values()), default=NEVER)
+        return min(due for _, due in self._parked.values()) if self._parked else NEVER
 
     # Dead letters.
 
@@ -564,23 +564,23 @@ class Checks:
         raise _refused(index, "MissingLabel", f"{what}; `mesh peers` shows who has which")
 
     def _check_fields(self, index: int, spec: TaskSpec) -> None:
-        limits = (
-            (spec.space, NAME_LIMIT), (spec.principal, NAME_LIMIT), (spec.submitter, NAME_LIMIT),
-            (spec.parent, TRACE_LIMIT), (spec.traceparent, TRACE_LIMIT),
-            (spec.tracestate, TRACESTATE_LIMIT),
-        )  # fmt: skip
         numbers = (spec.timeout_ms, spec.deadline_ms, spec.depth, spec.budget, abs(spec.priority))
-        if any(len(text) > limit for text, limit in limits):
+        if (
+            max(len(spec.space), len(spec.principal), len(spec.submitter)) > NAME_LIMIT
+            or max(len(spec.parent), len(spec.traceparent)) > TRACE_LIMIT
+            or len(spec.tracestate) > TRACESTATE_LIMIT
+        ):
             raise _refused(index, "TooLarge", "a name or trace id is too long")
-        if any(not 0 <= number <= NUMBER_LIMIT for number in numbers):
+        if min(numbers) < 0 or max(numbers) > NUMBER_LIMIT:
             raise _refused(index, "InvalidInput", "a duration or number is out of range")
         if spec.exclusive is not None and len(spec.exclusive.encode()) > EXCLUSIVE_LIMIT:
             text = f"the key of an exclusive task is over {EXCLUSIVE_LIMIT} bytes"
             raise _refused(index, "TooLarge", text)
         if spec.backoff and fault_of_backoff(spec.backoff):
             raise _refused(index, "InvalidInput", fault_of_backoff(spec.backoff))
-        if len(spec.requires) > REQUIRES_LIMIT or any(
-            not 0 < len(label) <= LABEL_LIMIT for label in spec.requires
+        if spec.requires and (
+            len(spec.requires) > REQUIRES_LIMIT
+            or any(not 0 < len(label) <= LABEL_LIMIT for label in spec.requires)
         ):
             raise _refused(
                 index, "TooLarge",

@@ -64,6 +64,8 @@ from protocols.wire import BULK_LIMIT, Codec
 
 BLANK_NS = 20 * SECOND_NS
 """So long after its start a peer acknowledges no result that it knows not."""
+FOR_THE_WORKER = frozenset((messages.Assign, messages.ResultsAck))
+"""Messages that every task has, and that no custodian takes part in."""
 _codec = Codec(FOR_CUSTODIANS | FROM_CUSTODIANS)
 
 
@@ -126,6 +128,8 @@ class Tasks:
         Raises:
             Refused: the command is refused, and nothing has changed.
         """
+        if type(command) is commands.JobsEnded:
+            return self._on_jobs_ended(command, now)
         handler = self._COMMANDS.get(type(command))
         if handler is None:
             raise Refused("UnknownCommand", f"tasks do not know {type(command).__name__}")
@@ -150,6 +154,8 @@ class Tasks:
                     return ()
                 message = about
             handler(self, link, message, now)
+            if kind in FOR_THE_WORKER:
+                return self._end_workers_step(now)
         return self._end_step(now)
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
@@ -440,10 +446,12 @@ class Tasks:
         for task in self._worker.cancel(link, message):
             self._custodian.cancel_children(task, "its parent was cancelled")
 
-    def _on_jobs_ended(self, command: commands.JobsEnded, now: Now) -> None:
-        for task in self._worker.ended(command):
+    def _on_jobs_ended(self, command: commands.JobsEnded, now: Now) -> tuple[Effect, ...]:
+        stopped = self._worker.ended(command)
+        for task in stopped:
             if not self._worker.runs(task):
                 self._custodian.cancel_children(task, "its parent was stopped")
+        return self._end_step(now) if stopped else self._end_workers_step(now)
 
     def _on_described(self, link: bytes, message: messages.SkillDescribed, now: Now) -> None:
         if self._catalogue.described(link, message):
@@ -504,11 +512,14 @@ class Tasks:
         return not self._worker.is_draining or (parent != "" and self._worker.runs(parent))
 
     def _end_step(self, now: Now) -> tuple[Effect, ...]:
-        self._stepped_at = now.monotonic_ns
         if self._cache.has_touched:
             self._cache.has_touched = False
             self._shards.all()
-        kept = self._shards.end_step(now)
+        return self._end_workers_step(now, self._shards.end_step(now))
+
+    def _end_workers_step(self, now: Now, kept: tuple[Effect, ...] = ()) -> tuple[Effect, ...]:
+        """Closes a step; `kept` is what custodians say, where they took part in it."""
+        self._stepped_at = now.monotonic_ns
         self._worker.end_step(now)
         self._claiming.look(now.monotonic_ns)
         own = self._outbox.take()
@@ -529,7 +540,6 @@ class Tasks:
         commands.SubmitTasks: _on_submit,
         commands.KeepStep: _on_keep,
         commands.RecallSteps: _on_recall,
-        commands.JobsEnded: _on_jobs_ended,
         commands.JobParked: lambda self, command, now: self._worker.parked(command),
         commands.JobProgress: lambda self, command, now: self._worker.progress(command),
         SlotsWon: _on_slots_held,

@@ -20,6 +20,8 @@ Row = tuple[Any, ...]
 class AllTasks:
     """Asks all peers for their tasks, with the attempts at them."""
 
+    hears = (TasksListed,)
+
     def __init__(
         self, driver: CommandSink, name_of: Callable[[bytes], str], waits: Waits | None = None
     ) -> None:

@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import msgspec
-import structlog
 
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
@@ -21,6 +20,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.decisions import described
 from mesh.runtime.local_server.views import Views
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
+from mesh.runtime.log import get_logger
 from mesh.storage.electorate import load_electorate
 from mesh.storage.folder import MeshFolder
 from protocols.errors import Refused
@@ -112,6 +112,8 @@ class _Waiting:
 class BallotService:
     """Has voters' questions answered by this peer's agents, and clients' by ballots."""
 
+    hears = (TasksAccepted, SubmissionRefused, TasksSettled, BallotDecided, BallotEnded, AnswerCast)
+
     def __init__(
         self, core: PeerCore, driver: CommandSink, views: Views, waits: Waits | None = None
     ) -> None:
@@ -123,7 +125,7 @@ class BallotService:
         self._read = core.voting.read
         self._input_fault = core.tasks.input_fault
         self._views = views
-        self._log = structlog.get_logger("mesh.ballots")
+        self._log = get_logger("mesh.ballots")
         self._number = 0
         self._asked: dict[int, AskVoter] = {}
         self._early: list[AskVoter] = []

@@ -162,6 +162,8 @@ class _Fetching:
 class BlobService:
     """Answers what clients and handlers ask of blobs, and does the core's work on their files."""
 
+    hears = (events.BlobKept, events.BlobFetched, events.BlobNotFetched)
+
     def __init__(
         self,
         core: PeerCore,

@@ -120,6 +120,8 @@ class _Waiting:
 class BoardService:
     """Answers what clients and handlers ask of the blackboard."""
 
+    hears = (BoardWritten, EntriesChanged, *StrongService.hears)
+
     def __init__(
         self,
         board: Board,

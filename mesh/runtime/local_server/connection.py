@@ -11,14 +11,15 @@ from typing import Protocol
 
 import trio
 
-from mesh.local.codec import ProtocolError, pack
+from mesh.local.codec import RECEIVE_BYTES, ProtocolError, pack
 from mesh.local.messages import EventSeen, LocalMessage, Refused
 from mesh.runtime.local_server.unix_socket import user_behind
 
-RECEIVE_BYTES = 1 << 18
 OUTGOING_LIMIT = 64 * 1024 * 1024
 """Unsent bytes at which a connection is closed."""
 CAUGHT_UP_BYTES = 1024 * 1024
+LINGER_S = 0.005
+"""How long a message that nobody waits for may wait for the next one."""
 
 
 class Link(Protocol):
@@ -62,29 +63,64 @@ class InsideLink:
 
 
 class Flusher:
-    """Sends what all connections gathered in a turn of the loop and the next, once for each.
+    """Sends what connections have gathered, once for each.
 
-    A task that runs inside this process, at once, ends in the next turn: its acceptance and
-    its result then leave together, and wake its client once.
+    What is said inside ``with flusher:`` leaves at its end, without a turn of the loop. All else
+    leaves after this turn and the next, in which a task that runs inside this process may end.
+
+    Attributes:
+        depth: how many ``with`` are open.
     """
 
     def __init__(self) -> None:
+        self.depth = 0
         self._dirty: list[LocalConnection] = []
         self._wanted = trio.Event()
+        self._lingering: dict[LocalConnection, None] = {}
+        self._lingers = trio.Event()
+
+    def __enter__(self) -> None:
+        self.depth += 1
+
+    def __exit__(self, *error: object) -> None:
+        self.depth -= 1
+        if self._dirty and not self.depth:
+            self._flush()
 
     def mark(self, connection: "LocalConnection") -> None:
         """A connection has something to send."""
         self._dirty.append(connection)
-        self._wanted.set()
+        if not self.depth:
+            self._wanted.set()
+
+    def linger(self, connection: "LocalConnection") -> None:
+        """A connection has something that may wait `LINGER_S` for more."""
+        if not self._lingering:
+            self._lingers.set()
+        self._lingering[connection] = None
 
     async def run(self) -> None:
         """Flushes for ever."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._flush_lingering)
+            while True:
+                await self._wanted.wait()
+                await trio.lowlevel.checkpoint()
+                self._wanted = trio.Event()
+                self._flush()
+
+    def _flush(self) -> None:
+        dirty, self._dirty = self._dirty, []
+        for connection in dirty:
+            connection.flush()
+
+    async def _flush_lingering(self) -> None:
         while True:
-            await self._wanted.wait()
-            await trio.lowlevel.checkpoint()
-            self._wanted = trio.Event()
-            dirty, self._dirty = self._dirty, []
-            for connection in dirty:
+            await self._lingers.wait()
+            await trio.sleep(LINGER_S)
+            self._lingers = trio.Event()
+            lingering, self._lingering = self._lingering, {}
+            for connection in lingering:
                 connection.flush()
 
 
@@ -130,12 +166,11 @@ class LocalConnection:
         return f"process {self.pid}" if self.pid else f"connection {self._number}"
 
     def asked(self, request: int) -> None:
-        """It waits for an answer to this request."""
-        if self.waits_at_end:
-            self._asked[request] = None
+        """One that `waits_at_end` waits for an answer to this request."""
+        self._asked[request] = None
 
-    def send(self, message: LocalMessage) -> None:
-        """Sends a message in this turn of the loop; dropped when the connection is closed."""
+    def send(self, message: LocalMessage, *, may_linger: bool = False) -> None:
+        """Sends a message, with the next one if it `may_linger`; dropped where it is closed."""
         if self.closed:
             return
         if self.waits_at_end:
@@ -151,6 +186,8 @@ class LocalConnection:
             self._outgoing += self.pack(refusal)
         if len(self._outgoing) > self._limit:
             self.close()
+        elif may_linger:
+            self._flusher.linger(self)
         elif not self._marked:
             self._marked = True
             self._flusher.mark(self)

@@ -207,6 +207,8 @@ class Replica:
 class QueryService:
     """Answers the verbs ``board.sql``, ``board.search`` and ``board.events``."""
 
+    hears = (EntriesChanged, *AllTasks.hears)
+
     def __init__(
         self,
         core: PeerCore,

@@ -56,6 +56,8 @@ class _MessageSent(msgspec.Struct, forbid_unknown_fields=True):
 class QuestionService:
     """Answers the verbs ``questions``, ``answer`` and ``send``."""
 
+    hears = (QuestionsListed, GivenAnswered)
+
     def __init__(
         self,
         driver: CommandSink,

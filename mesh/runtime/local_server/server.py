@@ -16,7 +16,6 @@ from types import MappingProxyType
 from typing import Any, Protocol
 
 import msgspec
-import structlog
 import trio
 
 from mesh.limits import NotAValue, check_value
@@ -58,6 +57,7 @@ from mesh.runtime.local_server.unix_socket import (
     name_of_user,
     turn_away,
 )
+from mesh.runtime.log import get_logger
 from protocols.errors import Refused as RefusedCommand
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.events import TaskView
@@ -100,6 +100,9 @@ class LocalServer:
         name_of: a peer's name from its id.
         agents_are_up: whether this peer's agents have come up since its start.
         outgoing_limit: unsent bytes at which a connection is closed.
+
+    Attributes:
+        flusher: sends what is said to connections.
     """
 
     def __init__(
@@ -124,12 +127,12 @@ class LocalServer:
         self._lookups = lookups
         self._outgoing_limit = outgoing_limit
         self._tasks = TaskService(driver, find_peer, name_of, agents_are_up, user_of=_user_of)
-        self._flusher = Flusher()
+        self.flusher = Flusher()
         self._connections: dict[LocalConnection, None] = {}
         self._reading: dict[Link, dict[trio.CancelScope, int]] = {}
         """Questions, with their numbers, that end when nobody waits for the answer any more."""
         self._watchers: list[tuple[LocalConnection, int, str]] = []
-        self._log = structlog.get_logger("mesh.local")
+        self._log = get_logger("mesh.local")
         self._nursery: trio.Nursery | None = None
         self._listener: socket.socket
         workers.connect_inside(self.receive_inside)
@@ -153,7 +156,7 @@ class LocalServer:
         try:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
-                nursery.start_soon(self._flusher.run)
+                nursery.start_soon(self.flusher.run)
                 task_status.started()
                 while True:
                     with contextlib.suppress(trio.ClosedResourceError):  # it has moved
@@ -239,7 +242,7 @@ class LocalServer:
             if len(self._connections) >= CONNECTIONS_LIMIT:
                 turn_away(sock)
                 continue
-            connection = LocalConnection(sock, self._flusher, self._outgoing_limit)
+            connection = LocalConnection(sock, self.flusher, self._outgoing_limit)
             connection.caught_up = partial(self._tasks.tell_more, connection)
             self._connections[connection] = None
             nursery.start_soon(self._serve_connection, connection)
@@ -252,15 +255,17 @@ class LocalServer:
             if reader is None:
                 reader, connection.pack = by_first_byte(data)
                 connection.waits_at_end = isinstance(reader, LineReader)
-            try:
-                for message in reader.feed(data):
-                    connection.asked(getattr(message, "request", 0))
-                    self._receive(connection, message)
-                    if connection.closed:
-                        break
-            except ProtocolError as error:
-                self._expel(connection, "Malformed", str(error))
-            self._driver.flush()
+            with self.flusher:
+                try:
+                    for message in reader.feed(data):
+                        if connection.waits_at_end:
+                            connection.asked(getattr(message, "request", 0))
+                        self._receive(connection, message)
+                        if connection.closed:
+                            break
+                except ProtocolError as error:
+                    self._expel(connection, "Malformed", str(error))
+                self._driver.flush()
 
         try:
             await connection.serve(received)

@@ -74,6 +74,8 @@ class _Waiting:
 class StrongService:
     """Has requests put in order, and tells what came of them."""
 
+    hears = (PutInOrderDone,)
+
     def __init__(self, driver: CommandSink, waits: Waits | None = None) -> None:
         """Takes the way to the core, and how to wait."""
         self._waits = waits or TrioWaits()

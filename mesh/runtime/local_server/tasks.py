@@ -10,7 +10,8 @@ their ids wait here, and the core is asked for their ends again once it has caug
 
 import base64
 import binascii
-import secrets
+import operator
+import os
 from collections.abc import Callable, Iterable
 from typing import Annotated, Any
 
@@ -75,6 +76,7 @@ COPIED = (
     "parent", "depth", "space", "principal", "exclusive", "attempt", "fresh",
 )  # fmt: skip
 """What a submission says as the core is told it."""
+_copied = operator.attrgetter(*COPIED)
 
 
 Answered = Callable[[Any], None]
@@ -91,7 +93,7 @@ def new_traceparent() -> str:
     Its span is the beginning of its trace id, by which exporters know that no
     caller has a span above.
     """
-    trace = secrets.token_hex(16)
+    trace = os.urandom(16).hex()
     return f"00-{trace}-{trace[:16]}-01"
 
 
@@ -152,7 +154,8 @@ class TaskService:
         self._user_of = user_of
         self._soon = soon
         self._number = 0
-        self._submissions: dict[int, tuple[Link, int]] = {}
+        self._submissions: dict[int, tuple[Link, int, bool]] = {}
+        """Who asked, under which number, and whether it awaits the ends."""
         self._joined: dict[int, tuple[str, ...]] = {}
         """Of submissions, the tasks that other peers have; "" for those that follow."""
         self._questions: dict[int, Answered] = {}
@@ -176,7 +179,7 @@ class TaskService:
             return
         number = self._next()
         # Known before the command is given: its events may come while it is.
-        self._submissions[number] = (connection, message.request)
+        self._submissions[number] = (connection, message.request, message.awaited)
         connection.unanswered += 1
         try:
             specs = self._specs(message, connection.submitter)
@@ -436,6 +439,8 @@ class TaskService:
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event, and ignores those that nobody here asked for."""
         match event:
+            case events.AttemptsStarted() | events.AttemptsRan():
+                pass  # every task has them
             case events.TasksSettled():
                 # Of a shard that this peer keeps for another its clients hear as all others do.
                 if not event.shard:
@@ -480,22 +485,25 @@ class TaskService:
         if submission is None:
             return
         custodian = event.custodian if isinstance(event, events.ChildrenAccepted) else b""
-        connection, request = submission
+        connection, request, is_awaited = submission
         if not connection.closed:
             for task in tasks:
                 self._interest(_named(task, custodian), connection)
         whose = text_id(custodian) if custodian else ""
         # What other peers have is theirs to copy; this peer alone accepts what is new.
         copies = event.copies if isinstance(event, events.TasksAccepted) else 1
-        connection.send(Accepted(request=request, tasks=tasks, custodian=whose, copies=copies))
-        if copies > 1 and isinstance(connection, LocalConnection):
-            connection.flush()  # its end waits for the second disk, and comes later
+        told = Accepted(request=request, tasks=tasks, custodian=whose, copies=copies)
+        if isinstance(connection, LocalConnection):
+            # Who awaits a short task is woken once, for its acceptance and its end.
+            connection.send(told, may_linger=is_awaited)
+        else:
+            connection.send(told)
 
     def _submission_refused(self, event: events.SubmissionRefused) -> None:
         joined = self._joined.get(event.request, ())
         submission = self._end_submission(event.request)
         if submission is not None:
-            connection, request = submission
+            connection, request, _ = submission
             retry_ms = event.retry_after_ns // MILLISECOND_NS or -1
             index = event.index
             if joined and index >= 0:
@@ -547,7 +555,7 @@ class TaskService:
                 raise
             # It may be accepted already, and this peer be too young to know all others.
             to = NOBODY
-        common: dict[str, Any] = {name: getattr(message, name) for name in COPIED}
+        common: dict[str, Any] = dict(zip(COPIED, _copied(message), strict=True))
         common["to"] = to
         common["traceparent"], common["tracestate"] = traceparent, tracestate
         common["requires"] = tuple(message.requires)
@@ -597,7 +605,7 @@ class TaskService:
             return False
         return True
 
-    def _end_submission(self, number: int) -> tuple[Link, int] | None:
+    def _end_submission(self, number: int) -> tuple[Link, int, bool] | None:
         self._joined.pop(number, None)
         submission = self._submissions.pop(number, None)
         if submission is not None:

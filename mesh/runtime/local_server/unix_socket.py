@@ -14,12 +14,12 @@ import struct
 from collections.abc import Callable
 from pathlib import Path
 
-import structlog
 import trio
 
 from mesh.local.codec import pack
 from mesh.local.discovery import FOLDER_LINK
 from mesh.local.messages import Refused
+from mesh.runtime.log import get_logger
 from protocols.errors import ConfigurationError
 
 LOOK_EVERY_S = 2.0
@@ -111,7 +111,7 @@ async def keep_socket(path: Path, find: Callable[[], Path], move: Callable[[Path
         find: makes the runtime folder where it is missing, and says where the socket belongs.
         move: listens there.
     """
-    log = structlog.get_logger("mesh.local")
+    log = get_logger("mesh.local")
     own, complaint = _identity(path), ""
     while True:
         await trio.sleep(LOOK_EVERY_S)

@@ -37,6 +37,8 @@ RETRY_S = (2.0, 60.0)
 class MemberAddresses:
     """Where one peer finds the others, also those that its gossip has lost or never met."""
 
+    hears = (MemberUp,)
+
     def __init__(
         self, core: PeerCore, submit: Callable[[msgspec.Struct], None], folder: MeshFolder
     ) -> None:

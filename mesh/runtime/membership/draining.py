@@ -30,6 +30,8 @@ class Draining:
         drained: nothing runs here any more, and no member waits for a result.
     """
 
+    hears = (Drained, TasksSettled, CustodianKnown)
+
     def __init__(self, steps: CommandSink, core: PeerCore) -> None:
         """Takes the driver, and the core, which is only read."""
         self._steps = steps

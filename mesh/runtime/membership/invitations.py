@@ -50,6 +50,8 @@ class _Wanted(msgspec.Struct, forbid_unknown_fields=True):
 class InvitationService:
     """Answers `mesh invite` and newcomers."""
 
+    hears = (InvitationOpened, InvitationRedeemed)
+
     def __init__(self, driver: CommandSink, issuer: Issuer, now: Callable[[], Now]) -> None:
         """Takes who decides, who signs, and the clock."""
         self._driver = driver

@@ -48,6 +48,8 @@ class Membership:
         ended: why this peer is none any more; "" while it is one.
     """
 
+    hears = (PeerRevoked, RootRotated, CredentialRenewed)
+
     def __init__(
         self,
         place: PeerFolder,

@@ -13,11 +13,11 @@ from collections.abc import Awaitable, Callable
 from typing import Annotated, Any
 
 import msgspec
-import structlog
 import trio
 
 from mesh.core.peer import PeerCore
 from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.log import get_logger
 from mesh.runtime.membership.issuer import Issuer
 from mesh.runtime.membership.membership import Membership
 from mesh.runtime.transport.dialling import DialFailed
@@ -83,7 +83,7 @@ class Renewal:
         self._rng = rng
         self._show = show
         self._look_every_s = look_every_s
-        self._log = structlog.get_logger("mesh.renewal")
+        self._log = get_logger("mesh.renewal")
 
     async def run(self) -> None:
         """Renews in time until cancelled."""

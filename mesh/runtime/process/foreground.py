@@ -12,8 +12,8 @@ import sys
 from pathlib import Path
 
 import msgspec
-import structlog
 
+from mesh.runtime.log import log_to_stderr
 from mesh.runtime.process.peer import run_peer
 from mesh.runtime.process.prefork import calm_collector
 from mesh.runtime.process.serve_file import BecomePeer
@@ -24,7 +24,7 @@ def main() -> None:
     # Before it serves there is nothing to drain: it ends at once, and without a traceback.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     order = msgspec.json.decode(sys.argv[1], type=BecomePeer)
-    structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
+    log_to_stderr()
     calm_collector()
     raise SystemExit(run_peer(Path(order.folder), order.name, order.serving))
 

@@ -1,7 +1,7 @@
 """One peer as an operating-system process: everything put together.
 
-Start: lock the folder, load keys and credential, open the journal, restore the
-core, bind the sockets, serve. Stop (SIGTERM, SIGINT): refuse new work, let what
+Start: fork the first workers, lock the folder, load keys and credential, open the journal,
+restore the core, bind the sockets, serve. Stop (SIGTERM, SIGINT): refuse new work, let what
 runs finish for a while, say goodbye, close. A second signal has it wait for nothing
 that runs; everything is closed all the same. kill -9 at any moment is a start from
 the journal.
@@ -19,12 +19,12 @@ import signal
 import socket
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Iterator
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
-import structlog
 import trio
 
 from mesh.agent.process import print_anything
@@ -51,6 +51,7 @@ from mesh.runtime.local_server.questions import QuestionService
 from mesh.runtime.local_server.server import LocalServer
 from mesh.runtime.local_server.unix_socket import keep_socket
 from mesh.runtime.local_server.views import Views
+from mesh.runtime.log import get_logger
 from mesh.runtime.membership.addresses import MemberAddresses
 from mesh.runtime.membership.draining import Draining
 from mesh.runtime.membership.invitations import InvitationService
@@ -63,6 +64,7 @@ from mesh.runtime.telling import Teller, teller_of
 from mesh.runtime.transport.member_keys import MemberKeys
 from mesh.runtime.transport.sockets import ANY_PORT, Address, CurveKeys
 from mesh.runtime.transport.transport import Transport
+from mesh.runtime.workers.forked_worker import ForkedWorker, fork_workers
 from mesh.runtime.workers.host import WorkerHost
 from mesh.storage.authority import load_or_renew
 from mesh.storage.folder import MeshFolder
@@ -103,9 +105,13 @@ def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
     try:
         folder = MeshFolder.open(path)
         place = folder.peer_folder(name)
+        raise_descriptor_limit()
+        entry = folder.peer(name)
+        files = [] if entry.python else [each for each in entry.agents if each != PROBE]
+        forked = dict(zip(files, fork_workers(len(files)), strict=False))
         with FolderLock(place.path):
             _find_temporary_folder(place.path)
-            trio.run(PeerProcess(folder, name, serving).serve)
+            trio.run(PeerProcess(folder, name, serving, forked).serve)
     except* MeshError as group:
         for error in _leaves(group):
             sys.stderr.write(f"mesh: {name} stops: {error}\n")
@@ -142,11 +148,33 @@ def _asked_to_stop() -> Iterator[AsyncIterator[int]]:
         yield signals
 
 
+class Listener(Protocol):
+    """A part of a peer that takes events of the core."""
+
+    @property
+    def hears(self) -> tuple[type[msgspec.Struct], ...]:
+        """The kinds that it is told; no others are."""
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Takes one."""
+
+
+def _listeners(*parts: Listener) -> dict[type, list[Callable[[msgspec.Struct], None]]]:
+    """Whom to tell an event of each kind, in the order of the parts."""
+    listeners: dict[type, list[Callable[[msgspec.Struct], None]]] = {}
+    for part in parts:
+        for kind in part.hears:
+            listeners.setdefault(kind, []).append(part.notify)
+    return listeners
+
+
 class PeerProcess:
     """The parts of one peer, and their order."""
 
-    def __init__(self, folder: MeshFolder, name: str, serving: Serving) -> None:
-        """Loads what the peer is from its folder.
+    def __init__(
+        self, folder: MeshFolder, name: str, serving: Serving, forked: dict[str, ForkedWorker]
+    ) -> None:
+        """Loads what the peer is from its folder; `forked` wait to be the workers of agent files.
 
         Raises:
             ConfigurationError: keys, credential or journal cannot be used.
@@ -154,11 +182,12 @@ class PeerProcess:
         self._folder = folder
         self._name = name
         self._serving = serving
+        self._forked = forked
         self._entry = folder.peer(name)
         self._place = folder.peer_folder(name)
         self._material = load_or_renew(folder, name)
         self._keyring = Ed25519Keyring(self._material.keys.seed, self._material.root)
-        self._log = structlog.get_logger("mesh.peer").bind(peer=name)
+        self._log = get_logger("mesh.peer").bind(peer=name)
         self._clock = SystemClock()
         self._watchdog = Watchdog("the disk", end_hung_process)
         self._watchdog.start()
@@ -177,7 +206,6 @@ class PeerProcess:
         Raises:
             MeshError: the peer cannot go on; says why.
         """
-        raise_descriptor_limit()
         boot = self._journal.next_boot()
         seed = int.from_bytes(os.urandom(8), "big")
         self._log.info("starts", boot=boot, seed=seed, pid=os.getpid())
@@ -210,7 +238,7 @@ class PeerProcess:
             self._issuer,
             self._clock.now,
         )
-        self._events = EventLog(self._place.events, self._name, lambda: self._clock.now().wall_ns)
+        self._events = EventLog(self._place.events, self._name, time.time_ns)
         self._set_aside(aside)
         with self._recorded(tape) as core:
             self._driver = Driver(core, self._journal, self._clock)
@@ -310,7 +338,13 @@ class PeerProcess:
         self._server = self._make_server(boot)
         self._draining = Draining(self._driver, self._core)
         self._membership.begin(self._driver, self._transport)
+        self._listeners = _listeners(
+            self._draining, self._membership, self._invitations, self._ballots, self._board,
+            self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
+            self._teller,
+        )  # fmt: skip
         self._driver.attach(self)
+        self._driver.answer_in(self._server.flusher)
         self._driver.carry_with(self._transport.transmit)
         await self._run(door, socket)
 
@@ -319,7 +353,7 @@ class PeerProcess:
             if target == PROBE:
                 self._workers.add_agent(probe.agent, probe.__file__)
             else:
-                self._workers.add_file(target)
+                self._workers.add_file(target, self._forked.pop(target, None))
 
     async def _run(self, door: str, socket: Path) -> None:
         with _asked_to_stop() as signals:
@@ -400,13 +434,8 @@ class PeerProcess:
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core: to the log, to clients, to workers."""
-        parts = (self._draining, self._membership, self._invitations, self._ballots, self._board)
-        for part in (*parts, self._addresses, self._member_keys):
-            part.notify(event)
-        self._blobs.notify(event)
-        self._queries.notify(event)
-        self._questions.notify(event)
-        self._teller.notify(event)
+        for notify in self._listeners.get(type(event), ()):
+            notify(event)
         if not isinstance(event, CustodianKnown) or event.custodian == self._core.peer:
             self._events.note(event)  # who keeps a shard says so, and not all that hear of it
         self._server.notify(event)

@@ -25,6 +25,8 @@ KEYS_LIMIT = 4096
 class MemberKeys:
     """The CURVE keys of live members, and what gossip shows for them."""
 
+    hears = (MemberUp, MemberDown, CredentialRenewed)
+
     def __init__(self, record_of: Callable[[bytes], MemberRecord | None]) -> None:
         """Takes the newest record of a member, as `Gossip.record_of` gives it."""
         self._record_of = record_of

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-import structlog
 import trio
 
 from mesh.agent import Agent
@@ -35,8 +34,10 @@ from mesh.local.messages import (
 from mesh.local.slots import host_here
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import LocalConnection
+from mesh.runtime.log import get_logger
 from mesh.runtime.workers.agent_reports import AgentReports
 from mesh.runtime.workers.attempts import Attempts, JobId, WorkerLink, send_jobs, stop_status
+from mesh.runtime.workers.forked_worker import ForkedWorker
 from mesh.runtime.workers.hosted_skills import HostedSkills, SkillConflict
 from mesh.runtime.workers.inline import InlineHost, InlinePort, SendInside, inline_skills
 from mesh.runtime.workers.replacing import Replacements
@@ -91,7 +92,7 @@ class WorkerHost:
         self._overdue: deque[tuple[float, int]] = deque()
         self._stopping = trio.Event()
         self._nursery: trio.Nursery | None = None
-        self._log = structlog.get_logger("mesh.workers")
+        self._log = get_logger("mesh.workers")
         self._port = InlinePort(self._inline_said, name, labels)
         self._inline = InlineHost(self._ended_inline, self._port)
         self._attempts = Attempts(driver, show, self._port.forget)
@@ -100,9 +101,9 @@ class WorkerHost:
 
     # What there is to run.
 
-    def add_file(self, target: str) -> WorkerProcess:
-        """Adds an agent file; its worker starts now, or with `run`."""
-        process = self._process(target, python=self._python)
+    def add_file(self, target: str, forked: ForkedWorker | None = None) -> WorkerProcess:
+        """Adds an agent file; its worker starts now, or with `run`: as `forked`, if given."""
+        process = self._process(target, python=self._python, forked=forked)
         self._add_process(process)
         return process
 

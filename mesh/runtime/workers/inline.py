@@ -15,7 +15,6 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
-import structlog
 import trio
 
 from mesh.agent import Agent, Skill
@@ -39,6 +38,7 @@ from mesh.local.messages import (
 )
 from mesh.local.slots import JOB
 from mesh.runtime.local_server.connection import InsideLink
+from mesh.runtime.log import get_logger
 
 if TYPE_CHECKING:
     from mesh.agent.children import Children
@@ -141,7 +141,7 @@ class InlinePort:
 
 async def inline_skills(target: str, agent: str, skills: list[SkillDeclaration]) -> Agent | None:
     """Imports an agent's file into this process; None where its inline skills cannot run here."""
-    log = structlog.get_logger("mesh.workers")
+    log = get_logger("mesh.workers")
     try:
         agents = await trio.to_thread.run_sync(lambda: load_agents(target, own_process=False))
     except Exception as error:  # noqa: BLE001  # a user's file may raise anything

@@ -4,19 +4,19 @@ import contextlib
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Literal
 
-import structlog
 import trio
 
 from mesh.agent import interpreter
 from mesh.agent.loading import resolved_target, split_target
 from mesh.agent.worker import EXIT_BAD_AGENT
 from mesh.local.sizes import shown
+from mesh.runtime.log import get_logger
 from mesh.runtime.process_table import ps
+from mesh.runtime.workers.forked_worker import ForkedWorker, arguments_of, command
 
 FILLING_BYTES_S = 4_000_000_000
 """How fast one thread fills fresh memory, at most; measured at 1 to 4 GB/s."""
@@ -69,6 +69,7 @@ class WorkerProcess:
         lazy: bool = False,
         memory: int = 0,
         crashed: "Callable[[WorkerProcess], None]" = lambda process: None,
+        forked: ForkedWorker | None = None,
     ) -> None:
         path, name = split_target(target)
         self.path = path.resolve()
@@ -86,9 +87,11 @@ class WorkerProcess:
         self._crashed = crashed
         self.socket = socket
         self._python = python
+        self._forked = forked
+        """Is its first process."""
         self._log_path = logs / f"worker-{path.stem}{'-' + name if name else ''}.log"
         self._wanted = trio.Event()
-        self._log = structlog.get_logger("mesh.workers")
+        self._log = get_logger("mesh.workers")
         if not lazy:
             self._wanted.set()
 
@@ -151,6 +154,8 @@ class WorkerProcess:
 
     async def _run_once(self) -> int:
         self.state = "starting"
+        # What a forked one shares with its peer is not its agents' doing.
+        shared = 0 if self._forked is None else held_by(self._forked.pid)
         try:
             process = self._start()
         except OSError as error:
@@ -166,7 +171,9 @@ class WorkerProcess:
             # A thread of its own: workers live long, and must not use up the shared ones.
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._bound_log)
-                nursery.start_soon(watch_memory, process.pid, lambda: self.memory, self._exceeded)
+                nursery.start_soon(
+                    watch_memory, process.pid, lambda: self.memory, self._exceeded, shared
+                )
                 status = await trio.to_thread.run_sync(
                     process.wait, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1)
                 )
@@ -186,13 +193,20 @@ class WorkerProcess:
         self._log.warning("worker-out-of-memory", target=self.target, held=held, limit=self.memory)
         self.kill()
 
-    def _start(self) -> subprocess.Popen[bytes]:
+    def _start(self) -> subprocess.Popen[bytes] | ForkedWorker:
         log = os.open(self._log_path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
         self._log_begins = os.fstat(log).st_size
+        arguments = arguments_of(self.socket, os.getpid(), self.target)
+        forked, self._forked = self._forked, None
         try:
+            if forked is not None:
+                forked.begin(self.socket, self.target, self._log_path)
+                return forked
             # Here and not in a thread: the kernel ends a worker with the thread that started it.
             return subprocess.Popen(
-                self._command(),
+                interpreter.command(self._python, arguments)
+                if self._python
+                else command(arguments),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -201,12 +215,6 @@ class WorkerProcess:
             )
         finally:
             os.close(log)
-
-    def _command(self) -> list[str]:
-        arguments = ["--socket", str(self.socket), "--parent", str(os.getpid()), self.target]
-        if self._python:
-            return interpreter.command(self._python, arguments)
-        return [sys.executable, "-P", "-m", "mesh.agent.worker", *arguments]
 
     async def _bound_log(self) -> None:
         while True:
@@ -243,7 +251,9 @@ class WorkerProcess:
         self._log.error("worker-failed", target=self.target, error=self.error)
 
 
-async def watch_memory(pid: int, limit: Callable[[], int], exceeded: Callable[[int], None]) -> None:
+async def watch_memory(
+    pid: int, limit: Callable[[], int], exceeded: Callable[[int], None], shared: int = 0
+) -> None:
     """Looks at a process until cancelled, or until it holds too much.
 
     The limit is on what the process really holds: resident memory and what of it was
@@ -259,6 +269,7 @@ async def watch_memory(pid: int, limit: Callable[[], int], exceeded: Callable[[i
         pid: a process of this machine.
         limit: bytes that it may hold at this moment; 0 for no limit.
         exceeded: called once, with how much it holds.
+        shared: bytes of it that do not count.
     """
     least_s, most_s = LOOK_S
     with contextlib.ExitStack() as stack:
@@ -266,12 +277,18 @@ async def watch_memory(pid: int, limit: Callable[[], int], exceeded: Callable[[i
         while True:
             allowed, pause_s = limit(), most_s
             if allowed:
-                held = _held_in(status) if PROC else await _held_by_ps(pid)
+                held = (_held_in(status) if PROC else await _held_by_ps(pid)) - shared
                 if held > allowed:
                     exceeded(held)
                     return
                 pause_s = max(least_s, min(most_s, (allowed - held) / FILLING_BYTES_S))
             await trio.sleep(pause_s if PROC else SLOW_LOOK_S)
+
+
+def held_by(pid: int) -> int:
+    """Bytes that a process holds; 0 where ``/proc`` does not say."""
+    with _opened(pid) as status:
+        return _held_in(status)
 
 
 @contextlib.contextmanager
