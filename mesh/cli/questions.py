@@ -109,7 +109,9 @@ def answer(
         try:
             taken = client.answer(question, given)
         except Refused as error:
-            is_typed = error.kind == "InvalidAnswer" and "is not of type" in error.message
+            is_typed = error.kind == "InvalidAnswer" and (
+                "is not of type" in error.message or value in ("true", "false")
+            )
             hint = "; --parse takes the answer as JSON" if is_typed and not parse else ""
             status = USAGE if error.kind in MISTAKES else FAILED
             fail(f"question {question}: {error.message}{hint}", status)

@@ -117,6 +117,15 @@ def test_questions_and_answers_outlast_a_kill_of_all_peers(mesh: LocalMesh) -> N
     assert ids.count(first["id"]) == ids.count(second["id"]) == 1, "told before, and noted"
 
 
+def test_a_truth_value_that_is_refused_as_text_is_pointed_to_parse(mesh: LocalMesh) -> None:
+    with mesh.client("peer-1") as client:
+        task = client.submit("mesh.people", text="Pay?", schema='{"not": {"const": "false"}}').id
+        question = asked(mesh, task)["id"]
+        assert "--parse" in mesh.cli("answer", question, "false", expect=2).err
+        mesh.cli("answer", question, "false", "--parse")
+        assert until_done(client, task)["result"] is False
+
+
 def test_a_role_is_needed_to_answer_some(mesh: LocalMesh) -> None:
     with mesh.client("peer-1") as client:
         task = client.submit("signs", amount=7).id
