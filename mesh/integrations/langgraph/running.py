@@ -25,6 +25,11 @@ from mesh.integrations.langgraph.models import wrap_chat_models
 from mesh.integrations.langgraph.saver import MeshSaver
 
 Graph = Pregel[Any, Any, Any, Any]
+UNTYPED = {
+    "description": "true, false, a text in quotes, or whatever else the graph expects.",
+    "not": {"enum": ["true", "false", "True", "False"]},
+}
+"""The answer to an interrupt that names no schema. To a node's ``if``, the text "false" is true."""
 
 wrap_chat_models()
 
@@ -107,7 +112,7 @@ async def _ask(ctx: Context, interrupt: Interrupt[Any], who: str) -> Any:
     text = about.get("question") if isinstance(about, dict) else about
     if not (isinstance(text, str) and 0 < len(text) <= TEXT_LIMIT):
         text = f"{ctx.skill} is interrupted: what does it go on with?"
-    schema = interrupt.response_schema if isinstance(interrupt.response_schema, dict) else None
+    schema = interrupt.response_schema if isinstance(interrupt.response_schema, dict) else UNTYPED
     return await ctx.ask(text, schema=schema, about=None if about == text else about, who=who)
 
 

@@ -20,6 +20,7 @@ from langgraph.types import interrupt
 import mesh
 from mesh.agent import Refused, current_context
 from mesh.agent.redaction import Redactor
+from mesh.core.schemas import compile_schema
 from mesh.integrations.langgraph import MeshSaver, run_graph
 from tests.integrations.frameworks.attempts import AWAY, Workflow
 
@@ -101,6 +102,15 @@ def test_each_answer_goes_to_its_interrupt_wherever_the_run_is_lost(wrap):
 def test_an_empty_answer_is_an_answer(answer):
     workflow = workflow_of(beside(lambda state: {"said": [interrupt(7)]}))
     assert workflow.finish(lambda *_: answer) == {"said": [answer]}
+
+
+def test_a_truth_value_that_comes_as_text_is_no_answer():
+    workflow = workflow_of(beside(lambda state: {"said": [bool(interrupt("Transfer it?"))]}))
+    assert workflow.run() is AWAY
+    (question,) = workflow.questions().values()
+    check = compile_schema(question.schema)
+    assert all(map(check, ("false", "False")))
+    assert not any(map(check, (False, True, None, "reworded", {"action": "approve"})))
 
 
 def test_what_is_approved_is_what_the_model_said_before():
