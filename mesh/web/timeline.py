@@ -188,6 +188,10 @@ class Axis:
         """Of a time in seconds since 1970."""
         return round(_interpolated(time, self._times, self._places), 3)
 
+    def is_in_fold(self, place: float) -> bool:
+        """Whether a place lies where time is not drawn to scale."""
+        return any(self.place(first) < place < self.place(last) for first, last in self.folds)
+
     def elapsed(self, place: float) -> float:
         """Seconds from the beginning to a place."""
         return _interpolated(place, self._places, self._times) - self._times[0]

@@ -75,6 +75,8 @@ def test_an_hour_in_which_nobody_works_is_folded():
     assert (axis.place(10), axis.place(3622)) == (0, 100)
     assert axis.place(20) > 70 > 1 > Axis(RUN, is_folded=False).place(20)
     assert axis.elapsed(axis.place(3621)) == pytest.approx(3611)
+    folded = [axis.is_in_fold(axis.place(time)) for time in (15, 20, 1000, 3621)]
+    assert folded == [False, False, True, False]
 
 
 @pytest.mark.parametrize(("now", "worked"), [(15, 5), (10, 0), (3, 0)])

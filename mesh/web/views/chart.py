@@ -104,7 +104,10 @@ class Chart:
         ]
         places = [100 * tick / (TICKS * self._zoom) for tick in range(TICKS * self._zoom)]
         more = len(str(self._zoom - 1)) if self._zoom > 1 else 0
-        ticks = [{"left": at, "text": duration(axis.elapsed(at), more)} for at in places]
+        ticks = [
+            {"left": at, "text": "" if axis.is_in_fold(at) else duration(axis.elapsed(at), more)}
+            for at in places
+        ]
         return {"name": "time", "ticks": ticks, "folds": folds}
 
     def _lane(self, lane: Lane, depth: int, axis: Axis) -> dict[str, Any]:
