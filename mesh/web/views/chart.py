@@ -130,7 +130,7 @@ class Chart:
 
 def _bar(axis: Axis, begin: float, end: float) -> dict[str, Any]:
     left = axis.place(begin)
-    return {"style": f"left:{left}%;width:{axis.place(end) - left:.3f}%"}
+    return {"style": f"left:min({left}%,100% - 2px);width:{axis.place(end) - left:.3f}%"}
 
 
 def _row(lane: Lane, root: Lane) -> Row:
