@@ -220,5 +220,5 @@ def _skills(peers: list[Peer]) -> list[Row]:
 
 
 def _finding(number: int, found: dict[str, Any]) -> Row:
-    said = {"text": f"{found['subject']}: {found['found']}", "note": found["why"]}
+    said = {"text": f"{found['check']}: {found['subject']}: {found['found']}", "note": found["why"]}
     return str(number), (said, badge(found["level"]), {"prose": found["remedy"].split("`")})
