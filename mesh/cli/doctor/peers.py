@@ -12,6 +12,7 @@ from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.folder import door
 from mesh.cli.stories import disks
 from mesh.cli.suspects import suspects
+from mesh.local.errors import counted
 from mesh.telemetry.shards import learn_shards
 
 ASK_S = 2.0
@@ -448,7 +449,7 @@ def electorate(electors: int, alive: int, may_run: bool = False) -> Finding:
             "electorate", "mesh", "warning", found,
             "it tolerates nobody lying: one elector of three or fewer that says different things "
             "to others cannot be outvoted. Peers that crash are another matter: tasks go on "
-            "without",
+            "without them",
             "four electors tolerate one that lies, seven two: `mesh up -n 4`, and where the mesh "
             "had fewer when it was founded, `mesh electors add`",
         )  # fmt: skip
@@ -472,7 +473,7 @@ def _dead_letters(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
             none = False
             skills = ", ".join(sorted({str(row["skill"]) for row in rows})[:3])
             yield Finding(
-                "dead-letters", peer.name, "warning", f"{len(rows)} tasks, of {skills}",
+                "dead-letters", peer.name, "warning", f"{counted(len(rows), 'task')}, of {skills}",
                 "their retries are used up, and nobody has looked at them",
                 f"`mesh tasks --state dead`, then `mesh why {rows[0]['task']}`",
             )  # fmt: skip
