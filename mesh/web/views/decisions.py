@@ -117,10 +117,7 @@ class DecisionView:
             code(whole(skill.shown(it["input"], is_input=True)))
         with box("halves"):
             with card("Votes"):
-                Table("By voter", ("Voter", "Vote", "Answer", "Confidence")).show(
-                    [_vote(vote, it, skill) for vote in it["votes"]]
-                    + [(name, (name, badge("not heard"), "", "")) for name in it["missing"]]
-                )
+                _draw_votes(it, skill)
             with box("stack"):
                 with card("Tally"):
                     Table("By answer", ("Answer", "Votes")).show(
@@ -159,6 +156,15 @@ def _outcome(it: dict[str, Any], skill: Skill) -> str:
 
 def _margin(it: dict[str, Any]) -> str:
     return f"{it['margin']} (certified above {it['needed']})"
+
+
+def _draw_votes(it: dict[str, Any], skill: Skill) -> None:
+    columns = ["Voter", "Vote", "Answer"]
+    if any(vote["confidence"] is not None for vote in it["votes"]):
+        columns.append("Confidence")
+    rows = [_vote(vote, it, skill) for vote in it["votes"]]
+    rows += [(name, (name, badge("not heard"), "", "")) for name in it["missing"]]
+    Table("By voter", columns).show((key, cells[: len(columns)]) for key, cells in rows)
 
 
 def _vote(vote: dict[str, Any], it: dict[str, Any], skill: Skill) -> Row:
