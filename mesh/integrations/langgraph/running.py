@@ -112,6 +112,8 @@ async def _ask(ctx: Context, interrupt: Interrupt[Any], who: str) -> Any:
     text = about.get("question") if isinstance(about, dict) else about
     if not (isinstance(text, str) and 0 < len(text) <= TEXT_LIMIT):
         text = f"{ctx.skill} is interrupted: what does it go on with?"
+    elif isinstance(about, dict):
+        about = {key: value for key, value in about.items() if key != "question"} or None
     schema = interrupt.response_schema if isinstance(interrupt.response_schema, dict) else UNTYPED
     return await ctx.ask(text, schema=schema, about=None if about == text else about, who=who)
 

@@ -104,6 +104,12 @@ def test_an_empty_answer_is_an_answer(answer):
     assert workflow.finish(lambda *_: answer) == {"said": [answer]}
 
 
+@pytest.mark.parametrize(("rest", "shown"), [({"sum": 5}, {"sum": 5}), ({}, None)])
+def test_a_question_is_about_the_rest_of_its_interrupt(rest, shown):
+    graph = beside(lambda state: {"said": [interrupt({"question": "Pay?", **rest})]})
+    assert workflow_of(graph).finish(lambda *asked: list(asked)) == {"said": [["Pay?", shown]]}
+
+
 def test_a_truth_value_that_comes_as_text_is_no_answer():
     workflow = workflow_of(beside(lambda state: {"said": [bool(interrupt("Transfer it?"))]}))
     assert workflow.run() is AWAY
