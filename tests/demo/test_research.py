@@ -121,4 +121,4 @@ def test_an_mcp_client_has_the_same_agents_write_a_report(tmp_path, monkeypatch,
         asked, status = asyncio.run(use(mesh.path))
     assert asked == [FURTHER]
     assert status["result"]["sources"] == ["moon.md:3"]
-    assert status["spent"]["tokens"] == model.tokens
+    assert status["spent"] == {"tokens": model.tokens}

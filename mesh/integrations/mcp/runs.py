@@ -26,7 +26,7 @@ CANCEL_S = 5.0
 REASON = "cancelled by an MCP client"
 QUESTIONS_LIMIT = 20
 """Open questions in one status, the oldest first."""
-_OF_A_TASK = ("progress", "waits_for", "incomplete", "spent")
+_OF_A_TASK = ("progress", "waits_for", "incomplete")
 _OF_A_QUESTION = ("id", "question", "options", "schema", "about", "default", "until", "who")
 
 
@@ -131,6 +131,9 @@ class Runs:
         task = await self._task(run)
         status = {"run": run, "skill": task["skill"], "state": task["state"], "questions": []}
         status |= {key: task[key] for key in _OF_A_TASK if task.get(key)}
+        # Calls and seconds are counted only under a budget: their 0 would be untrue.
+        if spent := {unit: amount for unit, amount in task["spent"].items() if amount}:
+            status["spent"] = spent
         if task["state"] == "done":
             status["result"] = task["result"]
         if error := task["error"]:
