@@ -21,6 +21,7 @@ from mesh.models import DEFAULT_MODEL, Model
 from mesh.telemetry.reading import Following
 
 PEERS = 5
+COPIES = 3
 BUDGET_TOKENS = 500_000
 QUESTION_LIMIT = 1000
 """Characters."""
@@ -107,6 +108,7 @@ def run(
         TaskFailed: there is no report.
     """
     begin = time.monotonic()
+    fraction = 0.0
     killed: list[str] = []
     asked: dict[str, dict[str, Any]] = {}
     with Client(dir=folder) as client, closing(Following(folder, only_events=True)) as events:
@@ -117,8 +119,11 @@ def run(
             folder=str(inquiry.folder.resolve()) if inquiry.folder else "",
         )
         while not _has_ended(handle):
-            if _retell(events, tell) >= HALF and inquiry.chaos and not killed:
-                killed.append(victim := client.task(handle.id)["custodian"])
+            fraction = max(fraction, _retell(events, tell))
+            # For its first seconds a new mesh keeps a task on one disk, and would lose it.
+            is_due = fraction >= HALF and inquiry.chaos and not killed
+            if is_due and (task := client.task(handle.id))["copies"] == COPIES:
+                killed.append(victim := task["custodian"])
                 mesh.kill(victim)
                 tell(f"killed {victim}, which keeps the run, with SIGKILL, and deleted its disk")
             for question in client.questions():
