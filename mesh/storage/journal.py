@@ -169,6 +169,11 @@ class Journal:
         return self.has_lost_power or self.is_copy
 
     @property
+    def groups(self) -> int:
+        """How many groups were appended, over all boots."""
+        return self._sequence
+
+    @property
     def synced(self) -> bool:
         """Whether commits wait for the disk at this moment, as SQLite itself reports it."""
         # The query's text is new each time: SQLite answers when it compiles, and Python
@@ -286,12 +291,15 @@ class Journal:
         finally:
             rows.close()
 
-    def should_checkpoint(self, gone: int = 0) -> bool:
+    def should_checkpoint(self, gone: int = 0, *, is_busy: bool = False) -> bool:
         """Whether the journal has outgrown its checkpoint, so that a new one pays.
 
         `gone`: by about how many bytes the state has shrunk since the last one.
+        `is_busy`: work would wait for it, so it is put off until there is twice as much.
         """
         journal, checkpoint = self._journal_bytes, self._checkpoint_bytes
+        if is_busy:
+            journal //= 2
         if gone and journal + checkpoint > max(CHECKPOINT_MINIMUM, 3 * (checkpoint - gone)):
             return True
         return journal > max(CHECKPOINT_MINIMUM, 2 * checkpoint)

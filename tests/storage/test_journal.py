@@ -173,6 +173,7 @@ def test_a_checkpoint_is_due_when_the_journal_outgrows_it(
     journal.append(records(1, b"x" * 900))
     assert not journal.should_checkpoint()
     journal.append(records(2, b"x" * 200))
+    assert not journal.should_checkpoint(is_busy=True), "it waits for a lull"
     assert journal.should_checkpoint()
     journal.close()
     journal = open_journal(path)
@@ -184,6 +185,8 @@ def test_a_checkpoint_is_due_when_the_journal_outgrows_it(
     assert journal.should_checkpoint(gone=100), "most of what it holds is gone"
     journal.append(records(2, b"x" * 300))
     assert journal.should_checkpoint()
+    journal.append(records(3, b"x" * 2000))
+    assert journal.should_checkpoint(is_busy=True), "but not for ever"
     journal.close()
 
 

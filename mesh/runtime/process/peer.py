@@ -417,6 +417,7 @@ class PeerProcess:
         replica = self._core.board.replica
         held = most = replica.bytes
         while True:
+            groups = self._journal.groups
             await trio.sleep(CHECKPOINT_EVERY_S)
             most = max(most, replica.bytes)
             if most > SHRUNK_BYTES and replica.bytes < most // 4:
@@ -424,7 +425,7 @@ class PeerProcess:
                 most = replica.bytes
             # Entries that are gone need not be read back, with all that put and deleted them.
             gone = max(0, held - replica.bytes)
-            if self._journal.should_checkpoint(gone):
+            if self._journal.should_checkpoint(gone, is_busy=self._journal.groups > groups):
                 self._driver.flush()
                 if not self._core.has_pending_records:
                     self._journal.checkpoint(self._core.snapshot())
