@@ -66,7 +66,7 @@ unasync: $(STAMP) ## write the modules for callers that wait from those for coro
 	$(BIN)/python -m tests.tidy.unasync
 
 .PHONY: bench
-bench: $(STAMP) ## measure; compare figures of one machine only
+bench: $(STAMP) ## measure; BENCH_ARGS="rivals --rivals FOLDER" beside JetStream and Ray
 	$(BIN)/python -m tests.benchmarks $(BENCH_ARGS)
 
 .PHONY: mutants

@@ -21,6 +21,7 @@ from mesh.agent.execution import (
     end_with_value,
     metered,
 )
+from mesh.agent.inbox import Inbox
 from mesh.agent.outbox import Sender
 from mesh.local.messages import JobEnd, LocalJob
 from mesh.local.slots import JOB
@@ -35,11 +36,13 @@ class ThreadRunner:
     def __init__(
         self,
         skill: Skill,
+        inbox: Inbox,
         outbox: Sender,
         make_context: Callable[[LocalJob], Context],
         forget: Callable[[int], None],
     ) -> None:
         self._skill = skill
+        self._inbox = inbox
         self._outbox = outbox
         self._make_context = make_context
         self._forget = forget
@@ -48,14 +51,19 @@ class ThreadRunner:
         self._idle: list[threading.Lock] = []
         self._threads = 0
         self._parked = 0
+        self._was_short = False
         self._stops: dict[int, str] = {}
         self._contexts: dict[int, Context] = {}
 
     def start(self, jobs: list[LocalJob]) -> None:
         """Takes jobs, to be run in this order."""
         with self._lock:
+            # Where this very thread is one of ours, it takes the first of the queue itself.
+            is_mine = self._inbox.stand_in is self and not self._queue
             self._queue.extend(jobs)
-            self._wake(len(jobs))
+            if self._was_short and len(self._queue) == 1 and (is_mine or self._idle):
+                self._inbox.lend()
+            self._wake(len(jobs) - is_mine)
 
     def stop(self, job: int, reason: str) -> None:
         """Stops a job: a queued one ends at once, a running one is told."""
@@ -131,6 +139,11 @@ class ThreadRunner:
             with self._lock:
                 self._stops.pop(job.job, None)
                 self._contexts.pop(job.job, None)
+            if self._was_short and not self._queue:
+                self._inbox.read_for(self, self._queue_length)
+
+    def _queue_length(self) -> int:
+        return len(self._queue)
 
     def _context(self, job: LocalJob) -> Context:
         with self._lock:
@@ -156,7 +169,8 @@ class ThreadRunner:
         if job.job in self._stops:
             end = end_stopped(job, started_ns, self._stops[job.job])
         self._outbox.add(metered(end, self._contexts.get(job.job)))
-        if end.elapsed_us < SHORT_US and self._queue:
+        self._was_short = end.elapsed_us < SHORT_US
+        if self._was_short and self._queue:
             self._outbox.linger()
         else:
             self._outbox.flush()

@@ -1,6 +1,6 @@
 """A worker process: runs the skills of agent files for one peer.
 
-Threads: the reader takes messages off the socket and hands jobs out; plain
+Threads: the reader takes messages off the socket and hands jobs out (`inbox`); plain
 handlers run in threads of their skill (`threads`); coroutines run on the loop
 in the main thread (`coroutines`), where also children are awaited. The process
 ends with its peer's socket.
@@ -29,6 +29,7 @@ from mesh.agent.asking import Asking
 from mesh.agent.children import Children
 from mesh.agent.context import Context
 from mesh.agent.coroutines import CoroutineRunner
+from mesh.agent.inbox import Inbox
 from mesh.agent.loading import BadAgentFile, load_agents, split_target
 from mesh.agent.loop import LoopHost
 from mesh.agent.outbox import Sender
@@ -36,7 +37,6 @@ from mesh.agent.outcome import Cancelled
 from mesh.agent.parking import Parking
 from mesh.agent.threads import ThreadRunner
 from mesh.agent.vault import vault
-from mesh.local.codec import RECEIVE_BYTES, ProtocolError, for_local
 from mesh.local.messages import (
     Accepted,
     Answer,
@@ -73,9 +73,9 @@ class Worker:
     def __init__(
         self, sock: socket.socket, agents: list[Agent], loop: Loop, *, may_inline: bool = True
     ) -> None:
-        self._sock = sock
         self._may_inline = may_inline
         self._agents = agents
+        self._inbox = Inbox(sock, self._receive)
         self._outbox = Sender(sock)
         self._loop = LoopHost(loop)
         self._children: Children | None = None
@@ -93,7 +93,7 @@ class Worker:
                 self._runners[key] = (
                     CoroutineRunner(skill, self._loop, self._coroutine_ended, self._context)
                     if skill.is_async
-                    else ThreadRunner(skill, self._outbox, self._context, self._forget)
+                    else ThreadRunner(skill, self._inbox, self._outbox, self._context, self._forget)
                 )
 
     def run(self) -> None:
@@ -110,7 +110,7 @@ class Worker:
             threading.Thread(target=self._register, args=(askings,), daemon=True).start()
         else:
             self._register(askings)
-        threading.Thread(target=self._read, name="mesh-reader", daemon=True).start()
+        self._inbox.start()
         self._loop.run()
 
     def _register(self, askings: list[Asking]) -> None:
@@ -240,31 +240,7 @@ class Worker:
     def _context(self, job: LocalJob) -> Context:
         return Context(job, self)
 
-    # What the peer says, on the reader's thread.
-
-    def _read(self) -> None:
-        try:
-            self._read_until_closed()
-        except BaseException:  # noqa: BLE001  # the process must not live on without its reader
-            traceback.print_exc()
-            process.leave(1)
-        process.leave(0)
-
-    def _read_until_closed(self) -> None:
-        unpacker = for_local()
-        while True:
-            try:
-                data = self._sock.recv(RECEIVE_BYTES)
-            except OSError:
-                return
-            if not data:
-                return
-            try:
-                for message in unpacker.feed(data):
-                    self._receive(message)
-            except ProtocolError as error:
-                print(f"the peer does not speak the local protocol: {error}", file=sys.stderr)
-                return
+    # What the peer says, on the thread that reads.
 
     def _receive(self, message: object) -> None:
         match message:

@@ -180,7 +180,8 @@ class Slots:
 
     def answer_us(self) -> float:
         """How long until the result of a task would be back from here."""
-        return self.expected_us(0) + (0.0 if self.is_home else self.pace.round_trip_us)
+        turns = 1 + len(self.running) // self.count
+        return turns * self.expected_us(0) + (0.0 if self.is_home else self.pace.round_trip_us)
 
     def grow(self, target_us: int) -> None:
         """Results came: the window may double, up to what the pace allows."""

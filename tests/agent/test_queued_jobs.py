@@ -45,6 +45,18 @@ class Ends:
         pass
 
 
+class NoInbox:
+    """Takes the place of the inbox: another thread always reads."""
+
+    stand_in = None
+
+    def lend(self) -> None:
+        pass
+
+    def read_for(self, stand_in, has_work) -> None:
+        pass
+
+
 class HeldLoop:
     """A loop on which nothing that was started goes on."""
 
@@ -69,7 +81,9 @@ def threads():
     go_on.clear()
     ends = Ends()
     forgotten: list[int] = []
-    runner = ThreadRunner(agent.skills["slow", "1"], ends, lambda _: None, forgotten.append)
+    runner = ThreadRunner(
+        agent.skills["slow", "1"], NoInbox(), ends, lambda _: None, forgotten.append
+    )
     runner.start([job(number, "slow") for number in (1, 2, 3, 4)])
     assert begun.wait(10)
     yield runner, ends, forgotten

@@ -32,7 +32,7 @@ from mesh.local.messages import (
     Watch,
     Welcome,
 )
-from mesh.runtime.local_server.connection import Flusher, LocalConnection
+from mesh.runtime.local_server.connection import LINGER_S, Flusher, LocalConnection
 from mesh.runtime.probe import agent as probe_agent
 from protocols.errors import ConfigurationError
 from tests.local.fake_peer import FakeDriver, FakePeer, make_peer, running_peer
@@ -227,6 +227,48 @@ def test_a_reader_too_slow_for_its_buffer_is_disconnected() -> None:
         theirs.close()
 
     trio.run(main)
+
+
+def _arrived(sock: socket.socket) -> list[int]:
+    try:
+        data = sock.recv(1 << 16, socket.MSG_DONTWAIT)
+    except BlockingIOError:
+        return []
+    return [message.request for message in for_local().feed(data)]
+
+
+def test_what_is_said_in_a_batch_leaves_at_its_end_without_a_turn_of_the_loop() -> None:
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        flusher = Flusher()
+        connection = LocalConnection(ours, flusher)
+        with flusher:
+            with flusher:
+                connection.send(Pong(request=1))
+            connection.send(Pong(request=2))
+            assert _arrived(theirs) == []
+        assert _arrived(theirs) == [1, 2]
+
+
+async def test_what_may_linger_leaves_with_the_next_message_or_soon(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        flusher = Flusher()
+        nursery.start_soon(flusher.run)
+        connection = LocalConnection(ours, flusher)
+        with flusher:
+            connection.send(Pong(request=1), may_linger=True)
+        await trio.sleep(LINGER_S / 2)
+        assert _arrived(theirs) == []
+        with flusher:
+            connection.send(Pong(request=2))
+        assert _arrived(theirs) == [1, 2]
+        for request in (3, 4):
+            connection.send(Pong(request=request), may_linger=True)
+            await trio.sleep(2 * LINGER_S)
+            assert _arrived(theirs) == [request]
 
 
 def test_what_is_said_in_two_turns_of_the_loop_arrives_at_once() -> None:

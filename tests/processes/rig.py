@@ -114,14 +114,18 @@ class LocalMesh:
         return commands
 
     def processes(self) -> list[psutil.Process]:
-        """All processes of this mesh's peers: peers by their folder, workers by their socket."""
+        """All processes of this mesh's peers: by the folder, socket or log that they name."""
         needles = (str(self.path), str(self.folder.runtime_dir()))
         mine = os.getpid()
         return [
             process
             for process in psutil.process_iter()
             if process.pid != mine
-            and any(needle in word for word in _command(process) for needle in needles)
+            and any(
+                needle in word
+                for word in (*_command(process), _output(process))
+                for needle in needles
+            )
         ]
 
     # Single peers.
@@ -282,6 +286,14 @@ def until_done(client: Client, task: str) -> dict[str, Any]:
     """Polls until a task is done, and gives all that is known of it."""
     until(lambda: client.task(task)["state"] == "done", f"task {task} to be done")
     return client.task(task)
+
+
+def _output(process: psutil.Process) -> str:
+    """Where its stdout goes: what was forked names nothing on its command line."""
+    try:
+        return os.readlink(f"/proc/{process.pid}/fd/1")
+    except OSError:
+        return ""
 
 
 def _command(process: psutil.Process) -> list[str]:

@@ -513,23 +513,24 @@ class TaskService:
     def _settled(self, settled: tuple[events.Settled, ...], custodian: bytes) -> None:
         names: dict[bytes, str] = {}
         batches: dict[Link, list[SettledTask]] = {}
-        sizes: dict[Link, int] = {}
+        unread: dict[Link, int] = {}
+        whose = text_id(custodian) if custodian else ""
         for end in settled:
-            name = _named(end.task, custodian)
+            name = _named(end.task, custodian) if custodian else end.task
             connections = self._interested.pop(name, None)
             if connections is None:
                 continue
             if end.producer not in names:
                 names[end.producer] = self._name_of(end.producer) if end.producer else ""
-            task = _settled_task(end, names[end.producer], custodian)
-            size = memoryview(task.value).nbytes
+            task = _settled_task(end, names[end.producer], whose)
+            size = len(task.value)
             for connection in connections:
-                unread = connection.unsent + sizes.get(connection, 0)
-                if unread and unread + size > UNREAD_BYTES:
+                before = unread.get(connection) or connection.unsent
+                if before and before + size > UNREAD_BYTES:
                     self._interested.setdefault(name, []).append(connection)
                     self._untold.setdefault(connection, {})[custodian, end.task] = size
                     continue
-                sizes[connection] = sizes.get(connection, 0) + size
+                unread[connection] = before + size
                 connection.tasks.pop(name, None)
                 batches.setdefault(connection, []).append(task)
         for connection, tasks in batches.items():
@@ -566,10 +567,13 @@ class TaskService:
         keys = message.keys or [""] * count
         weights = message.weights_us or [0] * count
         places = message.places or [""] * count
-        skill = message.skill
+        alike, replace = TaskSpec(message.skill, NIL, **common), msgspec.structs.replace
+        each_task = zip(message.inputs, keys, weights, places, strict=True)
         return tuple(
-            TaskSpec(skill, input, key=key, weight_us=weight, place=place, **common)
-            for input, key, weight, place in zip(message.inputs, keys, weights, places, strict=True)
+            [
+                replace(alike, input=input, key=key, weight_us=weight, place=place)
+                for input, key, weight, place in each_task
+            ]
         )
 
     def _peer_id(self, text: str) -> bytes:
@@ -676,30 +680,21 @@ def _named(task: str, custodian: bytes) -> str:
     return f"{task} {custodian.hex()}" if custodian else task
 
 
-def _settled_task(end: events.Settled, producer: str, custodian: bytes) -> SettledTask:
+def _settled_task(end: events.Settled, producer: str, custodian: str) -> SettledTask:
     return SettledTask(
-        task=end.task,
-        state=end.state,
-        value=end.value if memoryview(end.value).nbytes else NIL,
-        error_kind=end.error_kind,
-        error_message=end.error_message,
-        attempts=end.attempts,
-        incomplete=end.incomplete,
-        producer=producer,
-        confidence=end.confidence,
-        elapsed_us=end.elapsed_us,
-        custodian=text_id(custodian) if custodian else "",
-    )
+        end.task, end.state, end.value or NIL, end.error_kind, end.error_message, end.attempts,
+        end.incomplete, producer, end.confidence, end.elapsed_us, custodian,
+    )  # fmt: skip
 
 
 def _send_settled(connection: Link, tasks: list[SettledTask]) -> None:
     batch: list[SettledTask] = []
     size = 0
     for task in tasks:
-        size += memoryview(task.value).nbytes
+        size += len(task.value)
         if batch and size > SETTLED_BYTES:
             connection.send(Settled(tasks=batch))
             batch = []
-            size = memoryview(task.value).nbytes
+            size = len(task.value)
         batch.append(task)
     connection.send(Settled(tasks=batch))

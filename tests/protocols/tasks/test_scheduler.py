@@ -129,6 +129,25 @@ def test_the_last_task_waits_for_a_fast_slot_rather_than_take_a_slow_one() -> No
     assert [slots.lot for slots, _ in pool.fill(50_000_000)] == ["slow"]
 
 
+@pytest.mark.parametrize(
+    ("home_us", "busy", "lot"), [(900, 0, "home"), (1_500, 0, "away"), (900, 1, "away")]
+)
+def test_a_lone_task_stays_at_home_unless_its_result_is_back_sooner_from_elsewhere(
+    home_us: int, busy: int, lot: str
+) -> None:
+    pool = Pool(("work", "1", b"", (), ""), 4_000, Breakers(), b"h")
+    for name, mean_us in (("away", 100), ("home", home_us)):
+        slots = pool.hold(name, name[:1].encode(), 1, 0)
+        slots.pace.observe(8, 8 * mean_us)
+        slots.window = slots.pace.window(4_000, FAR)
+    if busy:
+        task = Task("busy", ENVELOPE, pool, NIL, "", 0, b"", 0)
+        task.current = Attempt(1, "home", b"h", slots, 0, 0)
+        slots.running[task] = None
+    pool.queue.push(Task("lone", ENVELOPE, pool, NIL, "", 0, b"", 0))
+    assert [slots.lot for slots, _ in pool.fill(0)] == [lot]
+
+
 def test_a_fast_slot_whose_task_overruns_is_not_waited_for() -> None:
     pool = Pool(("work", "1", b"", (), ""), 4_000, Breakers())
     fast = pool.hold("fast", b"f", 1, 0)
