@@ -8,8 +8,19 @@ from pathlib import Path
 
 import pytest
 
+from mesh.local.ask import ask
+from mesh.runtime.process import launcher
 from mesh.runtime.process.serve_file import Serving
-from tests.processes.rig import PATIENCE_S, POLL_S, LocalMesh, start_cli, start_serving
+from tests.processes.rig import (
+    PATIENCE_S,
+    POLL_S,
+    LocalMesh,
+    local_mesh,
+    start_cli,
+    start_serving,
+    until,
+    until_done,
+)
 
 LONG_S = 600
 
@@ -79,3 +90,22 @@ def test_ctrl_c_again_and_again_leaves_no_peer_running(tmp_path: Path) -> None:
         up.kill()
         up.communicate()
         mesh.down()
+
+
+def test_peers_that_stop_together_stay_for_the_results_of_each_other(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        with mesh.client("peer-1") as client:
+            until(lambda: client.submit("echo", n=1).copies == 3, "three holders")
+            task = client.options(to="peer-1").submit("sleep", seconds=1.5).id
+            until(lambda: client.task(task)["state"] == "running", "the task to run")
+        assert launcher.stop(mesh.folder, mesh.names()) == []
+        mesh.up()
+        with mesh.client("peer-1") as client:
+            assert until_done(client, task)["attempts"] == 1
+
+
+@pytest.mark.slow
+def test_a_peer_that_stays_for_others_ends_though_nobody_lets_it_go(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 1) as mesh:
+        assert ask(mesh.socket("peer-1"), "stop", timeout_s=30) == {"idle": True}
+        until(lambda: not mesh.pid("peer-1"), "its time to drain to be over")

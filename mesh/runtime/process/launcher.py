@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from mesh.local.ask import NoAnswer, QuestionRefused, ask
 from mesh.local.discovery import PeerEntry
 from mesh.storage.authority import create_mesh, enrol
 from mesh.storage.electorate import found_electorate
@@ -32,6 +33,7 @@ LOOPBACK = "127.0.0.1"
 POLL_S = 0.02
 STOP_S = 15.0
 """How long a peer may take to drain and leave before it is killed."""
+ANSWER_S = 1.0
 PEERS_LIMIT = 256
 LOCK = "launcher.lock"
 SETTINGS = (
@@ -255,23 +257,38 @@ def send_signal(folder: MeshFolder, name: str, number: signal.Signals) -> int:
 def stop(folder: MeshFolder, names: Sequence[str], timeout_s: float = STOP_S) -> list[str]:
     """Stops these peers: each drains and leaves; one that does not in time is killed.
 
+    Several leave together, when all have drained: they hold each other's tasks, and what ends
+    after most holders have gone would run again.
+
     Ctrl-C meanwhile hastens them: they wait for nothing that runs, and are waited for.
 
     Returns:
         The names of those that had to be killed.
     """
     left = list(names)
-    with _at_ctrl_c(lambda: _ask_to_stop(folder, left)):
-        _ask_to_stop(folder, names)
+    is_hastened = False
+
+    def hasten() -> None:
+        nonlocal is_hastened
+        is_hastened = True
+        _ask_to_stop(folder, left)
+
+    with _at_ctrl_c(hasten):
+        _signal_all(folder, names, signal.SIGCONT)
+        told = {name: _is_idle(folder, name) for name in names if len(names) > 1}
+        staying = [name for name, is_idle in told.items() if is_idle is not None]
+        _ask_to_stop(folder, [name for name in names if name not in staying])
         ends = time.monotonic() + timeout_s
+        busy = [name for name in staying if not told[name]]
+        while busy and not is_hastened and time.monotonic() < ends:
+            time.sleep(POLL_S)
+            busy = [name for name in busy if _is_idle(folder, name) is False]
+        _ask_to_stop(folder, staying)
         while left and time.monotonic() < ends:
             left = [name for name in left if folder.peer_folder(name).running_pid() is not None]
             if left:
                 time.sleep(POLL_S)
-    for name in left:
-        pid = folder.peer_folder(name).running_pid()
-        if pid:
-            _signal(pid, signal.SIGKILL)
+    _signal_all(folder, left, signal.SIGKILL)
     return left
 
 
@@ -288,16 +305,22 @@ def _at_ctrl_c(act: Callable[[], None]) -> Iterator[None]:
         signal.signal(signal.SIGINT, before)
 
 
+def _is_idle(folder: MeshFolder, name: str) -> bool | None:
+    """Has a peer drain and stay; whether it is through. None where it does not say."""
+    try:
+        return bool(ask(Path(folder.peer(name).socket), "stop", timeout_s=ANSWER_S)["idle"])
+    except (NoAnswer, QuestionRefused):
+        return None  # it does not run, hangs, or is of an older release
+
+
 def _ask_to_stop(folder: MeshFolder, names: Sequence[str]) -> None:
+    _signal_all(folder, names, signal.SIGTERM)
+    _signal_all(folder, names, signal.SIGCONT)
+
+
+def _signal_all(folder: MeshFolder, names: Sequence[str], number: signal.Signals) -> None:
     for name in names:
         pid = folder.peer_folder(name).running_pid()
         if pid:
-            _signal(pid, signal.SIGTERM)
-            _signal(pid, signal.SIGCONT)
-
-
-def _signal(pid: int, number: signal.Signals) -> None:
-    try:
-        os.kill(pid, number)
-    except ProcessLookupError:
-        return
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, number)

@@ -198,6 +198,8 @@ class PeerProcess:
             serving.durability,
             self._watchdog,
         )
+        self._is_to_stop = trio.Event()
+        self._waits_for_others = False
         self._accusations = Accusations(lambda: self._clock.now().monotonic_ns)
 
     async def serve(self) -> None:
@@ -379,11 +381,9 @@ class PeerProcess:
                 nursery.start_soon(self._ballots.run, self._folder, lambda: self._status()["ready"])
                 if self._serving.in_foreground:
                     tell_ready(self._card())
-                async for number in signals:
-                    self._log.info("stops", signal=signal.Signals(number).name)
-                    break
                 patience = trio.CancelScope()
-                nursery.start_soon(self._hasten, signals, patience)
+                nursery.start_soon(self._hear, signals, patience)
+                await self._is_to_stop.wait()
                 await self._stop(patience)
                 nursery.cancel_scope.cancel()
 
@@ -393,10 +393,29 @@ class PeerProcess:
         self._server.move(socket)
         self._workers.move(socket)
 
-    async def _hasten(self, signals: AsyncIterator[int], patience: trio.CancelScope) -> None:
+    async def _hear(self, signals: AsyncIterator[int], patience: trio.CancelScope) -> None:
         async for number in signals:
-            self._log.info("hastens", signal=signal.Signals(number).name)
+            name = signal.Signals(number).name
+            if not self._is_to_stop.is_set():
+                self._log.info("stops", signal=name)
+                self._is_to_stop.set()
+                continue
+            if not self._draining.drained.is_set():
+                self._log.info("hastens", signal=name)
             patience.cancel()
+
+    def _stop_with_others(self) -> dict[str, bool]:
+        """Answers the verb ``stop``: as SIGTERM, but it stays for the results of the others.
+
+        These count only while most holders of their shard are there. A signal lets it go.
+        """
+        if not self._is_to_stop.is_set():
+            self._log.info("stops", together=True)
+            self._waits_for_others = True
+            self._is_to_stop.set()
+            self._draining.begin()
+            self._driver.flush()  # where nothing runs, that is told at once
+        return {"idle": self._draining.drained.is_set()}
 
     async def _leave(self) -> None:
         """Leaves the mesh once that was ordered, and goes on without its clients."""
@@ -409,6 +428,8 @@ class PeerProcess:
         patience.deadline = trio.current_time() + self._serving.drain_s
         with patience:
             await self._draining.drained.wait()
+            if self._waits_for_others:
+                await trio.sleep_forever()
         self._draining.leave()
         await trio.sleep(GOODBYE_S)
         await self._transport.stop()
@@ -521,6 +542,7 @@ class PeerProcess:
                 **self._blobs.verbs(),
                 "renew": lambda arguments: self._renewal.renew(arguments),
                 "drain": lambda _: self._draining.order(),
+                "stop": lambda _: self._stop_with_others(),
                 "reach": self._addresses.reach,
                 "connect": self._addresses.connect,
             },
