@@ -2,8 +2,8 @@
 
 All custodians are asked at once. The first that knows a task answers for it; of lists and dead
 letters each tells its own. A search ends when all have answered, or after `lookup_ns`: who was
-silent is named. Where a peer has just been lost, another one may be about to keep its shard: it is
-waited for as long as that takes. Messages may be lost, so all but redriving is asked again.
+silent is named. Where a peer has just been lost, or this one has just started, somebody may be
+about to keep its shard, and is waited for. Messages may be lost, so all but redriving is repeated.
 """
 
 import heapq
@@ -286,6 +286,14 @@ class Searching:
                 if search.add(voices):
                     self._outbox.send(shard, search.message)
                 self._look_at(number)
+
+    def own_shard(self, is_kept: bool, now: int) -> None:
+        """This peer's shard has a custodian, or none: after a restart it has yet to be elected."""
+        me = self._keyring.peer
+        if not is_kept:
+            self._orphans[me], self._left[me] = now + TAKEOVER_NS, None
+        elif me in self._orphans:
+            self.custodian_up(me)
 
     def member_down(self, member: MemberDown, shards: Collection[bytes], now: int) -> None:
         """A member is gone, and with it the custodian of these shards."""

@@ -484,6 +484,8 @@ class Tasks:
         if self._keepers.learn(command):
             self._worker.greet(command.shard, now)
             self._custodian_up(command.shard, now)
+        if command.shard == self._me:
+            self._searching.own_shard(bool(command.custodian), now.monotonic_ns)
 
     def _on_custody_taken(self, command: CustodyTaken, now: Now) -> None:
         self._shards.taken(command, now)

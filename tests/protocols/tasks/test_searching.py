@@ -8,6 +8,7 @@ import pytest
 from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.signals import CustodianKnown
 from protocols.tasks import commands, events, messages, queries, searching
 from protocols.tasks.cancelling import CANCELLED, UNSIGNED
 from protocols.tasks.messages import REDRIVEN_LIMIT
@@ -172,6 +173,24 @@ def test_a_task_is_looked_for_until_somebody_keeps_the_shard_of_a_lost_peer() ->
     made.run(SECOND_NS)
     assert [found.view.task for found in made["b"].seen(events.TaskLookedUp)] == [task]
     assert [found.view for found in made["c"].seen(events.TaskLookedUp)] == [None]
+
+
+@pytest.mark.parametrize("elected", ["a", "c"])
+def test_a_peer_whose_shard_has_yet_to_elect_does_not_deny_its_tasks(elected: str) -> None:
+    made: MeshWithCustody = mesh()
+    made["b"].run = made["c"].run = made["d"].run = hanging
+    (task,) = submit(made, spec())
+    made.depose("a")
+    made["a"].command(CustodianKnown(peer_id("a"), 1, b"", 0))
+    made["a"].command(commands.LookUpTask(50, task))
+    made["a"].command(commands.CancelTasks(51, task))
+    made.run(3 * SECOND_NS)
+    assert not made["a"].seen(events.TaskLookedUp)
+    made.lead("a", elected)
+    made.run(SECOND_NS)
+    assert [found.view.task for found in made["a"].seen(events.TaskLookedUp)] == [task]
+    assert [told.state for told in made["a"].seen(events.CancelAnswered)] == ["cancelled"]
+    assert not listed(made, "a", everywhere=True).silent
 
 
 def test_a_peer_that_is_back_and_the_keeper_of_its_shard_both_answer_for_it() -> None:
