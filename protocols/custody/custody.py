@@ -354,7 +354,8 @@ class Custody:
 
     def _conclude(self, group: Group, now: Now) -> None:
         """Tells of what has changed, the tasks machine first of all."""
-        if group.members.learners:
+        members = group.members
+        if members.learners or (members.is_open and len(members.voters) < self._parameters.holders):
             while self._steer(group, now):
                 pass
         standing = group.standing
@@ -512,6 +513,9 @@ class Custody:
             self._introduce(link)
         if told.term == ALONE or told.custodian not in (NOBODY, *told.holders):
             return
+        kept = self._keeping.get(told.shard)
+        if kept is not None and told.term <= kept.term:
+            return  # nobody knows better than the custodian
         before = self.known.of(told.shard)
         term = ALONE if before is None else before.term
         if told.term > term + LEAP_LIMIT:

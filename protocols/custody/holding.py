@@ -63,11 +63,14 @@ class Holding:
             voters = (*members.voters, newcomer)
             learners = _less(members.learners, newcomer)
             return Members(voters, learners, members.is_open or len(voters) > 1)
-        spare = [peer for peer in members.voters if peer in lost]
-        if not spare and newcomer == group.shard:
-            spare = [peer for peer in members.voters if peer != self._me]
-        # Without anybody to replace, the newcomer is one too many: the lost one has come back.
-        return _without(members, spare[-1] if spare else newcomer)
+        others = _less(members.voters, self._me)
+        spare = [peer for peer in others if peer in lost]
+        if not spare and newcomer != group.shard:
+            return _without(members, newcomer)  # one too many: the lost one has come back
+        # Of the two that stay neither may be missing, so whoever is missing goes.
+        away = [peer for peer in others if not _is_ready(group, peer)]
+        going = [peer for peer in spare if peer in away] or away or spare or others
+        return _without(members, min(reversed(going), key=lambda peer: group.others[peer].match))
 
     def _with_another(self, group: Group, lost: list[bytes], now: Instant) -> Members | None:
         """One more that is to catch up, where one is wanted and there is one."""

@@ -89,6 +89,8 @@ class AskVote(GroupMessage, frozen=True, array_like=True, tag="custody.ask-vote"
     is_trial: bool
     is_handed: bool = False
     """The leader itself has asked it to take over."""
+    is_for_newcomer: bool = False
+    """Whoever is asked has no vote yet, for all that the candidate knows."""
 
 
 class Vote(GroupMessage, frozen=True, array_like=True, tag="custody.vote"):

@@ -412,7 +412,7 @@ class Group:
         """Asks whether the others would vote: without a majority no term is begun (9.6)."""
         if self._me not in self.members.voters:
             self._wait(now.monotonic_ns)
-        elif self._remaining() == (self._me,):
+        elif self._all_together() == (self._me,):
             self._stand(now)
         else:
             self.role, self.leader = ASKING, NOBODY
@@ -436,6 +436,8 @@ class Group:
         for peer in self.members.voters:
             if peer != self._me:
                 self._out.send(peer, ask)
+        for peer in self._may_have_votes():
+            self._out.send(peer, msgspec.structs.replace(ask, is_for_newcomer=True))
         self._count_votes(now)
 
     def _on_ask_vote(self, link: bytes, ask: AskVote, now: Now) -> None:
@@ -446,6 +448,8 @@ class Group:
         if not ask.is_trial and ask.term > self.term:
             self._follow(ask.term, NOBODY, now)
         has_all = (ask.last_term, ask.last) >= (self.log.last_term, self.log.last)
+        if ask.is_for_newcomer and self._me not in self.members.voters:
+            has_all = True  # nothing has counted by its word, and it cannot stand itself
         if ask.is_trial:
             is_given = has_all and ask.term > self.term
         else:
@@ -493,7 +497,18 @@ class Group:
 
         Who was revoked never votes again. What only such members had is lost with them.
         """
-        return self._has_majority() or all(peer in self._votes for peer in self._remaining())
+        return self._has_majority() or all(peer in self._votes for peer in self._all_together())
+
+    def _all_together(self) -> tuple[bytes, ...]:
+        return (*self._remaining(), *self._may_have_votes())
+
+    def _may_have_votes(self) -> tuple[bytes, ...]:
+        """Newcomers beside two voters: the other voter and they may have gone on without this one.
+
+        Of three voters one leaves first, and that does not count unless both others know it.
+        """
+        learners = self.members.learners if len(self.members.voters) == 2 else ()
+        return tuple(peer for peer in learners if peer not in self._outcasts)
 
     def _has_majority(self) -> bool:
         return self._is_majority(self._votes.get(peer, False) for peer in self.members.voters)
@@ -661,12 +676,13 @@ class Group:
         if not has:
             return
         index = sorted(has, reverse=True)[len(has) // 2]
-        if index > self.counted and self.log.term_at(index) == self.term:
+        # Nothing counts by the word of a member that does not know yet that it has a vote.
+        is_news = index > self.counted and index >= self.log.members_since
+        if is_news and self.log.term_at(index) == self.term:
             self.counted = index
-            if self._former and index >= self.log.members_since:
-                for peer in self._former:
-                    self.dismiss(peer)
-                self._former = ()
+            for peer in self._former:
+                self.dismiss(peer)
+            self._former = ()
             self._cut(now)
 
     def _has(self, peer: bytes) -> int:

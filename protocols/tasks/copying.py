@@ -175,7 +175,9 @@ class CustodianOutbox(TaskOutbox):
         """All records up to this number count: what rests on them leaves with the next `take`."""
         self.known = max(self.known, min(number, self.number))
         while self._held and self._held[0][0] <= self.known:
-            self._leaving.append(self._held.popleft()[1])
+            effect = self._held.popleft()[1]
+            if not (type(effect) is Send and effect.to in self.forsaken):  # revoked meanwhile
+                self._leaving.append(effect)
         while self._sizes and self._sizes[0][0] <= self.known:
             self._uncounted -= self._sizes.popleft()[1]
 

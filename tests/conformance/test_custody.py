@@ -99,8 +99,9 @@ FROZEN = [
             life=2,
             is_trial=True,
             is_handed=False,
+            is_for_newcomer=True,
         ),
-        "99b0637573746f64792e61736b2d766f7465c420 {S} 0104050302c3c2",
+        "9ab0637573746f64792e61736b2d766f7465c420 {S} 0104050302c3c2c3",
     ),
     (
         Vote(

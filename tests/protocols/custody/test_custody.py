@@ -158,6 +158,23 @@ def test_a_holder_that_stays_away_is_replaced():
     assert away.machine.group(first.id) is None, "it holds what it was replaced for no more"
 
 
+@pytest.mark.parametrize("which", [0, 1])
+def test_a_peer_that_is_back_takes_the_place_of_a_holder_that_is_missing(which):
+    mesh = settled(4)
+    first = mesh.peers[0]
+    mesh.kill(first)
+    mesh.run(15)
+    custodian = mesh.custodian(first.id)
+    members = custodian.machine.group(first.id).members
+    others = [each for each in members.all if each != custodian.id]
+    assert first.id not in others
+    mesh.by_id[others[which]].stop()
+    first.start()
+    mesh.run(10)
+    assert mesh.custodian(first.id) is first
+    assert set(holders(mesh, first)) == {first.id, custodian.id, others[1 - which]}
+
+
 def test_a_holder_is_kept_where_nobody_can_take_its_place():
     mesh = settled()
     first, second, _ = mesh.peers

@@ -201,6 +201,49 @@ def test_all_together_elect_whoever_has_most_though_no_disk_is_trusted():
     assert not any(group.is_doubtful for group in ring.groups.values())
 
 
+def with_newcomer() -> Ring:
+    """A leads, B has a vote, and C has caught up and has none."""
+    ring = Ring("AB")
+    assert ring.elect("A", "B")
+    ring.add("C")
+    ring.do("A", lambda group: group.change_members(Members((A, B), (C,), True), ring.now))
+    ring.talk("A", "B", "C")
+    return ring
+
+
+def test_two_voters_are_not_all_where_a_newcomer_has_got_its_vote():
+    ring = with_newcomer()
+    ring.do("A", lambda group: group.change_members(Members((A, B, C), (), True), ring.now))
+    ring.write("A", b"x")
+    ring.talk("A", "C")
+    assert ring.groups["A"].records() == (b"x",)
+    wipe(ring, "A")
+    assert not ring.elect("B", "A"), "it has missed that C votes, and what counted since"
+    assert not ring.elect("B", "A", "C")
+    assert ring.elect("C", "A", "B")
+    assert ring.groups["C"].records() == (b"x",)
+
+
+def test_a_newcomer_without_a_vote_stands_in_nobodys_way():
+    ring = with_newcomer()
+    ring.write("A", b"never counted")
+    ring.talk("A", "C")
+    wipe(ring, "A")
+    assert ring.elect("B", "A", "C")
+    assert ring.records("C") == ()
+
+
+def test_nothing_counts_by_a_newcomer_that_does_not_know_of_its_vote():
+    ring = with_newcomer()
+    ring.write("A", b"x")
+    ring.deliver("A", "C")
+    ring.do("A", lambda group: group.change_members(Members((A, B, C), (), True), ring.now))
+    ring.deliver("C", "A")
+    assert ring.groups["A"].records() == ()
+    ring.talk("A", "C")
+    assert ring.groups["A"].records() == (b"x",)
+
+
 def test_a_wiped_member_is_trusted_again_once_it_has_what_counts():
     ring = Ring("ABC")
     ring.elect("A", "B", "C")
