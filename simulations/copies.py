@@ -31,6 +31,10 @@ def is_keyed(task: str) -> bool:
     return len(task) == KEYED_ID_LENGTH
 
 
+def _stays_away(peer: "SimulatedPeer") -> bool:
+    return peer.is_gone or peer.is_corrupt
+
+
 class _Reached(NamedTuple):
     """How far a holder has come: its term, the term and index of its last entry, and who votes."""
 
@@ -164,7 +168,7 @@ class Copies:
                 continue
             shard.forgot[peer.peer] = min(since, shard.forgot.get(peer.peer, since))
             shard.forgot_at = world.now
-            if peer.is_gone and self._is_one_of_two(world, peer, owner.peer):
+            if _stays_away(peer) and self._is_one_of_two(world, peer, owner.peer):
                 world.coverage["one of two voters is gone for good"] += 1
                 shard.forgot[b""] = since  # the third had left, and nobody has its place yet
             if owner is peer and self._wanted > 1:
@@ -268,6 +272,24 @@ class Copies:
                 is_whole = view.custodian == peer.peer and view.copies >= self._wanted
                 if is_whole and shard.forgot_at + SURE_NS < world.now:
                     shard.forgot.clear()
+                self._mind_doubt(world, peer, view.shard)
+
+    def _mind_doubt(self, world: "World", peer: "SimulatedPeer", name: bytes) -> None:
+        """Beside a disk that forgot, one that cannot tell whether it did is as good as another."""
+        shard = self._of(name)
+        if len(shard.forgot) != 1 or peer.peer in shard.forgot or peer.core is None:
+            return
+        group, (other,) = peer.core.custody.group(name), shard.forgot
+        if (
+            group is None
+            or not group.is_doubtful
+            or not other
+            or not _stays_away(world.by_id[other])
+        ):
+            return
+        if {peer.peer, other} <= {*group.members.voters} and not self.is_led(world, name, name):
+            shard.forgot[peer.peer] = world.now
+            self._lost(world, world.by_id[name], shard)
 
     def _kept(self, world: "World", shard: bytes, keeper: "SimulatedPeer", term: int) -> None:
         known = self._of(shard)

@@ -84,6 +84,7 @@ class SimulatedPeer:
         self.steps = 0
         self.starts = 0
         self.is_gone = False
+        self.is_corrupt = False
         self.is_doubted = False
         """The machine lost power, or the log was damaged: its next process is told so."""
         self.links: dict[bytes, FrameWriter] = {}
@@ -138,6 +139,7 @@ class SimulatedPeer:
         except StorageCorrupt:
             # It refuses to start, whoever tries; all that it kept is lost to the mesh.
             world.coverage["a damaged journal: the peer refuses to start"] += 1
+            self.is_corrupt = True
             self.forgot(0)
             self.stop("corrupt")
             return

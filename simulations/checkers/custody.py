@@ -40,13 +40,14 @@ class CopiedIsOnTwoDisks:
 
     def __init__(self) -> None:
         self._found: dict[tuple[bytes, bytes], None] = {}
-        self._before_cut: dict[str, tuple[int, bytes]] = {}
-        """When each disk lost power last, and what it held: its word may still be on its way."""
+        self._before_cut: list[tuple[str, int, bytes]] = []
+        """When processes ended, and what their disks held, which may forget it then: their word
+        may still be on its way, or lie unread at a custodian that is stopped."""
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Whoever says that there are copies is taken at its word."""
-        if isinstance(event, PeerStopped) and event.why == "power":
-            self._before_cut[peer.name] = (world.now, peer.disk.contents())
+        if isinstance(event, PeerStopped):
+            self._before_cut.append((peer.name, world.now, peer.disk.contents()))
         if not isinstance(event, TasksAccepted) or event.copies < 2 or peer.liar is not None:
             return
         task = event.tasks[0].encode()
@@ -54,11 +55,10 @@ class CopiedIsOnTwoDisks:
             return  # its key is named again, and a disk that had it has forgotten since
         self._found[peer.peer, task] = None
         disks = list(islice((each.name for each in world.peers if each.disk.has(task)), 2))
-        disks += [
-            name
-            for name, (when, held) in self._before_cut.items()
-            if name not in disks and world.now - when < SECOND_NS and task in held
-        ]
+        since = 0 if world.now < peer.paused_until + SECOND_NS else world.now - SECOND_NS
+        for name, when, held in self._before_cut:
+            if name not in disks and when > since and task in held:
+                disks.append(name)
         if len(disks) < 2:
             raise Violation(
                 f"on-two-disks: {event.tasks[0]} of {peer.name} is on {event.copies} disks, as it "
@@ -185,7 +185,7 @@ class ShardsAreLed:
         led = self._leaders(world)
         for shard in led if len(running) >= self._wanted else ():
             gone = [each for each in self._holders[shard][1] if world.by_id[each].core is None]
-            if gone:
+            if gone and not world.copies.is_lost(world, shard):
                 names = [world.by_id[each].name for each in (gone[0], shard)]
                 raise Violation(f"holders-replaced: {names[0]} still holds tasks of {names[1]}")
         if self._wanted == 1 or len(running) < self._wanted or len(running) < len(world.honest):

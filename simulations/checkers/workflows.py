@@ -42,6 +42,8 @@ class Followed:
         """The steps of each generation."""
         self.redriven: dict[int, int] = {}
         """The newest attempt when steps that had failed were to be made anew."""
+        self.failed: dict[int, dict[str, Seen]] = {}
+        """Those steps: they stay as they were where the workflow was not dead after all."""
 
 
 class WorkflowsGoOn:
@@ -144,14 +146,14 @@ class WorkflowsGoOn:
             newest = max((seen.attempt for seen in steps.values()), default=0)
             flow.redriven[generation] = newest
             for place in [place for place, seen in steps.items() if seen.told.state != DONE]:
-                del steps[place]
+                flow.failed.setdefault(generation, {})[place] = steps.pop(place)
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""
 
 
 def _end_of(flow: Followed, generation: int, state: list[Any] | None, task: str) -> Any:
-    steps = flow.seen.get(generation, {})
+    steps = flow.failed.get(generation, {}) | flow.seen.get(generation, {})
     ends = {place: seen.told for place, seen in steps.items()}
     try:
         return result_of(flow.value, state, ends)

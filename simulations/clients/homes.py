@@ -196,9 +196,10 @@ class HomeClients:
     def finish(self, world: World) -> None:
         """Nobody waits any more."""
         for client in self._clients:
-            if client.open:
+            for task in client.open:
+                if task in self._keeper and world.copies.is_lost(world, self._keeper[task]):
+                    continue  # its last disk waits for another, and the client with it
                 where = client.home.name if client.home is not None else "nowhere"
-                task = next(iter(client.open))
                 raise Violation(
                     f"client-served: client {client.number} at {where} waits for {task}"
                 )

@@ -136,6 +136,21 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody-brief", 7478),
     # A custodian that loses its shard shows an end that never counted.
     ("custody-brief", 8152),
+    # A workflow that runs is asked to be redriven, and begins anew from steps that had failed.
+    ("custody-brief", 32962),
+    # One holder is gone for good, and another lost power and cannot tell that it lost nothing.
+    ("custody-brief", 33846),
+    ("custody-brief", 34839),
+    # A voter that missed that a third has a vote is elected by a wiped disk, and a task is lost.
+    ("custody-brief", 35128),
+    # Two disks of a shard are lost: a client waits, and no holder is replaced.
+    ("custody-brief", 37320),
+    ("custody-brief", 38193),
+    # A custodian that was stopped reads the word of a disk that has forgotten since.
+    ("custody-brief", 37346),
+    ("custody-brief", 37350),
+    # A dead letter is redriven whose death all three disks have forgotten.
+    ("custody-brief", 37755),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
@@ -144,5 +159,12 @@ BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     ("everything-at-once", 1594444890),
     # A key is cancelled where nobody awaits it any more, and named anew at another peer.
     ("failover", 2596067065),
+    # A liar tells a custodian that another keeps its shard in the same term.
+    ("liars", 2547206343),
+    # What waited to be counted is sent to a peer that was revoked meanwhile.
+    ("revoked", 4229073862),
+    # A journal is corrupt before the place of a holder that left is taken; and a peer that is
+    # back takes the place of a holder that runs, beside one that is down.
+    ("everything-at-once", 250559411),
 )
 """Those that failed in the brief runs of fresh seeds."""
