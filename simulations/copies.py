@@ -192,6 +192,8 @@ class Copies:
         assert peer.core is not None, "it is about to end"
         shard = self._of(peer.peer)
         group = peer.core.custody.group(peer.peer)
+        if group is not None and group.is_keeping:
+            self._kept(world, peer.peer, peer, group.term)  # it may have begun since the last look
         written = b"".join(group.log.records(group.log.last)) if group and shard.alone else b""
         shard.promoted.update({task: None for task in shard.alone if task.encode() in written})
 

@@ -284,7 +284,7 @@ class ChildrenFollow:
         if kept.state:
             return
         kept.state, kept.ended_at = state, world.now
-        if world.copies.may_be_forgotten(peer.peer, task):
+        if state == "cancelled" and world.copies.may_be_forgotten(peer.peer, task):
             kept.redriven_at = 0  # with its death forgotten there was nothing to redrive
         if message == SUPERSEDED:
             world.coverage["a child stops, since its parent had returned elsewhere"] += 1

@@ -151,6 +151,10 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody-brief", 37350),
     # A dead letter is redriven whose death all three disks have forgotten.
     ("custody-brief", 37755),
+    # A redrive that was asked for while the task ran finds it dead.
+    ("custody-brief", 50670),
+    # A disk is wiped within half a second of its shard's founding.
+    ("custody-brief", 51795),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
