@@ -292,6 +292,8 @@ class Searching:
         me = self._keyring.peer
         if not is_kept:
             self._orphans[me], self._left[me] = now + TAKEOVER_NS, None
+            for search in self._searches.values():
+                self._await_keepers(search, now)
         elif me in self._orphans:
             self.custodian_up(me)
 
