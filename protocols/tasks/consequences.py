@@ -119,9 +119,10 @@ class Consequences:
         for parent_id, place in tuple(self._store.askers.get(task.id, ())):
             parent = self._store.tasks.get(parent_id) if place else None
             if parent is not None and parent.state in UNDECIDED and parent.steps is not None:
-                step = parent.steps.by_place[place]
-                # A dead letter that was redriven ends once more, and its step does not.
-                if step.state == OPEN:
+                step = parent.steps.by_place.get(place)
+                # A dead letter that was redriven ends once more, and its step does not. A parent
+                # that was kept alone may have given way to its copy, which has other steps.
+                if step is not None and step.state == OPEN and step.child == task.id:
                     self._open_steps.end(parent, ended_call(step, task, now.wall_ns), now)
         if steps is not None:
             self._close(task, steps)

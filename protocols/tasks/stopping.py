@@ -105,7 +105,8 @@ class Stopping:
             if child is None or child.state in SETTLED:
                 continue
             askers = self._store.askers.get(child_id, ())
-            places = [place for asker, place in askers if asker == task.id and place]
+            known = () if steps is None else steps.by_place
+            places = [place for asker, place in askers if asker == task.id and place in known]
             if steps is None or not places:
                 if child.accepted_wall < attempt.started_wall:
                     self.leave(task.id, child, UNCLAIMED)

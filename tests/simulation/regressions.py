@@ -155,6 +155,9 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody-brief", 50670),
     # A disk is wiped within half a second of its shard's founding.
     ("custody-brief", 51795),
+    # A child ends whose parent was kept alone, and has given way to its copy since.
+    ("custody-brief", 70266),
+    ("custody-brief", 71310),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
