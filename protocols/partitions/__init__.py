@@ -1,0 +1,1 @@
+"""Partitions: a fixed number of Raft groups, each of which replicates a set of rows on disk."""

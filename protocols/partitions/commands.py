@@ -1,0 +1,66 @@
+"""What a peer asks of its partitions. `store.py` has the answers of the disk."""
+
+import msgspec
+
+from protocols.partitions.store import Change
+
+
+class Commit(msgspec.Struct, frozen=True, tag="partitions.commit", gc=False):
+    """Changes rows of a partition that this peer leads, atomically.
+
+    The leader's own reads see the changes at once. Nothing that rests on them, or on any other
+    read, may be shown to anybody before `Committed` reports this number. A commit without changes
+    writes nothing: it confirms that the reads before it were made by the current leader.
+
+    It is refused as ``NotLeader``, ``Busy`` or ``TooLarge``, and then nothing has changed.
+
+    Attributes:
+        number: Chosen by the caller. It must be above zero and grow with each commit of one
+            leadership.
+    """
+
+    partition: int
+    number: int
+    changes: tuple[Change, ...] = ()
+
+
+class CompareReplicas(msgspec.Struct, frozen=True, tag="partitions.compare-replicas"):
+    """Has all replicas of a partition that this peer leads compute their checksums.
+
+    It is answered by `ReplicasCompared`, or refused as ``NotLeader`` or ``Busy``.
+    """
+
+    partition: int
+
+
+class TransferLeaderships(msgspec.Struct, frozen=True, tag="partitions.transfer-leaderships"):
+    """This peer is about to stop, so other voters should lead. No membership changes."""
+
+
+class Evacuate(msgspec.Struct, frozen=True, tag="partitions.evacuate"):
+    """Moves all replicas away from a peer that is to be removed; `Evacuated` follows.
+
+    It can be given at any peer, and lasts until it is done or that peer stops. Only this command
+    lowers the number of a partition's voters, where too few peers remain.
+    """
+
+    peer: bytes
+
+
+class RetireReplicas(msgspec.Struct, frozen=True, tag="partitions.retire-replicas"):
+    """The store may be an older copy, so its replicas must never vote or acknowledge again.
+
+    The driver gives this command before it lets the peer receive anything. The rows stay on disk
+    for `Recover` until the partitions have replaced the replicas.
+    """
+
+
+class Recover(msgspec.Struct, frozen=True, tag="partitions.recover"):
+    """Starts a new generation of a partition from this peer's replica, as its only voter.
+
+    This is for an operator whose partition has lost its majority for good. Commits that this
+    replica never received are lost. It is refused as ``NoReplica`` if this peer has no complete
+    replica, and as ``HasLeader`` while the replica leads or hears a leader.
+    """
+
+    partition: int

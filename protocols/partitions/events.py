@@ -1,0 +1,67 @@
+"""What the partitions tell their peer."""
+
+import msgspec
+
+from protocols.partitions.routes import Generation, Route
+
+
+class LeadershipStarted(msgspec.Struct, frozen=True, tag="partitions.leadership-started"):
+    """This peer leads a partition and has applied all earlier commits: it may read and commit."""
+
+    partition: int
+    generation: Generation
+    term: int
+
+
+class LeadershipEnded(msgspec.Struct, frozen=True, tag="partitions.leadership-ended"):
+    """This peer has stopped leading a partition.
+
+    Attributes:
+        proposed: Commits up to this number that were not reported may still take effect, each
+            only if all before it do. Later ones never will.
+    """
+
+    partition: int
+    proposed: int
+
+
+class Committed(msgspec.Struct, frozen=True, tag="partitions.committed", gc=False):
+    """A majority of the voters has synced all commits up to `number`.
+
+    Attributes:
+        copies: How many disks have them at this moment.
+    """
+
+    partition: int
+    number: int
+    copies: int
+
+
+class RouteChanged(msgspec.Struct, frozen=True, tag="partitions.route-changed"):
+    """A partition has another leader or other replicas."""
+
+    route: Route
+
+
+class ReplicasCompared(msgspec.Struct, frozen=True, tag="partitions.replicas-compared"):
+    """The checksums of a partition's replicas at one log index, by replica id.
+
+    A replica that did not answer in time, or was still catching up, is left out.
+    """
+
+    partition: int
+    index: int
+    checksums: tuple[tuple[bytes, bytes], ...]
+
+
+class Evacuated(msgspec.Struct, frozen=True, tag="partitions.evacuated"):
+    """No partition has a replica at this peer any more."""
+
+    peer: bytes
+
+
+class ReplicaRetired(msgspec.Struct, frozen=True, tag="partitions.replica-retired"):
+    """A replica at this peer has stopped taking part for good, for the given reason."""
+
+    partition: int
+    reason: str

@@ -1,0 +1,57 @@
+"""The settings of the partitions, and the limits that cannot be set."""
+
+import msgspec
+
+from protocols.errors import ConfigurationError
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+
+DEFAULT_PARTITIONS = 16
+PARTITIONS_LIMIT = 256
+REPLICATION_FACTORS = (3, 5)
+REPLICAS_LIMIT = 16
+"""Voters and learners of one partition together, while replicas are being replaced."""
+COMMIT_BYTES_LIMIT = 8 * 1024 * 1024
+"""Bytes in the changes of one commit. Its log entry has to fit into one message."""
+
+
+class PartitionParameters(msgspec.Struct, frozen=True, kw_only=True):
+    """The settings that may differ between the peers of a mesh.
+
+    Attributes:
+        heartbeat_ns: The time between two heartbeats of a leader.
+        election_ns: A follower starts an election after this much silence, plus a random time of
+            up to the same length.
+        announce_ns: How often a leader repeats its announcement to all members.
+        replace_ns: A replica that its leader has not heard for this long is replaced.
+        balance_ns: A peer is given leadership, or replicas that are healthy elsewhere, only after
+            it has been up for this long.
+        log_entries: A log keeps this many applied entries for followers that fall behind.
+        log_bytes: It keeps fewer if they take more than this many bytes.
+        backlog_bytes: A leader refuses commits while this many bytes wait to be applied.
+        snapshot_chunk_bytes: A snapshot travels in chunks of about this size.
+    """
+
+    heartbeat_ns: int = 500 * MILLISECOND_NS
+    election_ns: int = 2 * SECOND_NS
+    announce_ns: int = 5 * SECOND_NS
+    replace_ns: int = 60 * SECOND_NS
+    balance_ns: int = 10 * SECOND_NS
+    log_entries: int = 20_000
+    log_bytes: int = 32 * 1024 * 1024
+    backlog_bytes: int = 16 * 1024 * 1024
+    snapshot_chunk_bytes: int = 512 * 1024
+
+    def __post_init__(self) -> None:
+        """Refuse settings that cannot work.
+
+        Raises:
+            ConfigurationError: A number is not above zero, or heartbeats are too rare.
+        """
+        for name in self.__struct_fields__:
+            if getattr(self, name) <= 0:
+                raise ConfigurationError(f"partitions.{name} must be above zero")
+        if self.election_ns < 2 * self.heartbeat_ns:
+            raise ConfigurationError(
+                "partitions.election_ns must be at least twice partitions.heartbeat_ns, or "
+                "followers start elections while their leader is healthy"
+            )
