@@ -1,0 +1,81 @@
+"""The members of a group, and the steps of joint consensus (paper section 6, thesis 4.3)."""
+
+from collections.abc import Iterable
+from itertools import pairwise
+from typing import Annotated
+
+import msgspec
+
+ID_LIMIT = 128
+"""Bytes in a replica's id."""
+MEMBERS_LIMIT = 64
+"""Replicas in each of a configuration's three lists."""
+
+ReplicaId = bytes
+ReplicaIdField = Annotated[bytes, msgspec.Meta(min_length=1, max_length=ID_LIMIT)]
+MembersField = Annotated[tuple[ReplicaIdField, ...], msgspec.Meta(max_length=MEMBERS_LIMIT)]
+
+
+class Configuration(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Who votes and who only receives the log. A new replica starts with the empty one.
+
+    Attributes:
+        voters: the voters, sorted. In a joint configuration these are C_new.
+        learners: replicas that receive the log and are not among `voters`, sorted.
+            A voter that is being demoted is both here and in `outgoing`.
+        outgoing: the voters of C_old in a joint configuration, sorted; otherwise empty.
+    """
+
+    voters: MembersField = ()
+    learners: MembersField = ()
+    outgoing: MembersField = ()
+
+    @classmethod
+    def of(cls, voters: Iterable[ReplicaId], learners: Iterable[ReplicaId] = ()) -> "Configuration":
+        """Build a configuration that is not joint from ids in any order."""
+        return cls(tuple(sorted(set(voters))), tuple(sorted(set(learners))))
+
+    @property
+    def is_joint(self) -> bool:
+        """Whether decisions need a majority of the old voters as well as of the new ones."""
+        return bool(self.outgoing)
+
+    @property
+    def members(self) -> tuple[ReplicaId, ...]:
+        """Every replica that receives the log, sorted."""
+        return tuple(sorted({*self.voters, *self.learners, *self.outgoing}))
+
+    def is_voter(self, replica: ReplicaId) -> bool:
+        """Whether the replica counts towards either majority."""
+        return replica in self.voters or replica in self.outgoing
+
+    def towards(self, target: "Configuration") -> "Configuration":
+        """Return the next configuration on the way from this one to `target`.
+
+        Learners are in no quorum, so a change of learners alone needs no joint step.
+        """
+        assert not self.is_joint
+        if target.voters == self.voters:
+            return target
+        return Configuration(target.voters, target.learners, self.voters)
+
+    def leave_joint(self) -> "Configuration":
+        """Return C_new."""
+        return Configuration(self.voters, self.learners)
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether a log may hold this configuration."""
+        return (
+            bool(self.voters)
+            and set(self.voters).isdisjoint(self.learners)
+            and all(map(_is_valid_list, (self.voters, self.learners, self.outgoing)))
+        )
+
+
+def _is_valid_list(replicas: tuple[ReplicaId, ...]) -> bool:
+    return (
+        len(replicas) <= MEMBERS_LIMIT
+        and all(0 < len(replica) <= ID_LIMIT for replica in replicas)
+        and all(first < second for first, second in pairwise(replicas))
+    )

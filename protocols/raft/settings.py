@@ -1,0 +1,31 @@
+"""The timeout and the limits of one replica."""
+
+import msgspec
+
+KIB = 1024
+MIB = 1024 * KIB
+
+
+class RaftSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """Byte limits count `entry_size`, and always admit one entry, however large it is.
+
+    Attributes:
+        election_timeout_ns: a follower campaigns after a silence of between one and two
+            times this. It is also the length of the leader's lease, the period of
+            check-quorum, and the time allowed for a leadership transfer.
+        max_append_bytes: the entries in one `Append`.
+        max_inflight_messages: unacknowledged `Append` messages with entries, per follower.
+        max_inflight_bytes: a follower is sent no more once this much is unacknowledged.
+        max_uncommitted_bytes: what a leader has appended and its host has not yet applied.
+        max_apply_bytes: one batch of committed entries.
+        announce_commits: whether a leader sends an empty `Append` to announce a new commit
+            index. Otherwise followers learn it from the next entries or heartbeat.
+    """
+
+    election_timeout_ns: int = 1_000_000_000
+    max_append_bytes: int = 48 * KIB
+    max_inflight_messages: int = 64
+    max_inflight_bytes: int = 4 * MIB
+    max_uncommitted_bytes: int = 32 * MIB
+    max_apply_bytes: int = MIB
+    announce_commits: bool = True
