@@ -47,7 +47,7 @@ def write_atomically(path: Path, data: bytes, durable: bool = True) -> None:
             os.unlink(aside)
             raise
         if durable:
-            _sync_folder(path.parent)
+            sync_folder(path.parent)
 
 
 def create_atomically(path: Path, data: bytes) -> None:
@@ -64,7 +64,7 @@ def create_atomically(path: Path, data: bytes) -> None:
             os.link(aside, path)
         finally:
             os.unlink(aside)
-        _sync_folder(path.parent)
+        sync_folder(path.parent)
 
 
 @contextlib.contextmanager
@@ -97,7 +97,8 @@ def _write_aside(path: Path, data: bytes, durable: bool) -> Path:
     return aside
 
 
-def _sync_folder(folder: Path) -> None:
+def sync_folder(folder: Path) -> None:
+    """Make the names in a folder survive a power cut."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)

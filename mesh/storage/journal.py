@@ -5,9 +5,6 @@ MessagePack list behind a checksum. Rows are numbered without gaps over all
 boots. A checkpoint replaces everything before it, in one transaction.
 A row for each record would cost a search in the tree for each.
 
-After a failed sync nobody tries again: the system may have dropped the very pages that
-it failed to write, and a second sync would succeed without them.
-
 States: open -> failed (for good) -> closed, or open -> closed.
 
 Invariants:
@@ -27,14 +24,15 @@ import sqlite3
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, Literal
+from typing import Literal
 
 from mesh.core.records import StepRecord
-from mesh.storage.errors import StorageFailed
+from mesh.storage.database import Database, FileKind
 from mesh.storage.framing import decode_row, encode_row
-from mesh.storage.schema import INTEGRITY_ADVICE, migrate, read_meta
+from mesh.storage.schema import CREATE_META, PUT_META, count_in, migrate, read_meta
+from mesh.storage.stamp import Stamp
 from mesh.storage.watchdog import Watchdog
-from protocols.errors import ConfigurationError, StorageCorrupt
+from protocols.errors import StorageCorrupt
 
 Durability = Literal["process", "disk"]
 
@@ -42,11 +40,21 @@ CHECKPOINT_MINIMUM = 8 * 1024 * 1024
 """Journal bytes below which no checkpoint is worth its writes."""
 CHECKPOINT_ROW_BYTES = 256 * 1024
 """A checkpoint's records go into rows of about this size."""
-WAL_PAGES = 1000
-"""Pages in the write-ahead log before SQLite moves them into the main file."""
-WAL_KEEP_BYTES = 16 * 1024 * 1024
-"""A longer log file is cut when it starts anew."""
-BUSY_TIMEOUT_S = 1.0
+
+JOURNAL = FileKind(
+    name="journal",
+    migrations=(
+        (
+            CREATE_META,
+            "CREATE TABLE journal (sequence INTEGER PRIMARY KEY, body BLOB NOT NULL)",
+            "CREATE TABLE checkpoint (row INTEGER PRIMARY KEY, body BLOB NOT NULL)",
+            "INSERT INTO meta VALUES ('version', 0), ('boot', 0), ('covered', 0), "
+            "('checkpoint_rows', 0), ('checkpoint_bytes', 0)",
+        ),
+    ),
+    damage_advice="Do not go on with it: restore it from a backup, or take this peer out of the "
+    "mesh for good and add one under a new key; the other peers hold the tasks it was custodian of",
+)
 
 _INSERT_GROUP = "INSERT INTO journal VALUES (?, ?)"
 _INSERT_CHECKPOINT = "INSERT INTO checkpoint VALUES (?, ?)"
@@ -55,18 +63,7 @@ _MACHINE = "machine"
 """In which start of the machine the journal was open last; empty where it was closed in order."""
 _STAMP = "stamp"
 """What the file system said of the journal and its stamp file at the last start."""
-_PUT_META = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
 _MACHINE_START = Path("/proc/sys/kernel/random/boot_id")
-
-_ADVICE = {
-    sqlite3.SQLITE_FULL: "the disk, or its quota, is full: free some space, then start it again",
-    sqlite3.SQLITE_IOERR: "look for disk errors in the system's log and check the free space, "
-    "or move the mesh folder to another disk",
-    sqlite3.SQLITE_READONLY: "make the file and its folder writable for this user; a disk with "
-    "errors may have been mounted read-only",
-    sqlite3.SQLITE_CANTOPEN: "check that the folder exists and that this user may write to it",
-    sqlite3.SQLITE_BUSY: "another process has the file open: close it, then start the peer again",
-}
 
 
 class Journal:
@@ -107,59 +104,42 @@ class Journal:
             StorageFailed: the disk refused.
         """
         self.path = path
-        self._stamp_file = path.with_suffix(".stamp")
+        self._stamp = Stamp(path)
         self._always_sync = durability == "disk"
-        self._watchdog = watchdog or Watchdog("an unwatched journal", lambda message: None)
-        self._calls = 0
-        self._failure: str | None = None
+        self._queries = 0
         self._closed = False
         self._last_number: int | None = None
-        try:
-            _make_private(path)
-            self._connection = sqlite3.connect(
-                path, timeout=BUSY_TIMEOUT_S, isolation_level=None, check_same_thread=False
-            )
-            self._cursor = self._connection.cursor()
-        except (sqlite3.Error, OSError) as error:
-            raise self._fail("open", error) from error
+        self._database = Database(path, JOURNAL, watchdog)
+        self._execute = self._database.execute
         try:
             self._set_up(mesh, peer, page_limit)
         except (sqlite3.Error, OSError) as error:
-            self._close()
-            raise self._judge("open", error) from error
+            self._database.close()
+            raise self._database.judge("open", error) from error
         except BaseException:
-            self._close()
+            self._database.close()
             raise
 
     def _set_up(self, mesh: bytes, peer: bytes, page_limit: int | None) -> None:
         self._execute("PRAGMA locking_mode=EXCLUSIVE")
-        mode = self._execute("PRAGMA journal_mode=WAL").fetchone()[0]
-        if mode != "wal":
-            raise ConfigurationError(
-                f"SQLite cannot keep a write-ahead log for {self.path} (it offers {mode!r}): "
-                "put the mesh folder on a local disk"
-            )
+        self._database.use_write_ahead_log()
         self._synced = False
         self._set_sync(True)
-        self._execute(f"PRAGMA wal_autocheckpoint={WAL_PAGES}")
-        self._execute(f"PRAGMA journal_size_limit={WAL_KEEP_BYTES}")
-        migrate(self._execute, self.path, mesh, peer)
+        migrate(self._database, mesh, peer)
         if page_limit is not None:
             self._execute(f"PRAGMA max_page_count={page_limit:d}")
-        meta = read_meta(self._execute, self.path, mesh, peer)
-        self.boot = meta.boot
-        self._covered = meta.covered
-        self._checkpoint_rows = meta.checkpoint_rows
-        self._checkpoint_bytes = meta.checkpoint_bytes
+        meta = read_meta(self._database, mesh, peer)
+        self.boot, self._covered, self._checkpoint_rows, self._checkpoint_bytes = (
+            count_in(self._database, meta, key)
+            for key in ("boot", "covered", "checkpoint_rows", "checkpoint_bytes")
+        )
         last, size = self._execute(
             "SELECT max(sequence), sum(length(body)) FROM journal"
         ).fetchone()
         self._sequence = max(last or 0, self._covered)
         self._journal_bytes = int(size or 0)
-        noted = self._execute("SELECT value FROM meta WHERE key = ?", (_MACHINE,)).fetchone()
-        self.has_lost_power = noted is not None and noted[0] not in ("", machine_start())
-        noted = self._execute("SELECT value FROM meta WHERE key = ?", (_STAMP,)).fetchone()
-        self.is_copy = noted is not None and noted[0] != self._stamp()
+        self.has_lost_power = meta.get(_MACHINE, "") not in ("", machine_start())
+        self.is_copy = _STAMP in meta and meta[_STAMP] != self._stamp.read()
         self._notes_machine = False
         self._set_sync(self._always_sync)
 
@@ -178,8 +158,8 @@ class Journal:
         """Whether commits wait for the disk at this moment, as SQLite itself reports it."""
         # The query's text is new each time: SQLite answers when it compiles, and Python
         # keeps compiled statements by their text.
-        self._calls += 1
-        row = self._execute(f"PRAGMA synchronous -- {self._calls}").fetchone()
+        self._queries += 1
+        row = self._execute(f"PRAGMA synchronous -- {self._queries}").fetchone()
         return int(row[0]) == 2
 
     def next_boot(self) -> int:
@@ -188,13 +168,13 @@ class Journal:
         Raises:
             StorageFailed: the disk refused.
         """
-        self._refuse_after_failure()
+        self._database.refuse_after_failure()
         try:
             self._set_sync(True)
             self._execute(_SET_META, (self.boot + 1, "boot"))
             self._set_sync(self._always_sync)
         except (sqlite3.Error, OSError) as error:
-            raise self._fail("count a start in", error) from error
+            raise self._database.fail("count a start in", error) from error
         self.boot += 1
         return self.boot
 
@@ -204,33 +184,19 @@ class Journal:
         Raises:
             StorageFailed: the disk refused.
         """
-        self._refuse_after_failure()
+        self._database.refuse_after_failure()
         try:
-            self._renew_stamp()
+            self._stamp.renew()
+            self._execute(PUT_META, (_STAMP, self._stamp.read()))
             self._note_machine("" if self._always_sync else machine_start())
         except (sqlite3.Error, OSError) as error:
-            raise self._fail("note a start in", error) from error
+            raise self._database.fail("note a start in", error) from error
         self.has_lost_power = self.is_copy = False
         self._notes_machine = not self._always_sync
 
-    def _renew_stamp(self) -> None:
-        """From now on no journal of an earlier start fits the stamp file."""
-        self._stamp_file.touch(0o600)
-        with self._stamp_file.open("rb") as file:
-            os.fsync(file.fileno())
-        self._execute(_PUT_META, (_STAMP, self._stamp()))
-
-    def _stamp(self) -> str:
-        """What no program can give to a copy: inode numbers, and the time of an inode's change."""
-        try:
-            stamp = self._stamp_file.stat()
-        except FileNotFoundError:
-            return ""
-        return f"{self.path.stat().st_ino} {stamp.st_ino} {stamp.st_ctime_ns}"
-
     def _note_machine(self, start: str) -> None:
         self._set_sync(True)
-        self._execute(_PUT_META, (_MACHINE, start))
+        self._execute(PUT_META, (_MACHINE, start))
         self._set_sync(self._always_sync)
 
     def append(self, records: Sequence[StepRecord]) -> None:
@@ -243,7 +209,7 @@ class Journal:
             StorageFailed: the disk refused; none of them counts as durable, and
                 every later call is refused as well.
         """
-        self._refuse_after_failure()
+        self._database.refuse_after_failure()
         if not records:
             return
         first, last = records[0].number, records[-1].number
@@ -257,7 +223,7 @@ class Journal:
                 self._set_sync(sync)
             self._execute(_INSERT_GROUP, (sequence, row))
         except (sqlite3.Error, OSError) as error:
-            raise self._fail("append to", error) from error
+            raise self._database.fail("append to", error) from error
         self._sequence = sequence
         self._last_number = last
         self._journal_bytes += len(row)
@@ -269,9 +235,9 @@ class Journal:
             StorageCorrupt: a row is damaged or missing; names file and row.
             StorageFailed: the disk refused.
         """
-        self._refuse_after_failure()
+        self._database.refuse_after_failure()
         expected = 0
-        rows = self._connection.cursor()
+        rows = self._database.connection.cursor()
         try:
             rows.execute("SELECT row, body FROM checkpoint ORDER BY row")
             for number, row in rows:
@@ -287,7 +253,7 @@ class Journal:
             if expected != self._sequence:
                 raise self._corrupt("journal", expected + 1, "it is missing")
         except (sqlite3.Error, OSError) as error:
-            raise self._judge("read", error) from error
+            raise self._database.judge("read", error) from error
         finally:
             rows.close()
 
@@ -312,7 +278,7 @@ class Journal:
         Raises:
             StorageFailed: the disk refused; the old state stays readable.
         """
-        self._refuse_after_failure()
+        self._database.refuse_after_failure()
         try:
             self._set_sync(True)
             self._execute("BEGIN IMMEDIATE")
@@ -328,7 +294,7 @@ class Journal:
             self._execute("COMMIT")
             self._set_sync(self._always_sync)
         except (sqlite3.Error, OSError) as error:
-            raise self._fail("write a checkpoint to", error) from error
+            raise self._database.fail("write a checkpoint to", error) from error
         except BaseException:
             self._roll_back()
             raise
@@ -346,22 +312,14 @@ class Journal:
         if self._closed:
             return
         self._closed = True
-        is_whole, self._failure = self._failure is None, self._failure or self._closed_message
+        failure = self._database.failure
+        self._database.failure = failure or f"the journal {self.path} is closed"
         try:
-            if is_whole and self._notes_machine:
+            if failure is None and self._notes_machine:
                 self._note_machine("")
-            self._close()
+            self._database.close()
         except (sqlite3.Error, OSError) as error:
-            raise self._fail("close", error) from error
-
-    @property
-    def _closed_message(self) -> str:
-        return f"the journal {self.path} is closed"
-
-    def _close(self) -> None:
-        # A cursor that still holds a failed statement would keep the file open and locked.
-        self._cursor.close()
-        self._connection.close()
+            raise self._database.fail("close", error) from error
 
     def _write_checkpoint(self, records: Iterable[bytes]) -> tuple[int, int]:
         """Writes the rows of a checkpoint; how many, and their bytes."""
@@ -395,57 +353,24 @@ class Journal:
         except ValueError as error:
             raise self._corrupt(table, expected, str(error)) from None
 
-    def _execute(self, sql: str, parameters: tuple[Any, ...] = ()) -> sqlite3.Cursor:
-        self._calls += 1
-        self._watchdog.ticket = self._calls
-        try:
-            return self._cursor.execute(sql, parameters)
-        except UnicodeDecodeError as error:
-            # SQLite quotes a rotten schema in its message, which Python then cannot read.
-            rotten = sqlite3.DatabaseError("its schema is damaged")
-            rotten.sqlite_errorcode = sqlite3.SQLITE_CORRUPT
-            raise rotten from error
-        finally:
-            self._watchdog.ticket = 0
-
     def _set_sync(self, sync: bool) -> None:
         if sync is not self._synced:
             # A script is compiled anew each time. A compiled statement that Python kept
             # might do nothing: SQLite applies this one while it compiles.
-            self._connection.executescript(f"PRAGMA synchronous={'FULL' if sync else 'NORMAL'}")
+            self._database.connection.executescript(
+                f"PRAGMA synchronous={'FULL' if sync else 'NORMAL'}"
+            )
             self._synced = sync
 
     def _roll_back(self) -> None:
         try:
-            if self._connection.in_transaction:
+            if self._database.connection.in_transaction:
                 self._execute("ROLLBACK")
         except (sqlite3.Error, OSError) as error:
-            raise self._fail("roll back", error) from error
-
-    def _refuse_after_failure(self) -> None:
-        if self._failure is not None:
-            raise StorageFailed(self._failure)
-
-    def _fail(self, action: str, error: Exception) -> StorageFailed:
-        code = _primary_code(error)
-        advice = _ADVICE.get(code, "check the disk and the file's permissions")
-        message = f"cannot {action} the journal {self.path}: {error}; {advice}"
-        self._failure = self._failure or message
-        return StorageFailed(message)
-
-    def _judge(self, action: str, error: Exception) -> StorageFailed | StorageCorrupt:
-        """A damaged file is told from a disk that refuses."""
-        code = _primary_code(error)
-        if isinstance(error, OSError) or code in _ADVICE:
-            return self._fail(action, error)
-        message = f"the journal {self.path} is damaged: {error}. {INTEGRITY_ADVICE}"
-        self._failure = self._failure or message
-        return StorageCorrupt(message)
+            raise self._database.fail("roll back", error) from error
 
     def _corrupt(self, table: str, row: int, why: str) -> StorageCorrupt:
-        message = f"the journal {self.path} is damaged: row {row} of {table}: {why}. "
-        self._failure = message + INTEGRITY_ADVICE
-        return StorageCorrupt(self._failure)
+        return self._database.damaged(f"row {row} of {table}: {why}")
 
 
 def machine_start() -> str:
@@ -454,19 +379,3 @@ def machine_start() -> str:
         return _MACHINE_START.read_text().strip()
     except OSError:
         return f"process {os.getpid()} at {time.time_ns()}"
-
-
-def _make_private(path: Path) -> None:
-    """Makes the file for this user alone; SQLite gives its log the same mode."""
-    try:
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    except FileExistsError:
-        # Never opened beside SQLite: closing any descriptor of a file drops its locks.
-        return
-    os.close(descriptor)
-
-
-def _primary_code(error: Exception) -> int:
-    """SQLite's result code without its extension, or -1."""
-    code = getattr(error, "sqlite_errorcode", None)
-    return code & 0xFF if isinstance(code, int) else -1

@@ -5,11 +5,12 @@ import sqlite3
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from mesh.core.records import StepRecord
+from mesh.storage import database
 from mesh.storage import journal as journal_module
-from mesh.storage import schema
 from mesh.storage.errors import StorageFailed
 from mesh.storage.journal import Durability, Journal
 from protocols.errors import ConfigurationError, StorageCorrupt
@@ -240,7 +241,9 @@ def test_an_older_version_is_migrated(path: Path, monkeypatch: pytest.MonkeyPatc
     journal.append(records(1, b"a"))
     journal.close()
     more = ("CREATE TABLE more (x)", "INSERT INTO meta VALUES ('more', 1)")
-    monkeypatch.setattr(schema, "MIGRATIONS", (*schema.MIGRATIONS, more))
+    kind = journal_module.JOURNAL
+    later = msgspec.structs.replace(kind, migrations=(*kind.migrations, more))
+    monkeypatch.setattr(journal_module, "JOURNAL", later)
     assert stored(path) == [b"a"]
     connection = sqlite3.connect(path)
     assert connection.execute("SELECT value FROM meta WHERE key = 'version'").fetchone() == (2,)
@@ -251,7 +254,7 @@ def test_an_older_version_is_migrated(path: Path, monkeypatch: pytest.MonkeyPatc
 def test_a_second_process_finds_the_file_locked(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(journal_module, "BUSY_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(database, "BUSY_TIMEOUT_S", 0.01)
     journal = open_journal(path)
     with pytest.raises(StorageFailed, match="another process has the file open"):
         open_journal(path)

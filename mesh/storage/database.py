@@ -1,0 +1,171 @@
+"""One connection to one of a peer's SQLite files, with the error handling that they share.
+
+Every call is watched for a hanging disk. An error is reported either as a disk that refuses or
+as a damaged file, and the first one is remembered. After a failed sync nobody tries again: the
+system may have dropped the very pages that it failed to write, and a second sync would succeed
+without them.
+"""
+
+import os
+import sqlite3
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from mesh.storage.errors import StorageFailed
+from mesh.storage.files import PRIVATE_FILE
+from mesh.storage.watchdog import Watchdog
+from protocols.errors import ConfigurationError, StorageCorrupt
+
+WAL_PAGES = 1000
+"""Pages in the write-ahead log before SQLite moves them into the main file."""
+WAL_KEEP_BYTES = 16 * 1024 * 1024
+"""A longer log file is cut when it starts anew."""
+BUSY_TIMEOUT_S = 1.0
+STATEMENTS_LIMIT = 512
+"""Compiled statements that a connection keeps."""
+
+_ADVICE = {
+    sqlite3.SQLITE_FULL: "the disk, or its quota, is full: free some space, then start it again",
+    sqlite3.SQLITE_IOERR: "look for disk errors in the system's log and check the free space, "
+    "or move the mesh folder to another disk",
+    sqlite3.SQLITE_READONLY: "make the file and its folder writable for this user; a disk with "
+    "errors may have been mounted read-only",
+    sqlite3.SQLITE_CANTOPEN: "check that the folder exists and that this user may write to it",
+    sqlite3.SQLITE_BUSY: "another process has the file open: close it, then start the peer again",
+}
+
+
+class FileKind(msgspec.Struct, frozen=True):
+    """What a kind of file is called, and what it holds.
+
+    Attributes:
+        name: What messages call it, such as ``journal``.
+        migrations: The statements at index v take a file from version v to v + 1.
+        damage_advice: What to do about a damaged file.
+        vfs: The SQLite file system module to open it with, if not the default one.
+    """
+
+    name: str
+    migrations: tuple[tuple[str, ...], ...]
+    damage_advice: str
+    vfs: str = ""
+
+
+class Database:
+    """A connection for one thread at a time. Each statement commits unless ``BEGIN`` came first.
+
+    Attributes:
+        failure: The message of the first error, or None while there has been none.
+    """
+
+    def __init__(self, path: Path, kind: FileKind, watchdog: Watchdog | None = None) -> None:
+        """Open the file, and create it for this user alone if it is missing.
+
+        Raises:
+            StorageFailed: The disk refused.
+        """
+        self.path = path
+        self.kind = kind
+        self.failure: str | None = None
+        self._watchdog = watchdog or Watchdog(f"an unwatched {kind.name}", lambda message: None)
+        self._calls = 0
+        try:
+            _make_private(path)
+            self.connection = sqlite3.connect(
+                f"{path.absolute().as_uri()}?vfs={kind.vfs}" if kind.vfs else path,
+                timeout=BUSY_TIMEOUT_S,
+                isolation_level=None,
+                check_same_thread=False,
+                cached_statements=STATEMENTS_LIMIT,
+                uri=bool(kind.vfs),
+            )
+            self._cursor = self.connection.cursor()
+        except (sqlite3.Error, OSError) as error:
+            raise self.fail("open", error) from error
+
+    def use_write_ahead_log(self) -> None:
+        """Put the file into write-ahead mode.
+
+        Raises:
+            ConfigurationError: Its file system does not support that.
+        """
+        mode = self.execute("PRAGMA journal_mode=WAL").fetchone()[0]
+        if mode != "wal":
+            raise ConfigurationError(
+                f"SQLite cannot keep a write-ahead log for {self.path} (it offers {mode!r}): "
+                "put the mesh folder on a local disk"
+            )
+        self.execute(f"PRAGMA wal_autocheckpoint={WAL_PAGES}")
+        self.execute(f"PRAGMA journal_size_limit={WAL_KEEP_BYTES}")
+
+    def execute(self, sql: str, parameters: Sequence[object] = ()) -> sqlite3.Cursor:
+        """Run a statement. Its result is valid until the next one."""
+        self._calls += 1
+        self._watchdog.ticket = self._calls
+        try:
+            return self._cursor.execute(sql, parameters)
+        except UnicodeDecodeError as error:
+            # SQLite quotes a rotten schema in its message, which Python then cannot read.
+            rotten = sqlite3.DatabaseError("its schema is damaged")
+            rotten.sqlite_errorcode = sqlite3.SQLITE_CORRUPT
+            raise rotten from error
+        finally:
+            self._watchdog.ticket = 0
+
+    def watch(self) -> None:
+        """Tell the watchdog that a call to the disk begins which `execute` does not make."""
+        self._calls += 1
+        self._watchdog.ticket = self._calls
+
+    def unwatch(self) -> None:
+        """Tell the watchdog that the call has returned."""
+        self._watchdog.ticket = 0
+
+    def close(self) -> None:
+        """Close the connection, which rolls back an open transaction."""
+        # A cursor that still holds a failed statement would keep the file open and locked.
+        self._cursor.close()
+        self.connection.close()
+
+    def refuse_after_failure(self) -> None:
+        """Raise `StorageFailed` if anything has failed before."""
+        if self.failure is not None:
+            raise StorageFailed(self.failure)
+
+    def fail(self, action: str, error: Exception) -> StorageFailed:
+        """Remember that the disk refused an action, and return the error to raise."""
+        advice = _ADVICE.get(_primary_code(error), "check the disk and the file's permissions")
+        message = f"cannot {action} the {self.kind.name} {self.path}: {error}; {advice}"
+        self.failure = self.failure or message
+        return StorageFailed(message)
+
+    def damaged(self, finding: str) -> StorageCorrupt:
+        """Remember that the file is damaged, and return the error to raise."""
+        kind = self.kind
+        message = f"the {kind.name} {self.path} is damaged: {finding}. {kind.damage_advice}"
+        self.failure = self.failure or message
+        return StorageCorrupt(message)
+
+    def judge(self, action: str, error: Exception) -> StorageFailed | StorageCorrupt:
+        """Return `fail` for a disk that refuses, and `damaged` for any other error."""
+        if isinstance(error, OSError) or _primary_code(error) in _ADVICE:
+            return self.fail(action, error)
+        return self.damaged(str(error))
+
+
+def _make_private(path: Path) -> None:
+    """Create the file for this user alone; SQLite gives its log the same mode."""
+    try:
+        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, PRIVATE_FILE)
+    except FileExistsError:
+        # Never opened beside SQLite: closing any descriptor of a file drops its locks.
+        return
+    os.close(descriptor)
+
+
+def _primary_code(error: Exception) -> int:
+    """Return SQLite's result code without its extension, or -1."""
+    code = getattr(error, "sqlite_errorcode", None)
+    return code & 0xFF if isinstance(code, int) else -1
