@@ -1,4 +1,4 @@
-"""What a peer keeps on disk: journal, keys, lock, and the layout of a mesh folder.
+"""What a peer keeps on disk: journal, partition store, keys, lock, and the folder's layout.
 
 docs/reference/formats.md has the formats, and what each failure does.
 """

@@ -10,7 +10,7 @@
     issuer.key           signs the peers' credentials, with issuer.credential by the root
     lock                 held while mesh.json changes
     peers/<name>/        peer.key credential journal.db lock pid peer.log events.jsonl recording/
-                         blobs/ revoked
+                         blobs/ revoked partitions.db
 
 Sockets live in a short folder per user and mesh, outside: their paths are limited. Where
 nothing else can be written they are in ``run/``.
@@ -68,6 +68,8 @@ class PeerFolder:
         self.key = path / "peer.key"
         self.credential = path / "credential"
         self.journal = path / "journal.db"
+        self.store = path / "partitions.db"
+        """The replicas of partitions. A peer without this file holds none."""
         self.set_aside = path / "set-aside"
         """What the journal held and nobody could take back."""
         self.lock = path / LOCK_FILE

@@ -1,0 +1,155 @@
+"""Reads the partition store through a connection of its own, so it never waits for a write.
+
+Every row that is returned has passed its CRC. A damaged key in the index would hide rows instead:
+the search for them ends in the wrong place. That place is always next to the damaged entry, so
+wherever a read reports that there is no row, the index entries on both sides of the gap are
+compared with the table.
+"""
+
+import sqlite3
+from collections.abc import Callable, Generator
+from contextlib import closing
+from pathlib import Path
+
+from mesh.storage.database import Database
+from mesh.storage.store.tables import SPACE_BYTES, STORE, crc_of, prefix_of, space_of
+from mesh.storage.watchdog import Watchdog
+from protocols.errors import StorageCorrupt
+from protocols.partitions.store import SPACE_LIMIT, Row
+
+_GET = "SELECT crc, value FROM rows WHERE key = ?"
+_RANGE = "SELECT key, crc, value FROM rows WHERE key >= ? AND key < ? ORDER BY key LIMIT ?"
+_NEXT_KEY = "SELECT min(key) FROM rows WHERE key >= ?"
+_DAMAGED_NEIGHBOURS = """
+    SELECT count(*) FROM (
+        SELECT * FROM (SELECT id, key FROM rows WHERE key < ? ORDER BY key DESC LIMIT 1)
+        UNION ALL
+        SELECT * FROM (SELECT id, key FROM rows WHERE key >= ? ORDER BY key LIMIT 1)
+    ) AS entry
+    WHERE entry.key IS NOT (SELECT key FROM rows NOT INDEXED WHERE id = entry.id)
+"""
+_ALL_ROWS = -1
+
+
+class StoreReader:
+    """The `Store` that a core reads. One thread uses it at a time.
+
+    A read that fails raises `StorageCorrupt`, also if the disk refused it, because that is the
+    one error which a core passes on to its driver.
+
+    Attributes:
+        on_failure: Called with that error before it is raised, so that the peer stops even if
+            a caller catches it.
+    """
+
+    def __init__(self, path: Path, watchdog: Watchdog | None = None) -> None:
+        """Open a store that a `StoreWriter` of this process has open.
+
+        Raises:
+            StorageFailed: The file cannot be opened.
+        """
+        self._database = Database(path, STORE, watchdog)
+        self.on_failure: Callable[[StorageCorrupt], None] = lambda error: None
+
+    def get(self, space: int, key: bytes) -> bytes | None:
+        """Return the value of one row, or None if there is no such row."""
+        stored_key = prefix_of(space) + key
+        try:
+            found = self._database.execute(_GET, (stored_key,)).fetchone()
+            if found is not None:
+                return self._checked(stored_key, *found)
+            self._check_neighbours(stored_key, stored_key)
+        except sqlite3.Error as error:
+            raise self._unreadable(error) from error
+        return None
+
+    def scan(
+        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
+    ) -> list[Row]:
+        """Return the first rows with `start <= key < end`, as `Store.scan` describes."""
+        found: list[Row] = []
+        size = 0
+        with closing(self.rows(space, start, end, max(max_rows, 1))) as rows:
+            for row in rows:
+                found.append(row)
+                size += len(row.key) + len(row.value)
+                if size >= max_bytes:
+                    break
+        return found
+
+    def rows(
+        self, space: int, start: bytes, end: bytes, max_rows: int = _ALL_ROWS
+    ) -> Generator[Row, None, None]:
+        """Yield the rows with `start <= key < end`. Exhaust or close it before the next read."""
+        database, prefix = self._database, prefix_of(space)
+        first = after = prefix + start
+        try:
+            # An open cursor would keep showing the store as it is now, so it is always closed.
+            with closing(database.connection.cursor()) as cursor:
+                database.watch()
+                for key, crc, value in cursor.execute(_RANGE, (first, prefix + end, max_rows)):
+                    checked = self._checked(key, crc, value)
+                    if after is first:
+                        self._check_neighbours(first, first)
+                    if key < after:
+                        raise self._damaged(f"the keys of space {space} are out of order")
+                    after = key + b"\0"
+                    yield Row(key[SPACE_BYTES:], checked)
+                    database.watch()
+            self._check_neighbours(first, after)
+        except sqlite3.Error as error:
+            raise self._unreadable(error) from error
+        finally:
+            database.unwatch()
+
+    def spaces(self) -> list[int]:
+        """Return the numbers of the spaces that hold rows, in ascending order."""
+        spaces: list[int] = []
+        start = prefix_of(0)
+        try:
+            while True:
+                (key,) = self._database.execute(_NEXT_KEY, (start,)).fetchone()
+                self._check_neighbours(start, start)
+                if key is None:
+                    return spaces
+                if not isinstance(key, bytes) or key < start or space_of(key) > SPACE_LIMIT:
+                    raise self._damaged("its index holds a key that belongs to no space")
+                spaces.append(space_of(key))
+                start = prefix_of(spaces[-1] + 1)
+        except sqlite3.Error as error:
+            raise self._unreadable(error) from error
+
+    def hold_snapshot(self) -> None:
+        """Show the store as it is now until `close`, whatever is written in the meantime."""
+        try:
+            self._database.execute("BEGIN")
+            self._database.execute("SELECT count(*) FROM meta").fetchall()
+        except sqlite3.Error as error:
+            raise self._unreadable(error) from error
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._database.close()
+
+    def _checked(self, key: object, crc: object, value: object) -> bytes:
+        if not isinstance(key, bytes) or not isinstance(value, bytes):
+            raise self._damaged("a row holds something other than bytes")
+        if crc != crc_of(key, value):
+            row = f"the row {key[SPACE_BYTES:][:64].hex()} of space {space_of(key)}"
+            raise self._damaged(f"{row} has a wrong checksum")
+        return value
+
+    def _check_neighbours(self, start: bytes, end: bytes) -> None:
+        """Check the last index entry before `start`, and the first one from `end` on."""
+        if self._database.execute(_DAMAGED_NEIGHBOURS, (start, end)).fetchone()[0]:
+            raise self._damaged(f"its index does not match its rows near space {space_of(start)}")
+
+    def _damaged(self, finding: str) -> StorageCorrupt:
+        return self._reported(self._database.damaged(finding))
+
+    def _unreadable(self, error: sqlite3.Error) -> StorageCorrupt:
+        return self._reported(StorageCorrupt(str(self._database.judge("read", error))))
+
+    def _reported(self, error: StorageCorrupt) -> StorageCorrupt:
+        self.on_failure(error)
+        return error

@@ -1,0 +1,134 @@
+"""Carries out a store's writes on one thread, and computes its checksums on another.
+
+The event loop hands in a `Write`, waits until `StoreThreads.fileno` is readable, and takes the
+answers. Between two writes the writing thread deletes a few rows of dropped spaces. For a write
+that asks for checksums it opens a read transaction, which keeps that state of the store for the
+other thread while later writes go on.
+"""
+
+import contextlib
+import itertools
+import os
+import queue
+import threading
+from collections import deque
+from collections.abc import Callable
+
+from mesh.storage.store.reader import StoreReader
+from mesh.storage.store.writer import StoreWriter
+from protocols.partitions.checksum import checksum_of
+from protocols.partitions.store import LAST_KEY, ChecksumComputed, ComputeChecksum, Write, Written
+
+SNAPSHOTS_LIMIT = 512
+"""Writes whose checksums wait to be computed. One more makes the writing thread wait."""
+
+Answer = Written | ChecksumComputed
+_Snapshot = tuple[StoreReader, list[ComputeChecksum]]
+
+
+class StoreThreads:
+    """The two threads of one store. All methods are for the event loop's thread."""
+
+    def __init__(self, writer: StoreWriter) -> None:
+        """Start the threads. Nobody else may use the writer until `close` has returned."""
+        self._writer = writer
+        self._writes: queue.SimpleQueue[tuple[Write, bool] | None] = queue.SimpleQueue()
+        self._snapshots: queue.Queue[_Snapshot | None] = queue.Queue(SNAPSHOTS_LIMIT)
+        self._answers: deque[Answer] = deque()
+        self._failure: Exception | None = None
+        self._is_closing = False
+        self._wakeup, self._waker = os.pipe()
+        os.set_blocking(self._wakeup, False)
+        os.set_blocking(self._waker, False)
+        self._writing = self._start("store-writes", self._write_all)
+        self._summing = self._start("store-checksums", self._compute_all)
+
+    def submit(self, write: Write, completes_retirement: bool = False) -> None:
+        """Begin a write, with the arguments of `StoreWriter.apply`."""
+        self._writes.put((write, completes_retirement))
+
+    def fileno(self) -> int:
+        """Return a descriptor that is readable when `take_answers` has something to say."""
+        return self._wakeup
+
+    def take_answers(self) -> list[Answer]:
+        """Return the answers that have come since the last call, in order.
+
+        Raises:
+            StorageFailed: The disk refused. Nothing is answered from then on.
+            StorageCorrupt: The store is damaged. Nothing is answered from then on.
+        """
+        with contextlib.suppress(BlockingIOError):
+            os.read(self._wakeup, 4096)
+        if self._failure is not None:
+            raise self._failure
+        return [self._answers.popleft() for _ in range(len(self._answers))]
+
+    def close(self) -> None:
+        """Finish the write that is under way, abandon the checksums, and end the threads."""
+        self._is_closing = True
+        self._writes.put(None)
+        self._writing.join()
+        self._snapshots.put(None)
+        self._summing.join()
+        os.close(self._wakeup)
+        os.close(self._waker)
+
+    def _start(self, name: str, work: Callable[[], None]) -> threading.Thread:
+        thread = threading.Thread(target=work, name=name, daemon=True)
+        thread.start()
+        return thread
+
+    def _write_all(self) -> None:
+        writer = self._writer
+        try:
+            while True:
+                if not writer.has_dropped_rows or not self._writes.empty():
+                    job = self._writes.get()
+                    if job is None:
+                        return
+                    self._write(*job)
+                if writer.has_dropped_rows:
+                    writer.clean_up()
+        except Exception as error:  # noqa: BLE001  # raised again by `take_answers`
+            self._fail(error)
+
+    def _write(self, write: Write, completes_retirement: bool) -> None:
+        self._writer.apply(write, completes_retirement)
+        self._answer(Written())
+        requests = [each for each in write.operations if isinstance(each, ComputeChecksum)]
+        if requests:
+            with contextlib.ExitStack() as opened:
+                reader = StoreReader(self._writer.path)
+                opened.callback(reader.close)
+                reader.hold_snapshot()
+                opened.pop_all()
+            self._snapshots.put((reader, requests))
+
+    def _compute_all(self) -> None:
+        while (snapshot := self._snapshots.get()) is not None:
+            reader, requests = snapshot
+            try:
+                with contextlib.closing(reader):
+                    for request in requests:
+                        self._compute(reader, request)
+            except Exception as error:  # noqa: BLE001  # raised again by `take_answers`
+                self._fail(error)
+
+    def _compute(self, reader: StoreReader, request: ComputeChecksum) -> None:
+        with contextlib.closing(reader.rows(request.space, b"", LAST_KEY)) as rows:
+            digest = checksum_of(itertools.takewhile(lambda _: not self._is_closing, rows))
+        if not self._is_closing:
+            self._answer(ChecksumComputed(request.request, digest))
+
+    def _answer(self, answer: Answer) -> None:
+        self._answers.append(answer)
+        self._wake()
+
+    def _fail(self, error: Exception) -> None:
+        self._failure = self._failure or error
+        self._wake()
+
+    def _wake(self) -> None:
+        with contextlib.suppress(BlockingIOError):  # a full pipe is readable already
+            os.write(self._waker, b"\0")

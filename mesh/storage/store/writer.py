@@ -1,0 +1,257 @@
+"""Opens the partition store and changes it. Every call waits for the disk.
+
+SQLite commits without a sync, and the writer then syncs the write-ahead log itself. SQLite's own
+sync would be skipped for a write that changes no page, although it has to cover earlier writes.
+
+A write is turned into as few statements as possible. Python gives up its interpreter lock
+several times for each one, and while the event loop is busy, getting it back takes much longer
+than the statement does.
+
+A store notices that it is a copy by the journal's stamp file (`stamp.py`). It keeps that finding
+in ``meta`` until its replicas are retired, because the stamp is renewed before that.
+"""
+
+import contextlib
+import os
+import sqlite3
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from mesh.storage.database import Database
+from mesh.storage.files import sync_folder
+from mesh.storage.schema import PUT_META, count_in, migrate, read_meta
+from mesh.storage.stamp import Stamp
+from mesh.storage.store.tables import STORE, crc_of, prefix_of, space_of
+from mesh.storage.watchdog import Watchdog
+from protocols.partitions.store import KEY_LIMIT, ChangeRows, DeleteRows, DropSpace, Write
+
+STATEMENT_ROWS = 128
+"""Rows that one statement sets or deletes."""
+CLEANUP_ROWS = 256
+"""Rows of a dropped space that are deleted at a time."""
+CLEANUP_BYTES = 2 * 1024 * 1024
+"""Fewer are deleted at a time if their values take more than this."""
+CACHE_KIB = 8 * 1024
+
+Statement = tuple[str, Sequence[object]]
+
+_sync_file = getattr(os, "fdatasync", os.fsync)
+
+_UPSERT = """
+    INSERT INTO rows (key, crc, value) VALUES {}
+    ON CONFLICT (key) DO UPDATE SET crc = excluded.crc, value = excluded.value
+"""
+_DELETE_KEYS = "DELETE FROM rows WHERE key IN ({})"
+_DELETE_RANGE = "DELETE FROM rows WHERE key >= ? AND key < ?"
+_HAS_ROWS = "EXISTS (SELECT 1 FROM rows WHERE key >= ? AND key < ?)"
+_DROP = f"INSERT OR IGNORE INTO dropped SELECT ?, ? WHERE {_HAS_ROWS}"
+_FORGET_DROPPED = f"DELETE FROM dropped WHERE start = ? AND NOT {_HAS_ROWS}"  # noqa: S608
+_DELETE_FIRST_ROWS = """
+    DELETE FROM rows WHERE id IN (
+        SELECT id FROM (
+            SELECT id, total(size) OVER (ORDER BY key) - size AS size_before FROM (
+                SELECT id, key, ifnull(length(value), 0) AS size FROM rows
+                WHERE key >= ? AND key < ? ORDER BY key LIMIT ?
+            )
+        ) WHERE size_before < ?
+    )
+"""
+
+
+class StoreWriter:
+    """The one connection that changes a store. One thread uses it at a time.
+
+    Its methods raise `StorageFailed` if the disk refuses and `StorageCorrupt` if they find damage.
+    After either, nothing is written again.
+
+    Attributes:
+        is_copy: Whether the store may be an older copy whose replicas are not retired yet.
+        has_dropped_rows: Whether `clean_up` may have work to do.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        mesh: bytes,
+        peer: bytes,
+        watchdog: Watchdog | None = None,
+        page_limit: int | None = None,
+    ) -> None:
+        """Open the store of `peer` in `mesh`. A missing or empty file becomes an empty store.
+
+        Args:
+            path: The file. Its folder must exist.
+            mesh: The id of the mesh.
+            peer: The id of the peer.
+            watchdog: Told of every call that may hang. The caller starts and stops it.
+            page_limit: The most 4 KiB pages that the file may have, or None for no limit.
+
+        Raises:
+            ConfigurationError: The store belongs to another peer, or a newer release wrote it.
+        """
+        self.path = path
+        self.is_copy = False
+        self.has_dropped_rows = True
+        self._stamp = Stamp(path)
+        self._database = Database(path, STORE, watchdog)
+        with contextlib.ExitStack() as opened:
+            opened.callback(self._database.close)
+            with self._reporting("open"):
+                self._configure(page_limit)
+                migrate(self._database, mesh, peer)
+                # SQLite holds no locks on its log, so a second descriptor does no harm.
+                self._log = os.open(f"{path.resolve()}-wal", os.O_RDWR | os.O_CLOEXEC)
+                opened.callback(os.close, self._log)
+                self._compare_stamp(mesh, peer)
+                # A killed process may have left writes that were never synced, or whose sync
+                # failed. The checkpoint writes them again and syncs them.
+                self._database.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+                sync_folder(path.parent)
+            self._opened = opened.pop_all()
+
+    def _configure(self, page_limit: int | None) -> None:
+        execute = self._database.execute
+        self._database.use_write_ahead_log()
+        execute("PRAGMA synchronous=NORMAL")
+        execute("PRAGMA temp_store=MEMORY")
+        execute(f"PRAGMA cache_size=-{CACHE_KIB}")
+        # Some builds of SQLite overwrite every freed page, which would write each value twice.
+        execute("PRAGMA secure_delete=FAST").fetchall()
+        if page_limit is not None:
+            execute(f"PRAGMA max_page_count={page_limit:d}").fetchall()
+
+    def _compare_stamp(self, mesh: bytes, peer: bytes) -> None:
+        meta = read_meta(self._database, mesh, peer)
+        self.is_copy = bool(count_in(self._database, meta, "is_copy"))
+        stamp = self._stamp.read()
+        if stamp and meta.get("stamp") in (stamp, self._stamp.read_inodes()):
+            return
+        if "stamp" in meta:
+            self.is_copy = True
+            self._commit([(PUT_META, ("is_copy", 1))], sync=True)
+        if not stamp:
+            self._stamp.renew()
+            sync_folder(self.path.parent)
+        self._commit([(PUT_META, ("stamp", self._stamp.read()))], sync=True)
+
+    @contextlib.contextmanager
+    def following_stamp(self) -> Iterator[None]:
+        """Let the journal renew the stamp file, without the store becoming a copy by that.
+
+        In the meantime only the inode numbers are noted, so a power cut at any moment is harmless.
+        """
+        with self._reporting("note a start in"):
+            self._commit([(PUT_META, ("stamp", self._stamp.read_inodes()))], sync=True)
+        yield
+        with self._reporting("note a start in"):
+            self._commit([(PUT_META, ("stamp", self._stamp.read()))], sync=True)
+
+    def apply(self, write: Write, completes_retirement: bool = False) -> None:
+        """Carry out a write in one transaction. Checksums are left to the caller.
+
+        Args:
+            write: What to change, and whether to sync.
+            completes_retirement: The replicas that were found in a copy are all retired once this
+                write is there, so the same transaction clears `is_copy`.
+        """
+        statements = list(_statements(write))
+        if completes_retirement:
+            statements.append((PUT_META, ("is_copy", 0)))
+        with self._reporting("write to"):
+            self._commit(statements, write.sync)
+        if completes_retirement:
+            self.is_copy = False
+        if any(isinstance(operation, DropSpace) for operation in write.operations):
+            self.has_dropped_rows = True
+
+    def clean_up(self) -> None:
+        """Delete the next few rows of a dropped space."""
+        with self._reporting("delete rows from"):
+            found = self._database.execute("SELECT start, crc FROM dropped LIMIT 1").fetchone()
+            if found is None:
+                self.has_dropped_rows = False
+                return
+            start, crc = found
+            if not isinstance(start, bytes) or crc != crc_of(start, b""):
+                raise self._database.damaged("its list of dropped spaces has a wrong checksum")
+            end = prefix_of(space_of(start) + 1)
+            delete = (_DELETE_FIRST_ROWS, (start, end, CLEANUP_ROWS, CLEANUP_BYTES))
+            self._commit([delete, (_FORGET_DROPPED, (start, start, end))], sync=False)
+
+    def close(self) -> None:
+        """Close the file. This is safe after a failure, and safe twice."""
+        database = self._database
+        database.failure = database.failure or f"the {STORE.name} {self.path} is closed"
+        database.watch()
+        try:
+            self._opened.close()
+        finally:
+            database.unwatch()
+
+    def _commit(self, statements: list[Statement], sync: bool) -> None:
+        database = self._database
+        if len(statements) > 1:
+            statements = [("BEGIN IMMEDIATE", ()), *statements, ("COMMIT", ())]
+        for sql, parameters in statements:
+            database.execute(sql, parameters)
+        if sync:
+            database.watch()
+            try:
+                _sync_file(self._log)
+            finally:
+                database.unwatch()
+
+    @contextlib.contextmanager
+    def _reporting(self, action: str) -> Iterator[None]:
+        self._database.refuse_after_failure()
+        try:
+            yield
+        except (sqlite3.Error, OSError) as error:
+            raise self._database.judge(action, error) from error
+
+
+def _statements(write: Write) -> Iterator[Statement]:
+    """Yield statements that have the effect of a write's operations.
+
+    Ranges are deleted first, and the changes follow together: the last one of each key, unless a
+    later range covers it.
+    """
+    changes: dict[int, dict[bytes, bytes | None]] = {}
+    dropped: list[int] = []
+    for operation in write.operations:
+        space = operation.space
+        if isinstance(operation, ChangeRows):
+            changed = changes.setdefault(space, {})
+            for change in operation.changes:
+                assert len(change.key) <= KEY_LIMIT, "a key is longer than the limit"
+                changed[change.key] = change.value
+        elif isinstance(operation, DeleteRows):
+            start, end = operation.start, operation.end
+            earlier = changes.get(space, {})
+            changes[space] = {key: earlier[key] for key in earlier if not start <= key < end}
+            yield _DELETE_RANGE, (prefix_of(space) + start, prefix_of(space) + end)
+        elif isinstance(operation, DropSpace):
+            dropped.append(space)
+    yield from _change_statements(changes)
+    for space in dropped:
+        start = prefix_of(space)
+        yield _DROP, (start, crc_of(start, b""), start, prefix_of(space + 1))
+
+
+def _change_statements(changes: dict[int, dict[bytes, bytes | None]]) -> Iterator[Statement]:
+    deleted: list[object] = []
+    columns: list[object] = []
+    for space, changed in changes.items():
+        prefix = prefix_of(space)
+        for key, value in changed.items():
+            stored_key = prefix + key
+            if value is None:
+                deleted.append(stored_key)
+            else:
+                columns += (stored_key, crc_of(stored_key, value), value)
+    for at in range(0, len(deleted), STATEMENT_ROWS):
+        keys = deleted[at : at + STATEMENT_ROWS]
+        yield _DELETE_KEYS.format(",".join("?" * len(keys))), keys
+    for at in range(0, len(columns), 3 * STATEMENT_ROWS):
+        part = columns[at : at + 3 * STATEMENT_ROWS]
+        yield _UPSERT.format(",".join(["(?,?,?)"] * (len(part) // 3))), part
