@@ -69,5 +69,9 @@ class Outside:
         if self.steering is not None:
             value = self.steering.get(address, value)
         if trace.redrives == self.redrives:
+            if value is False and self.choices.get(address) is True:
+                # A redrive has got past this failure, so the races that it ended are open again.
+                for race in [each for each in self.choices if address.startswith(f"{each}/b")]:
+                    del self.choices[race]
             self.choices[address] = value
         return value
