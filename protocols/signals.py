@@ -43,6 +43,11 @@ class MemberUp(msgspec.Struct, frozen=True, tag="gossip.member-up"):
     labels: tuple[str, ...] = ()
 
 
+def host_of(door: str) -> str:
+    """The host of a door such as ``tcp://host:port``."""
+    return door.rpartition("://")[2].rpartition(":")[0] or door
+
+
 class MemberSuspected(msgspec.Struct, frozen=True, tag="gossip.member-suspected"):
     """A member does not answer; it is still a member until `MemberDown`, or `MemberUp` again."""
 

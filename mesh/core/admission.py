@@ -21,6 +21,7 @@ from protocols.gossip.messages import KINDS as GOSSIP_KINDS
 from protocols.gossip.messages import Accusation, MemberRecord
 from protocols.identity import Keyring
 from protocols.machine import SECOND_NS, Now
+from protocols.partitions.messages import KINDS as PARTITION_KINDS
 from protocols.statements import KINDS as STATEMENTS
 from protocols.tasks.messages import KINDS as TASK_KINDS
 from protocols.trust import Trust
@@ -56,6 +57,7 @@ PLAIN_KINDS = tuple(
         *LOG_KINDS,
         *BLOB_KINDS,
         *CUSTODY_KINDS,
+        *PARTITION_KINDS,
         *BULK_KINDS,
     )
     if kind not in SIGNED_KINDS

@@ -12,6 +12,7 @@ from mesh.core.routing import (
     GOSSIP,
     INVITATIONS,
     LOG,
+    PARTITIONS,
     TASKS,
     VOTING,
 )
@@ -24,6 +25,8 @@ from protocols.gossip.gossip import Gossip
 from protocols.identity import Keyring
 from protocols.invitations.invitations import Invitations
 from protocols.machine import Machine
+from protocols.partitions.partitions import Partitions
+from protocols.partitions.store import Store
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
 from protocols.voting.ballots import Ballots
@@ -42,10 +45,11 @@ class Machines(NamedTuple):
     invitations: Invitations
     blobs: Blobs
     custody: Custody
+    partitions: Partitions | None
 
     def by_name(self) -> dict[str, Machine]:
         """The same, by the names that routes and records have for them."""
-        return {
+        machines: dict[str, Machine] = {
             GOSSIP: self.gossip,
             AUCTION: self.auction,
             TASKS: self.tasks,
@@ -56,6 +60,9 @@ class Machines(NamedTuple):
             BLOBS: self.blobs,
             CUSTODY: self.custody,
         }
+        if self.partitions is not None:
+            machines[PARTITIONS] = self.partitions
+        return machines
 
 
 def make_machines(
@@ -67,10 +74,15 @@ def make_machines(
     rng: random.Random,
     entropy: Callable[[int], bytes],
     compile_schema: Callable[[bytes], Callable[[object], str | None]],
+    store: Store | None,
 ) -> Machines:
     """New machines; the arguments are those of `PeerCore`."""
     one, two, three, four, five = (random.Random(rng.getrandbits(64)) for _ in range(5))
     trust = Trust(root)
+    partitions = None
+    if store is not None:
+        six = random.Random(rng.getrandbits(64))
+        partitions = Partitions(keyring.peer, settings.partitions, store, six, trust.outcasts)
     return Machines(
         Gossip(keyring, credential, boot, settings.gossip, one, trust),
         Auction(keyring.peer, settings.auction, two, entropy, boot),
@@ -81,4 +93,5 @@ def make_machines(
         Invitations(root, keyring),
         Blobs(keyring.peer, settings.blobs),
         Custody(keyring.peer, settings.custody, five, trust.outcasts),
+        partitions,
     )

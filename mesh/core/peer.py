@@ -43,6 +43,7 @@ from mesh.core.routing import (
     GOSSIP,
     INTERNAL,
     MACHINE_OF,
+    PARTITIONS,
     RECORD_KINDS,
     ROUTED,
     TASKS,
@@ -56,6 +57,7 @@ from protocols.errors import Malformed, Refused, StorageCorrupt
 from protocols.gossip.commands import Advertise, Contact
 from protocols.identity import Keyring
 from protocols.machine import NEVER, Instant, Now
+from protocols.partitions.store import Store
 from protocols.signals import MemberDown, MemberUp, SkillAdvert
 from protocols.tasks.commands import HostSkills
 from protocols.wire import decode_frame
@@ -86,6 +88,7 @@ class PeerCore:
 
     Attributes:
         gossip, auction, tasks, blobs, board, voting, log, custody: the machines, for queries alone.
+        partitions: that machine, or None at a peer without a store.
         labels: what this peer says that it is fit for.
         trust: who may vouch for peers, and who is revoked; for queries too.
     """
@@ -100,6 +103,7 @@ class PeerCore:
         rng: random.Random,
         entropy: Callable[[int], bytes],
         compile_schema: Callable[[bytes], Callable[[object], str | None]],
+        store: Store | None = None,
     ) -> None:
         """Takes everything that is not pure from outside.
 
@@ -112,15 +116,16 @@ class PeerCore:
             rng: the one source of randomness, seeded once and logged.
             entropy: `entropy(n)` gives n secret bytes.
             compile_schema: turns a JSON Schema into a check (`schemas.compile_schema`).
+            store: where replicas of partitions are kept. Without one the peer holds none.
         """
         self.peer = keyring.peer
         self.boot = boot
         machines = make_machines(
-            settings, keyring, credential, root, boot, rng, entropy, compile_schema
+            settings, keyring, credential, root, boot, rng, entropy, compile_schema, store
         )
         self.gossip, self.auction, self.tasks, self.board, self.voting, self.log = machines[:6]
         self._machines, self.blobs = machines.by_name(), machines.blobs
-        self.custody = machines.custody
+        self.custody, self.partitions = machines.custody, machines.partitions
         self.trust = self.gossip.trust
         self._admission = Admission(self.trust, keyring)
         self._gate = Gate()
@@ -163,6 +168,8 @@ class PeerCore:
             except Exception as error:
                 raise NotRestored(name, tuple(restored), error) from error
             restored.append(name)
+        if self.partitions is not None:
+            self.partitions.restore((), now)
         # The tasks machine hears of its own shard before anybody asks it for a task.
         self._absorb(CUSTODY, self.custody.tell_restored())
         self._end_step(now)
@@ -186,7 +193,7 @@ class PeerCore:
         match command:
             case Announce():
                 self._announced = command
-                self._enqueue([(CUSTODY, self._myself())])
+                self._enqueue([(CUSTODY, self._myself()), (PARTITIONS, self._myself())])
                 self._advertise()
             case HostSkills():
                 self._host(command)
@@ -203,7 +210,11 @@ class PeerCore:
         self._end_step(now)
 
     def receive(self, link: bytes, frame: bytes, now: Now) -> None:
-        """Takes a frame from an authenticated peer. Never raises, whatever it holds."""
+        """Takes a frame from an authenticated peer. Never raises because of what it holds.
+
+        Raises:
+            StorageCorrupt: the store of the partitions is damaged.
+        """
         self._now = now
         if link == self.peer or self._admission.is_deaf_to(link):
             return
@@ -312,7 +323,8 @@ class PeerCore:
             return
         name = MACHINE_OF.get(admitted.kind)
         if name is not None:
-            self._deliver(name, link, admitted, now)
+            if name in self._machines:
+                self._deliver(name, link, admitted, now)
         elif admitted.kind is Credit:
             self._bulk.credit(link, admitted.message, now.monotonic_ns)
         elif not bulk:
@@ -334,6 +346,8 @@ class PeerCore:
             self._absorb(name, effects)
             if self._queue:
                 self._drain(now)
+        except StorageCorrupt:
+            raise  # this peer's disk is at fault, not the sender
         except Exception as error:  # noqa: BLE001  # a bug, told by `Blame`; see the module
             self._queue.clear()
             # Whoever signed it, not who passed it on: else one bad record, which all
@@ -372,7 +386,8 @@ class PeerCore:
 
     def _enqueue(self, routed: Iterable[Routed]) -> None:
         for name, command in routed:
-            self._queue.append((name, False, command))
+            if name in self._machines:
+                self._queue.append((name, False, command))
 
     def _drain(self, now: Now) -> None:
         taken = 0
@@ -404,7 +419,7 @@ class PeerCore:
 
     def _host(self, command: HostSkills) -> None:
         self._skills, self.labels = advertised(command), command.labels
-        self._enqueue([(TASKS, command), (AUCTION, self._myself())])
+        self._enqueue([(TASKS, command), (AUCTION, self._myself()), (PARTITIONS, self._myself())])
         self._advertise()
 
     def _myself(self) -> MemberUp:

@@ -26,6 +26,8 @@ from protocols.gossip.messages import KINDS as GOSSIP_KINDS
 from protocols.gossip.records import RECORDS as GOSSIP_RECORDS
 from protocols.invitations import commands as invitation_commands
 from protocols.invitations.records import RECORDS as INVITATION_RECORDS
+from protocols.partitions.commands import COMMANDS as PARTITION_COMMANDS
+from protocols.partitions.messages import KINDS as PARTITION_KINDS
 from protocols.signals import (
     CapacityChanged,
     CompletionObserved,
@@ -83,6 +85,7 @@ MACHINE_OF: dict[type[msgspec.Struct], str] = {
     **dict.fromkeys(TASK_KINDS, "tasks"),
     **dict.fromkeys(BLOB_KINDS, "blobs"),
     **dict.fromkeys(CUSTODY_KINDS, "custody"),
+    **dict.fromkeys(PARTITION_KINDS, "partitions"),
     **dict.fromkeys(BOARD_KINDS, "board"),
     **dict.fromkeys(BALLOT_KINDS, "voting"),
     **dict.fromkeys(LOG_KINDS, "log"),
@@ -92,7 +95,7 @@ MACHINE_OF: dict[type[msgspec.Struct], str] = {
 Routed = tuple[str, msgspec.Struct]
 
 GOSSIP, AUCTION, TASKS, INVITATIONS = "gossip", "auction", "tasks", "invitations"
-BLOBS, CUSTODY = "blobs", "custody"
+BLOBS, CUSTODY, PARTITIONS = "blobs", "custody", "partitions"
 BOARD, VOTING, LOG = "board", "voting", "log"
 
 
@@ -137,9 +140,9 @@ def _disk_found_old(event: voting_events.DiskFoundOld) -> list[Routed]:
 
 
 TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
-    MemberUp: (TASKS, AUCTION, BLOBS, BOARD, VOTING, LOG, CUSTODY),
+    MemberUp: (TASKS, AUCTION, BLOBS, BOARD, VOTING, LOG, CUSTODY, PARTITIONS),
     MemberSuspected: (TASKS, CUSTODY),
-    MemberDown: (AUCTION, TASKS, BLOBS, BOARD, VOTING, LOG, CUSTODY),
+    MemberDown: (AUCTION, TASKS, BLOBS, BOARD, VOTING, LOG, CUSTODY, PARTITIONS),
     DepartureLearned: (BOARD,),
     LoadChanged: (AUCTION, TASKS),
     CredentialRenewed: (BOARD,),
@@ -252,6 +255,7 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
     blob_commands.BlobClosed: BLOBS,
     custody_commands.HandOver: CUSTODY,
     DiskDoubted: CUSTODY,
+    **dict.fromkeys(PARTITION_COMMANDS, PARTITIONS),
     board_commands.WriteBoard: BOARD,
     CredentialRenewed: BOARD,
     voting_commands.AdoptElectorate: VOTING,

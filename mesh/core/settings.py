@@ -7,6 +7,7 @@ from protocols.blackboard.parameters import BoardParameters
 from protocols.blobs.parameters import BlobParameters
 from protocols.custody.parameters import CustodyParameters
 from protocols.gossip.parameters import GossipParameters
+from protocols.partitions.parameters import PartitionParameters
 from protocols.tasks.parameters import TaskParameters
 
 
@@ -19,3 +20,4 @@ class CoreSettings(msgspec.Struct, frozen=True):
     board: BoardParameters = BoardParameters()
     blobs: BlobParameters = BlobParameters()
     custody: CustodyParameters = CustodyParameters()
+    partitions: PartitionParameters = PartitionParameters()

@@ -37,7 +37,7 @@ from protocols.custody.parameters import (
     SHARDS_LIMIT,
     CustodyParameters,
 )
-from protocols.custody.peers import Peers, host_of
+from protocols.custody.peers import Peers
 from protocols.custody.raft import LEADER, NOBODY, Group, GroupRecords
 from protocols.custody.records import (
     DoubtRecord,
@@ -62,6 +62,7 @@ from protocols.signals import (
     RecordsWritten,
     ShardShown,
     ShardWanted,
+    host_of,
 )
 
 TOLD_AGAIN = (2, 10)

@@ -6,7 +6,7 @@ from typing import TypeVar
 
 from protocols.custody.parameters import MEMBERS_LIMIT
 from protocols.machine import Instant
-from protocols.signals import LEFT, REVOKED, MemberDown, MemberUp
+from protocols.signals import LEFT, REVOKED, MemberDown, MemberUp, host_of
 
 T = TypeVar("T")
 
@@ -159,11 +159,6 @@ class Peers:
             return peer in self._avoided, self._up[peer].host in hosts, _drawn(shard, peer)
 
         return min(able, key=rank, default=None)
-
-
-def host_of(door: str) -> str:
-    """The host of a door such as ``tcp://host:port``."""
-    return door.rpartition("://")[2].rpartition(":")[0] or door
 
 
 def _drawn(shard: bytes, peer: bytes) -> bytes:

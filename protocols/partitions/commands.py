@@ -2,7 +2,7 @@
 
 import msgspec
 
-from protocols.partitions.store import Change
+from protocols.partitions.store import Change, ChecksumComputed, Written
 
 
 class Commit(msgspec.Struct, frozen=True, tag="partitions.commit", gc=False):
@@ -40,8 +40,9 @@ class TransferLeaderships(msgspec.Struct, frozen=True, tag="partitions.transfer-
 class Evacuate(msgspec.Struct, frozen=True, tag="partitions.evacuate"):
     """Moves all replicas away from a peer that is to be removed; `Evacuated` follows.
 
-    It can be given at any peer, and lasts until it is done or that peer stops. Only this command
-    lowers the number of a partition's voters, where too few peers remain.
+    It can be given at any peer, and lasts until the evacuated peer has gone or the peer that was
+    given the command stops. Only this command lowers the number of a partition's voters, where too
+    few peers remain. It is refused as ``LastPeer`` if no other peer is up.
     """
 
     peer: bytes
@@ -64,3 +65,16 @@ class Recover(msgspec.Struct, frozen=True, tag="partitions.recover"):
     """
 
     partition: int
+
+
+COMMANDS = (
+    Commit,
+    CompareReplicas,
+    TransferLeaderships,
+    Evacuate,
+    RetireReplicas,
+    Recover,
+    Written,
+    ChecksumComputed,
+)
+"""Everything that the partitions take from outside the core."""

@@ -39,7 +39,7 @@ class Route(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """What the leader of a partition says of it.
 
     Attributes:
-        configuration_index: The log index at which these replicas were committed.
+        configuration_index: A committed log index at which these were the replicas.
         voters: While the voters change, both the old and the new ones.
     """
 
@@ -65,6 +65,11 @@ class Route(msgspec.Struct, frozen=True, array_like=True, gc=False):
 def peer_of(replica: bytes) -> bytes:
     """Return the id of the peer that holds a replica."""
     return replica[:PEER_BYTES]
+
+
+def nonce_of(replica: bytes) -> bytes:
+    """Return the part of a replica's id that its peer drew."""
+    return replica[PEER_BYTES:]
 
 
 def partition_of(key: bytes, partitions: int) -> int:

@@ -17,7 +17,7 @@ Every store keeps these rules:
 - A read sees every write that was reported. It may also see the one that is under way.
 """
 
-from typing import Protocol
+from typing import Annotated, Protocol
 
 import msgspec
 
@@ -28,18 +28,20 @@ LAST_KEY = b"\xff" * (KEY_LIMIT + 1)
 SPACE_LIMIT = 2**62
 """Spaces are numbered from zero up to this number."""
 
+KeyField = Annotated[bytes, msgspec.Meta(max_length=KEY_LIMIT)]
+
 
 class Row(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A key and its value."""
 
-    key: bytes
+    key: KeyField
     value: bytes
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Sets the row with this key, or deletes it if `value` is None."""
 
-    key: bytes
+    key: KeyField
     value: bytes | None
 
 

@@ -1,0 +1,125 @@
+"""The way of a commit at its leader: queued, proposed, committed, applied.
+
+Invariants:
+    commits-in-order: commits are proposed and reported in the order in which they were made.
+"""
+
+from collections import deque
+
+import msgspec
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS
+from protocols.partitions.commands import Commit
+from protocols.partitions.events import Committed
+from protocols.partitions.layout import RowChanges
+from protocols.partitions.leader_rows import LeaderRows
+from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
+from protocols.partitions.store import KEY_LIMIT, Change
+from protocols.partitions.surroundings import Surroundings
+from protocols.raft.events import Refusal
+from protocols.raft.replica import Replica
+from protocols.wire import encode
+
+COMMIT_OVERHEAD_BYTES = 256
+"""What a commit counts for in the backlog beyond its data, so that empty ones are bounded too."""
+BUSY_RETRY_NS = 50 * MILLISECOND_NS
+
+
+class Pending(msgspec.Struct, gc=False):
+    """A commit on its way. It gets a log index, or a read round if it changes nothing."""
+
+    number: int
+    changes: tuple[Change, ...]
+    data: bytes
+    index: int = 0
+    read_round: int = 0
+
+
+class Commits:
+    """The commits of one leadership.
+
+    Attributes:
+        rows: What the leader reads.
+        proposed: The number of the last commit that Raft has taken.
+        confirmed_round: The last read round that a majority has confirmed.
+    """
+
+    def __init__(
+        self, partition: int, raft: Replica, rows_space: int, surroundings: Surroundings
+    ) -> None:
+        self._partition = partition
+        self._raft = raft
+        self._surroundings = surroundings
+        self.rows = LeaderRows(surroundings.store, rows_space)
+        self._queued: deque[Pending] = deque()
+        self._uncommitted: deque[Pending] = deque()
+        self._unapplied: deque[Pending] = deque()
+        self._backlog_bytes = 0
+        self._last_number = 0
+        self._last_index = raft.term_start_index
+        self.proposed = 0
+        self.confirmed_round = 0
+
+    def add(self, commit: Commit) -> None:
+        """Take a commit.
+
+        Raises:
+            Refused: It is too large, or too many commits are waiting. Nothing has changed.
+        """
+        assert commit.number > self._last_number, "commits-in-order: a number does not grow"
+        data = encode(RowChanges(commit.changes)) if commit.changes else b""
+        if len(data) > COMMIT_BYTES_LIMIT:
+            raise Refused(
+                "TooLarge",
+                f"a commit of {len(data)} bytes is over the limit of {COMMIT_BYTES_LIMIT}; "
+                "split it into smaller ones",
+            )
+        if any(len(change.key) > KEY_LIMIT for change in commit.changes):
+            raise Refused("TooLarge", f"a key is longer than {KEY_LIMIT} bytes; use its hash")
+        if self._backlog_bytes >= self._surroundings.parameters.backlog_bytes:
+            raise Refused(
+                "Busy",
+                f"partition {self._partition} has {self._backlog_bytes} bytes that its replicas "
+                "have not stored yet; try again shortly",
+                BUSY_RETRY_NS,
+            )
+        self._last_number = commit.number
+        self._backlog_bytes += len(data) + COMMIT_OVERHEAD_BYTES
+        self.rows.add(commit.number, commit.changes)
+        self._queued.append(Pending(commit.number, commit.changes, data))
+
+    def propose(self) -> None:
+        """Give the queued commits to Raft. They wait while leadership is being transferred."""
+        while self._queued:
+            pending = self._queued[0]
+            taken = self._raft.propose(pending.data) if pending.data else self._raft.read_index()
+            if isinstance(taken, Refusal):
+                return
+            if pending.data:
+                self._last_index = taken
+            else:
+                pending.read_round = taken
+            # A read may have seen any earlier commit, so it waits for the last of them too.
+            pending.index = self._last_index
+            self.proposed = pending.number
+            self._uncommitted.append(self._queued.popleft())
+
+    def report(self) -> None:
+        """Report what has been committed, and let go of what has been applied."""
+        raft, waiting, last = self._raft, self._uncommitted, None
+        while (
+            waiting
+            and waiting[0].index <= raft.commit_index
+            and waiting[0].read_round <= self.confirmed_round
+        ):
+            last = waiting.popleft()
+            self._unapplied.append(last)
+        if last is not None:
+            stored = [raft.synced_index, *[each.match_index for each in raft.followers.values()]]
+            copies = sum([index >= last.index for index in stored])
+            self._surroundings.outbox.emit(Committed(self._partition, last.number, copies))
+        while self._unapplied and self._unapplied[0].index <= raft.applied_index:
+            applied = self._unapplied.popleft()
+            self.rows.release(applied.number, applied.changes)
+            self._backlog_bytes -= len(applied.data) + COMMIT_OVERHEAD_BYTES

@@ -1,0 +1,60 @@
+"""The evacuations that were asked for at this peer."""
+
+import msgspec
+
+from protocols.errors import Refused
+from protocols.partitions.events import Evacuated
+from protocols.partitions.members import EVACUATIONS_LIMIT
+from protocols.partitions.messages import EvacuationDone, EvacuationWanted
+from protocols.partitions.surroundings import Surroundings
+
+
+class Evacuation(msgspec.Struct):
+    """One evacuation, and the partitions whose leaders have not confirmed it."""
+
+    request: int
+    remaining: set[int]
+
+
+class Evacuations:
+    """Repeats each wish until all leaders have confirmed it and the evacuated peer has gone."""
+
+    def __init__(self, surroundings: Surroundings) -> None:
+        self._surroundings = surroundings
+        self._by_peer: dict[bytes, Evacuation] = {}
+
+    def start(self, peer: bytes, partitions: int) -> None:
+        """Begin to evacuate a peer.
+
+        Raises:
+            Refused: No other peer is up, or too many evacuations are under way.
+        """
+        members = self._surroundings.members
+        leaving = {peer, *self._by_peer}
+        if all(other in leaving or members.is_evacuated(other) for other in members.up):
+            raise Refused(
+                "LastPeer", "no other peer is up that could take the replicas; start one first"
+            )
+        if len(leaving) > EVACUATIONS_LIMIT:
+            raise Refused("Busy", "too many peers are being evacuated; wait for some to finish")
+        request = self._surroundings.rng.getrandbits(62)
+        self._by_peer[peer] = Evacuation(request, set(range(partitions)))
+
+    def tick(self) -> None:
+        """Tell all leaders again, this peer included."""
+        surroundings = self._surroundings
+        for peer, evacuation in list(self._by_peer.items()):
+            if evacuation.remaining or peer in surroundings.members.up:
+                wanted = EvacuationWanted(peer, evacuation.request)
+                surroundings.outbox.broadcast(wanted)
+                surroundings.outbox.send(surroundings.me, wanted)
+            else:
+                del self._by_peer[peer]
+
+    def confirmed(self, done: EvacuationDone) -> None:
+        """Take a leader's confirmation, and report the evacuation when it is the last."""
+        evacuation = self._by_peer.get(done.peer)
+        if evacuation is not None and evacuation.request == done.request and evacuation.remaining:
+            evacuation.remaining.difference_update(done.partitions)
+            if not evacuation.remaining:
+                self._surroundings.outbox.emit(Evacuated(done.peer))

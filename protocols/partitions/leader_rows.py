@@ -1,0 +1,60 @@
+"""The rows of a partition as its leader reads them: the store, and its own commits on top."""
+
+from collections.abc import Iterable
+
+from protocols.partitions.layout import PAGE_BYTES
+from protocols.partitions.store import Change, Row, Store
+
+
+class LeaderRows:
+    """Reads that see every commit of this leader, whether or not it has been applied yet.
+
+    What they return may be shown to others only after a later `Commit` has been reported. They
+    are valid until the leadership ends.
+    """
+
+    def __init__(self, store: Store, space: int) -> None:
+        self._store = store
+        self._space = space
+        self._pending: dict[bytes, Change] = {}
+        """The last change of each key that is not known to be in the store."""
+        self._numbers: dict[bytes, int] = {}
+        """The commit that made each of these changes."""
+
+    def get(self, key: bytes) -> bytes | None:
+        """Return the value of a row, or None if there is no such row."""
+        change = self._pending.get(key)
+        return self._store.get(self._space, key) if change is None else change.value
+
+    def scan(
+        self, start: bytes, end: bytes, max_rows: int, max_bytes: int = PAGE_BYTES
+    ) -> list[Row]:
+        """Return the first rows with `start <= key < end`, limited as in `Store.scan`."""
+        found: list[Row] = []
+        while start < end:
+            stored = self._store.scan(self._space, start, end, max_rows - len(found), max_bytes)
+            stop = stored[-1].key + b"\0" if stored else end
+            values: dict[bytes, bytes | None] = {row.key: row.value for row in stored}
+            for key, change in self._pending.items():
+                if start <= key < stop:
+                    values[key] = change.value
+            for key in sorted(values):
+                if (value := values[key]) is not None:
+                    found.append(Row(key, value))
+                    max_bytes -= len(key) + len(value)
+                    if len(found) >= max_rows or max_bytes <= 0:
+                        return found
+            start = stop
+        return found
+
+    def add(self, number: int, changes: Iterable[Change]) -> None:
+        """Show the changes of a commit."""
+        for change in changes:
+            self._pending[change.key] = change
+            self._numbers[change.key] = number
+
+    def release(self, number: int, changes: Iterable[Change]) -> None:
+        """Let go of the changes of a commit, because the store has them now."""
+        for change in changes:
+            if self._numbers.get(change.key) == number:
+                del self._pending[change.key], self._numbers[change.key]

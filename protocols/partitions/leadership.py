@@ -1,0 +1,135 @@
+"""What a replica does for as long as it is the leader of one term."""
+
+from protocols.machine import Instant
+from protocols.partitions.commits import Commits
+from protocols.partitions.comparison import Comparison
+from protocols.partitions.events import LeadershipEnded, LeadershipStarted
+from protocols.partitions.layout import Founding
+from protocols.partitions.placement import leader_order
+from protocols.partitions.replacement import Replacement
+from protocols.partitions.routes import Route, peer_of
+from protocols.partitions.snapshots import SnapshotSender
+from protocols.partitions.stored_replica import StoredReplica
+from protocols.partitions.surroundings import Surroundings
+from protocols.raft.configuration import Configuration
+from protocols.raft.replica import Replica
+
+
+class Leadership:
+    """A leader's duties. It serves once it has applied an entry of its own term.
+
+    Attributes:
+        commits: None until it serves.
+        route: What it announces, or None until it serves.
+    """
+
+    def __init__(
+        self,
+        stored: StoredReplica,
+        raft: Replica,
+        founding: Founding,
+        surroundings: Surroundings,
+        now: Instant,
+    ) -> None:
+        self._record = stored.record
+        self._raft = raft
+        self._surroundings = surroundings
+        self.term = raft.term
+        self.snapshots = SnapshotSender(stored, raft, surroundings)
+        self.replacement = Replacement(raft, founding, surroundings)
+        self.comparison = Comparison(stored.record.partition, raft, surroundings)
+        self.commits: Commits | None = None
+        self.route: Route | None = None
+        self._announced = Configuration()
+        self._balance_at = now + surroundings.parameters.balance_ns
+
+    def advance(self) -> None:
+        """Report what Raft has committed and applied since the last call."""
+        raft, record = self._raft, self._record
+        if self.commits is None:
+            if raft.applied_index < raft.term_start_index:
+                return
+            assert raft.applied_index >= record.complete_index, "a leader's rows are incomplete"
+            self.commits = Commits(record.partition, raft, record.rows_space, self._surroundings)
+            started = LeadershipStarted(record.partition, record.generation, self.term)
+            self._surroundings.outbox.emit(started)
+        self.commits.report()
+        configuration = raft.committed_configuration
+        if configuration != self._announced:
+            self._announced = configuration
+            voters = [each for each in configuration.members if configuration.is_voter(each)]
+            self.route = Route(
+                record.partition,
+                record.generation,
+                self.term,
+                raft.id,
+                raft.commit_index,
+                tuple(voters),
+                tuple([each for each in configuration.learners if each not in voters]),
+            )
+
+    def tick(self, now: Instant, is_stopping: bool) -> None:
+        """Send heartbeats, and look after snapshots, replicas and the balance of leaders."""
+        self._raft.heartbeat(now)
+        self.snapshots.tick(now)
+        self.comparison.tick(now)
+        if is_stopping:
+            self.hand_over(now)
+        elif self.route is not None:
+            self._balance(now)
+            self.replacement.tick(self.route, now)
+
+    def hand_over(self, now: Instant) -> None:
+        """Transfer leadership to the best voter that can take it."""
+        raft, members = self._raft, self._surroundings.members
+        if raft.transfer_target is not None:
+            return
+        able = [
+            voter
+            for voter in leader_order(self._record.partition, raft.configuration.voters)
+            if voter != raft.id
+            and peer_of(voter) in members.up
+            and self.replacement.is_healthy(voter, now)
+        ]
+        current = [voter for voter in able if self.replacement.is_caught_up(voter, now)]
+        if able:
+            raft.transfer_leadership(now, (current or able)[0])
+
+    def healthy_replicas(self, now: Instant) -> list[bytes]:
+        """Return this replica and the followers that answer."""
+        replicas = (self._raft.id, *self._raft.followers)
+        return [each for each in replicas if self.replacement.is_healthy(each, now)]
+
+    def needed_index(self, now: Instant) -> int:
+        """Return the index after which a follower that is catching up needs the log."""
+        raft, streams = self._raft, self.snapshots.streams
+        needed = raft.last_index
+        for follower, progress in raft.followers.items():
+            if follower in streams:
+                needed = min(needed, streams[follower].chunk.snapshot.index)
+            elif self.replacement.is_healthy(follower, now):
+                needed = min(needed, progress.match_index or progress.next_index - 1)
+        return needed
+
+    def end(self) -> None:
+        """Tell those who wait that this leadership is over."""
+        self.comparison.end()
+        if self.commits is not None:
+            ended = LeadershipEnded(self._record.partition, self.commits.proposed)
+            self._surroundings.outbox.emit(ended)
+
+    def _balance(self, now: Instant) -> None:
+        """Give way to the voter that should lead, so that the peers share the work."""
+        raft, members = self._raft, self._surroundings.members
+        if now < self._balance_at or raft.change_pending or self.snapshots.streams:
+            return
+        balance_ns = self._surroundings.parameters.balance_ns
+        preferred = leader_order(self._record.partition, raft.configuration.voters)[0]
+        if (
+            preferred != raft.id
+            and members.is_up_since(peer_of(preferred), now - balance_ns)
+            and not members.is_evacuated(peer_of(preferred))
+            and self.replacement.is_caught_up(preferred, now)
+        ):
+            self._balance_at = now + balance_ns
+            raft.transfer_leadership(now, preferred)

@@ -1,0 +1,235 @@
+"""The replicas at one peer, from their creation to their deletion, and their shared writes.
+
+A new replica is *starting* until its record is synced, and then *running*. It is *retired* when its
+disk turns out to be a copy or to have lost entries, or when its partition has a later generation.
+A recovery takes over the data of a running or retired replica under a new id.
+
+A replica is deleted when a route proves its removal, or when it was never added and no leader
+has spoken to it for a long time.
+
+Invariants:
+    replica-id-used-once: a replica runs only if its record has been in the store ever since its id
+        was drawn, and it has never been retired.
+    one-replica-per-partition: a peer runs at most one replica of a partition.
+"""
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, NEVER, Instant
+from protocols.partitions.events import ReplicaRetired
+from protocols.partitions.layout import PEER_SPACE, Founding, read_replicas
+from protocols.partitions.routes import Generation, Route
+from protocols.partitions.running_replica import RunningReplica
+from protocols.partitions.store import DropSpace
+from protocols.partitions.stored_replica import StoredReplica
+from protocols.partitions.surroundings import Surroundings
+
+APPLY_DELAY_NS = 10 * MILLISECOND_NS
+"""Committed entries wait this long for a write to share. Nobody waits for them to be applied, and
+a write of their own would hold up the next sync."""
+
+
+class LocalReplicas:
+    """All replicas in this peer's store.
+
+    Attributes:
+        stored: All of them, by id.
+        running: Those that take part, by partition.
+    """
+
+    def __init__(self, founding: Founding, surroundings: Surroundings, now: Instant) -> None:
+        """Read the replicas from the store, and start those that are not retired."""
+        self.founding = founding
+        self._surroundings = surroundings
+        self.stored: dict[bytes, StoredReplica] = {}
+        self.running: dict[int, RunningReplica] = {}
+        self._starting: dict[int, tuple[int, StoredReplica]] = {}
+        """By partition: the write that a new replica waits for, and the replica."""
+        self._touched: dict[int, None] = {}
+        self._apply_at = NEVER
+        used = {PEER_SPACE}
+        for record in read_replicas(surroundings.store):
+            stored = self.stored[record.replica] = StoredReplica(record, surroundings)
+            used |= {record.log.space, record.rows_space}
+            if not record.is_retired:
+                self._run(stored, now)
+        # These were being received or deleted when the peer stopped.
+        for space in surroundings.store.spaces():
+            if space not in used:
+                surroundings.writes.add(DropSpace(space))
+
+    def touch(self, partition: int) -> RunningReplica | None:
+        """Return the running replica of a partition, which is processed when this step ends."""
+        replica = self.running.get(partition)
+        if replica is not None:
+            self._touched[partition] = None
+        return replica
+
+    def touch_all(self) -> list[RunningReplica]:
+        """Return all running replicas, which are processed when this step ends."""
+        self._touched = dict.fromkeys(self.running)
+        return list(self.running.values())
+
+    def generation_of(self, partition: int) -> Generation:
+        """Return the latest generation that this peer has a replica of."""
+        held = [stored.record.generation for stored in self._of(partition)]
+        return max(held, default=Generation(0, 0))
+
+    def offer(self, route: Route, now: Instant) -> bytes | None:
+        """Return the id of a new replica once it is stored, and create it if there is none."""
+        replica = self.running.get(route.partition)
+        if replica is None:
+            if route.partition not in self._starting:
+                created = StoredReplica.create(
+                    route.partition, route.generation, self._surroundings
+                )
+                self._start(created)
+            return None
+        if replica.stored.is_listed or replica.stored.record.generation != route.generation:
+            return None
+        replica.heard_at = now
+        return replica.raft.id
+
+    def follow(self, route: Route) -> None:
+        """Retire and delete the replicas that a route has made obsolete."""
+        for stored in self._of(route.partition):
+            if stored.record.generation < route.generation:
+                self.retire(stored, "the partition was recovered, and has a new generation")
+                # The old rows stay until the new generation is on a second disk.
+                successor = self.running.get(route.partition)
+                if len(route.voters) > 1 or (successor and successor.stored.is_complete):
+                    self._delete(stored)
+            elif stored.is_removed_by(route):
+                self._delete(stored)
+
+    def retire(self, stored: StoredReplica, reason: str) -> None:
+        """Stop a replica for good. Its rows stay, in case the partition has to be recovered."""
+        if stored.record.is_retired:
+            return
+        self._stop(stored)
+        stored.retire()
+        self._surroundings.outbox.emit(ReplicaRetired(stored.record.partition, reason))
+        if not stored.is_listed:
+            self._delete(stored)
+
+    def recover(self, partition: int, known: Generation) -> None:
+        """Start a generation after the known one, from the best replica here.
+
+        Raises:
+            Refused: The partition has a leader, or this peer has no complete replica of it.
+        """
+        replica = self.running.get(partition)
+        if partition in self._starting or (replica is not None and replica.raft.leader is not None):
+            raise Refused(
+                "HasLeader",
+                f"partition {partition} has a leader, so recovering it could only lose data; "
+                "if that leader has just been lost, try again in a few seconds",
+            )
+        complete = [stored for stored in self._of(partition) if stored.is_complete]
+        if not complete:
+            raise Refused(
+                "NoReplica",
+                f"this peer has no complete replica of partition {partition}; "
+                "recover it at a peer that has one",
+            )
+        best = max(complete, key=lambda stored: stored.progress)
+        self._stop(best)
+        del self.stored[best.record.replica]
+        for other in self._of(partition):
+            self.retire(other, "the partition was recovered from a better replica")
+        generation = Generation(known.number + 1, self._surroundings.rng.getrandbits(62))
+        self._start(best.recover(generation))
+
+    def tick(self, now: Instant, is_stopping: bool) -> None:
+        """Do what is done with every heartbeat."""
+        replace_ns = self._surroundings.parameters.replace_ns
+        for replica in self.touch_all():
+            if not replica.stored.is_listed and now - replica.heard_at >= replace_ns:
+                self._delete(replica.stored)
+            else:
+                replica.tick(now, is_stopping)
+
+    def wake(self, now: Instant) -> None:
+        """Do what is due."""
+        for partition, replica in self.running.items():
+            if replica.due <= now:
+                self._touched[partition] = None
+                replica.wake(now)
+
+    def deadline(self) -> Instant:
+        """Return when `wake` is wanted."""
+        apply_at = NEVER if self._surroundings.writes.is_writing else self._apply_at
+        return min([apply_at, *[replica.due for replica in self.running.values()]])
+
+    def written(self, now: Instant) -> None:
+        """Go on with what waited for the write that has ended."""
+        for partition, replica in self.running.items():
+            if replica.after_write(now):
+                self._touched[partition] = None
+        for partition, (write, stored) in list(self._starting.items()):
+            if write <= self._surroundings.writes.written:
+                del self._starting[partition]
+                self._run(stored, now)
+
+    def process(self, now: Instant) -> list[Route]:
+        """Process the replicas that took part in this step. Return the routes of those leading."""
+        routes = []
+        touched, self._touched = self._touched, {}
+        for partition in touched:
+            replica = self.running.get(partition)
+            if replica is None:
+                continue
+            replica.process(now)
+            if replica.failure:
+                self.retire(replica.stored, replica.failure)
+                continue
+            if replica.has_unapplied:
+                self._apply_at = min(self._apply_at, now + APPLY_DELAY_NS)
+            if replica.leadership is not None and replica.leadership.route is not None:
+                routes.append(replica.leadership.route)
+        return routes
+
+    def write(self, now: Instant) -> None:
+        """Start the next write, if one is wanted and none is under way."""
+        writes = self._surroundings.writes
+        if writes.is_writing or not (writes.is_wanted or self._apply_at <= now):
+            return
+        self._apply_at = NEVER
+        for replica in self.running.values():
+            replica.before_write(now)
+        for stored in self.stored.values():
+            stored.save()
+        if writes.is_wanted:
+            self._surroundings.outbox.perform(writes.start())
+
+    def check(self) -> None:
+        """Assert the invariants in the module's docstring."""
+        active = [stored for stored in self.stored.values() if not stored.record.is_retired]
+        partitions = sorted(stored.record.partition for stored in active)
+        assert partitions == sorted([*self.running, *self._starting]), "one-replica-per-partition"
+        for replica in self.running.values():
+            assert self.stored.get(replica.raft.id) is replica.stored, "replica-id-used-once"
+            assert not replica.stored.record.is_retired, "replica-id-used-once"
+
+    def _of(self, partition: int) -> list[StoredReplica]:
+        return [stored for stored in self.stored.values() if stored.record.partition == partition]
+
+    def _start(self, stored: StoredReplica) -> None:
+        self.stored[stored.record.replica] = stored
+        self._starting[stored.record.partition] = (self._surroundings.writes.collecting, stored)
+
+    def _run(self, stored: StoredReplica, now: Instant) -> None:
+        partition = stored.record.partition
+        assert partition not in self.running, "one-replica-per-partition"
+        self.running[partition] = RunningReplica(stored, self.founding, self._surroundings, now)
+
+    def _stop(self, stored: StoredReplica) -> None:
+        if stored.record.is_retired:
+            return
+        partition = stored.record.partition
+        if self._starting.pop(partition, None) is None:
+            self.running.pop(partition).stop()
+
+    def _delete(self, stored: StoredReplica) -> None:
+        if self.stored.pop(stored.record.replica, None) is not None:
+            self._stop(stored)
+            stored.delete()

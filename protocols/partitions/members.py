@@ -1,0 +1,72 @@
+"""The peers that could hold replicas, as gossip reports them.
+
+Nothing here decides who leads or what is committed. It only guides where replicas are placed.
+"""
+
+from collections.abc import Container
+
+import msgspec
+
+from protocols.machine import Instant
+from protocols.partitions.placement import Site
+from protocols.signals import MemberUp, host_of
+
+ZONE_LABEL = "zone="
+EVACUATIONS_LIMIT = 256
+
+
+class Member(msgspec.Struct):
+    """A peer that is up: where it runs, and since when this process of it is known."""
+
+    site: Site
+    boot: int
+    since: Instant
+
+
+class Members:
+    """The peers that are up, this one included, and those that are to be evacuated.
+
+    Attributes:
+        up: The peers that are up, by id.
+        revoked: The peers that have been revoked.
+    """
+
+    def __init__(self, revoked: Container[bytes]) -> None:
+        self.up: dict[bytes, Member] = {}
+        self.revoked = revoked
+        self._evacuated_until: dict[bytes, Instant] = {}
+
+    def note_up(self, member: MemberUp, now: Instant) -> bool:
+        """Note that a peer is up. Return whether it has restarted without being seen down."""
+        zones = [label for label in member.labels if label.startswith(ZONE_LABEL)]
+        site = Site(member.peer, host_of(member.door), min(zones, default="")[len(ZONE_LABEL) :])
+        known = self.up.get(member.peer)
+        if known is not None and known.boot == member.boot:
+            known.site = site
+            return False
+        self.up[member.peer] = Member(site, member.boot, now)
+        return known is not None
+
+    def site_of(self, peer: bytes) -> Site:
+        """Return where a peer runs. One that is not up counts as a host of its own."""
+        member = self.up.get(peer)
+        return Site(peer, peer.hex()) if member is None else member.site
+
+    def is_up_since(self, peer: bytes, since: Instant) -> bool:
+        """Return whether a peer has been up without a break since the given time."""
+        member = self.up.get(peer)
+        return member is not None and member.since <= since
+
+    def evacuate(self, peer: bytes, until: Instant) -> None:
+        """Note that a peer should hold no replicas, unless the wish is not repeated in time."""
+        if peer in self._evacuated_until or len(self._evacuated_until) < EVACUATIONS_LIMIT:
+            self._evacuated_until[peer] = until
+
+    def is_evacuated(self, peer: bytes) -> bool:
+        """Return whether a peer should hold no replicas."""
+        return peer in self._evacuated_until
+
+    def expire(self, now: Instant) -> None:
+        """Forget the evacuations that nobody asks for any more."""
+        for peer in [peer for peer, until in self._evacuated_until.items() if until <= now]:
+            del self._evacuated_until[peer]

@@ -1,0 +1,361 @@
+"""The partitions of one peer, as one `protocols.machine.Machine`; see docs/protocols/partitions.md.
+
+The machine takes commands and messages to the replica that they concern, keeps the routes, and
+gives all replicas one heartbeat. It persists no journal records: all its state is in the store.
+"""
+
+import random
+from collections.abc import Container, Iterable
+
+import msgspec
+
+from protocols.effects import Effect
+from protocols.errors import Refused
+from protocols.machine import NEVER, Instant, Now
+from protocols.partitions import commands, messages
+from protocols.partitions.commits import Commits
+from protocols.partitions.evacuation import Evacuations
+from protocols.partitions.events import RouteChanged
+from protocols.partitions.layout import FOUNDING_KEY, PEER_SPACE, Founding, read_founding
+from protocols.partitions.leader_rows import LeaderRows
+from protocols.partitions.leadership import Leadership
+from protocols.partitions.local_replicas import LocalReplicas
+from protocols.partitions.members import Members
+from protocols.partitions.parameters import PartitionParameters
+from protocols.partitions.raft_outbox import RaftOutbox
+from protocols.partitions.routes import Generation, Route, nonce_of, peer_of
+from protocols.partitions.running_replica import RunningReplica
+from protocols.partitions.status import ReplicaStatus, status_of
+from protocols.partitions.store import Change, ChangeRows, ChecksumComputed, Store, Written
+from protocols.partitions.surroundings import Surroundings
+from protocols.partitions.write_queue import WriteQueue
+from protocols.signals import LEFT, MemberDown, MemberUp
+from protocols.wire import encode
+
+EVACUATION_ELECTIONS = 3
+"""A leader forgets an evacuation that has not been repeated for this many election timeouts."""
+
+
+class Partitions:
+    """The replicas that this peer holds, and what it knows of all partitions."""
+
+    def __init__(
+        self,
+        me: bytes,
+        parameters: PartitionParameters,
+        store: Store,
+        rng: random.Random,
+        revoked: Container[bytes] = (),
+    ) -> None:
+        """Take the peer's id, its store, and a view of the peers that have been revoked."""
+        self._me = me
+        self._parameters = parameters
+        self._outbox = RaftOutbox()
+        self._members = Members(revoked)
+        self._surroundings = Surroundings(
+            me, parameters, store, WriteQueue(), rng, self._outbox, self._members
+        )
+        self._evacuations = Evacuations(self._surroundings)
+        self._replicas: LocalReplicas | None = None
+        """None until this peer knows the founding."""
+        self._routes: dict[int, Route] = {}
+        self._tick_at = self._announce_at = 0
+        self._is_stopping = False
+
+    # Queries.
+
+    @property
+    def count(self) -> int:
+        """How many partitions the mesh has, or 0 if this peer has not heard of them yet."""
+        return 0 if self._replicas is None else self._replicas.founding.partitions
+
+    def route(self, partition: int) -> Route | None:
+        """Return the latest route of a partition that this peer has heard."""
+        return self._routes.get(partition)
+
+    def rows(self, partition: int) -> LeaderRows:
+        """Return the rows of a partition that this peer leads.
+
+        Raises:
+            Refused: It does not lead that partition.
+        """
+        return self._serving(partition)[1].rows
+
+    def status(self) -> list[ReplicaStatus]:
+        """Describe the replicas at this peer."""
+        if self._replicas is None:
+            return []
+        rafts = {each.raft.id: each.raft for each in self._replicas.running.values()}
+        found = [status_of(each, rafts.get(key)) for key, each in self._replicas.stored.items()]
+        return sorted(found, key=lambda status: status.partition)
+
+    # The machine.
+
+    def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
+        """Read the store. There are no records."""
+        founding = read_founding(self._surroundings.store)
+        if founding is not None:
+            self._replicas = LocalReplicas(founding, self._surroundings, now.monotonic_ns)
+
+    def snapshot(self) -> tuple[msgspec.Struct, ...]:
+        """Return no records, because the journal holds nothing of the partitions."""
+        return ()
+
+    def submit(self, command: msgspec.Struct, now: Now) -> tuple[Effect, ...]:
+        """Take a command, an answer of the store, or news from gossip.
+
+        Raises:
+            Refused: The command is refused, and nothing has changed.
+        """
+        at = now.monotonic_ns
+        match command:
+            case commands.Commit():
+                self._serving(command.partition)[1].add(command)
+                self._known().touch(command.partition)
+            case Written():
+                self._surroundings.writes.end()
+                self._known().written(at)
+            case ChecksumComputed():
+                for replica in self._known().running.values():
+                    replica.checksum_computed(command.request, command.digest)
+            case MemberUp():
+                self._on_member_up(command, at)
+            case MemberDown():
+                self._members.up.pop(command.peer, None)
+                if command.has_ended or command.reason == LEFT:
+                    self._forget_leaders_at(command.peer, at)
+            case _:
+                self._on_operator(command, at)
+        return self._end_step(at)
+
+    def receive(
+        self, link: bytes, author: bytes, message: msgspec.Struct, now: Now
+    ) -> tuple[Effect, ...]:
+        """Take a message from another peer. None of them is signed, so `author` is `link`."""
+        at = now.monotonic_ns
+        match message:
+            case messages.RaftMessages():
+                for envelope in message.envelopes:
+                    replica = self._addressed(link, envelope.partition, envelope.receiver, at)
+                    if replica is not None:
+                        replica.raft.receive(at, link + envelope.sender, envelope.message)
+            case messages.SnapshotChunk():
+                replica = self._addressed(link, message.partition, message.receiver, at)
+                if replica is not None:
+                    replica.take_chunk(link + message.sender, message, at)
+            case messages.Announcement():
+                self._on_routes(link, message.founding, message.routes, at)
+            case messages.ReplicaWanted():
+                self._on_replica_wanted(link, message, at)
+            case messages.EvacuationWanted():
+                self._on_evacuation_wanted(link, message, at)
+            case messages.EvacuationDone():
+                self._evacuations.confirmed(message)
+            case _:
+                self._on_follower(link, message, at)
+        return self._end_step(at)
+
+    def wake(self, now: Now) -> tuple[Effect, ...]:
+        """Do all that is due."""
+        at, replicas = now.monotonic_ns, self._replicas
+        if replicas is None:
+            return ()
+        replicas.wake(at)
+        if self._tick_at <= at:
+            self._tick_at = at + self._parameters.heartbeat_ns
+            self._members.expire(at)
+            self._evacuations.tick()
+            replicas.tick(at, self._is_stopping)
+            if self._announce_at <= at:
+                self._announce_at = at + self._parameters.announce_ns
+                if routes := self._own_routes():
+                    self._outbox.broadcast(messages.Announcement(replicas.founding, routes))
+        return self._end_step(at)
+
+    def deadline(self) -> Instant | None:
+        """Return when `wake` is wanted."""
+        due = NEVER if self._replicas is None else min(self._tick_at, self._replicas.deadline())
+        return due if due < NEVER else None
+
+    def check(self) -> None:
+        """Assert the invariants that the modules of this package state."""
+        if self._replicas is not None:
+            self._replicas.check()
+
+    # Commands.
+
+    def _on_operator(self, command: msgspec.Struct, now: Instant) -> None:
+        match command:
+            case commands.CompareReplicas():
+                leadership = self._serving(command.partition)[0]
+                leadership.comparison.start(leadership.healthy_replicas(now), now)
+                self._known().touch(command.partition)
+            case commands.TransferLeaderships():
+                self._is_stopping = True
+                for replica in self._touch_all():
+                    if replica.leadership is not None:
+                        replica.leadership.hand_over(now)
+            case commands.Evacuate():
+                self._evacuations.start(command.peer, self._known().founding.partitions)
+            case commands.RetireReplicas():
+                if self._replicas is not None:
+                    for stored in list(self._replicas.stored.values()):
+                        self._replicas.retire(stored, "its store may be an older copy")
+            case commands.Recover():
+                self._known().recover(command.partition, self._generation_of(command.partition))
+            case _:
+                raise Refused("UnknownCommand", f"partitions do not know {type(command).__name__}")
+
+    def _on_member_up(self, member: MemberUp, now: Instant) -> None:
+        is_new = member.peer not in self._members.up
+        has_restarted = self._members.note_up(member, now)
+        if self._replicas is None or member.peer == self._me or not (is_new or has_restarted):
+            return
+        if has_restarted:
+            self._forget_leaders_at(member.peer, now)
+        if routes := self._own_routes():
+            self._outbox.send(member.peer, messages.Announcement(self._replicas.founding, routes))
+        for replica in self._touch_all():
+            voting = map(peer_of, replica.raft.configuration.voters)
+            if replica.raft.leader is None and member.peer in voting and not self._is_stopping:
+                replica.hurry_election(now)
+
+    def _forget_leaders_at(self, peer: bytes, now: Instant) -> None:
+        for replica in self._touch_all():
+            leader = replica.raft.leader
+            if leader is not None and peer_of(leader) == peer:
+                replica.raft.forget_leader()
+                if not self._is_stopping:
+                    replica.hurry_election(now)
+
+    # Messages.
+
+    def _addressed(
+        self, link: bytes, partition: int, nonce: bytes, now: Instant
+    ) -> RunningReplica | None:
+        """Return the replica that a message is for, or tell the sender that it is gone."""
+        replica = None if self._replicas is None else self._replicas.touch(partition)
+        if replica is None or replica.raft.id != self._me + nonce:
+            self._outbox.send(link, messages.ReplicaMissing(partition, nonce))
+            return None
+        replica.heard_at = now
+        return replica
+
+    def _on_follower(self, link: bytes, message: msgspec.Struct, now: Instant) -> None:
+        """Take what a follower's peer says to a leader."""
+        assert isinstance(message, messages.FOR_LEADERS), "a message that nobody takes"
+        replica = None if self._replicas is None else self._replicas.touch(message.partition)
+        if replica is None or (leadership := replica.leadership) is None:
+            return
+        match message:
+            case messages.ReplicaOffered():
+                leadership.replacement.note_offer(link, message)
+            case messages.ReplicaMissing():
+                leadership.replacement.note_lost(link + message.replica)
+            case messages.ChunkAnswered():
+                leadership.snapshots.answered(link + message.sender, message, now)
+            case messages.ChecksumReport():
+                leadership.comparison.reported(link + message.sender, message.index, message.digest)
+
+    def _on_routes(
+        self, link: bytes, founding: Founding, routes: Iterable[Route], now: Instant
+    ) -> bool:
+        """Take the routes that a leader announces. Return whether they can be true."""
+        if any(peer_of(r.leader) != link or r.partition >= founding.partitions for r in routes):
+            self._outbox.blame(link, "it announced a partition that it cannot be leading")
+            return False
+        if self._replicas is None:
+            self._replicas = LocalReplicas(founding, self._surroundings, now)
+            change = Change(FOUNDING_KEY, encode(founding))
+            self._surroundings.writes.add(ChangeRows(PEER_SPACE, (change,)))
+        elif founding != self._replicas.founding:
+            self._outbox.blame(link, "its partitions were founded separately from this peer's")
+            return False
+        for route in routes:
+            self._learn(route)
+            self._replicas.follow(route)
+        return True
+
+    def _on_replica_wanted(self, link: bytes, wanted: messages.ReplicaWanted, now: Instant) -> None:
+        route = wanted.route
+        if not self._on_routes(link, wanted.founding, (route,), now) or self._is_stopping:
+            return
+        if route.generation == self._generation_of(route.partition):
+            replica = self._known().offer(route, now)
+            if replica is not None:
+                offer = messages.ReplicaOffered(route.partition, wanted.request, nonce_of(replica))
+                self._outbox.send(link, offer)
+
+    def _on_evacuation_wanted(
+        self, link: bytes, wanted: messages.EvacuationWanted, now: Instant
+    ) -> None:
+        until = now + EVACUATION_ELECTIONS * self._parameters.election_ns
+        self._members.evacuate(wanted.peer, until)
+        running = {} if self._replicas is None else self._replicas.running
+        done = [
+            route.partition
+            for route in self._own_routes()
+            if not running[route.partition].raft.change_pending
+            and wanted.peer not in map(peer_of, route.replicas)
+        ]
+        if done:
+            self._outbox.send(
+                link, messages.EvacuationDone(wanted.peer, wanted.request, tuple(done))
+            )
+
+    # Routes.
+
+    def _learn(self, route: Route) -> bool:
+        """Keep a route if it is news, and return whether it was."""
+        known = self._routes.get(route.partition)
+        if route is known or (known is not None and not route.is_newer_than(known)):
+            return False
+        self._routes[route.partition] = route
+        self._outbox.emit(RouteChanged(route))
+        return True
+
+    def _own_routes(self) -> tuple[Route, ...]:
+        running = () if self._replicas is None else self._replicas.running.values()
+        leaderships = [each.leadership for each in running if each.leadership is not None]
+        return tuple([each.route for each in leaderships if each.route is not None])
+
+    def _generation_of(self, partition: int) -> Generation:
+        held, route = self._known().generation_of(partition), self._routes.get(partition)
+        return held if route is None else max(held, route.generation)
+
+    # Steps.
+
+    def _known(self) -> LocalReplicas:
+        if self._replicas is None:
+            raise Refused(
+                "NoReplica",
+                "this peer has not heard from any partition's leader yet; "
+                "try again shortly, or at a peer that holds replicas",
+                self._parameters.announce_ns,
+            )
+        return self._replicas
+
+    def _touch_all(self) -> list[RunningReplica]:
+        return [] if self._replicas is None else self._replicas.touch_all()
+
+    def _serving(self, partition: int) -> tuple[Leadership, Commits]:
+        replica = None if self._replicas is None else self._replicas.running.get(partition)
+        leadership = None if replica is None else replica.leadership
+        if leadership is None or leadership.commits is None:
+            raise Refused(
+                "NotLeader",
+                f"this peer does not lead partition {partition}; ask its leader",
+                self._parameters.heartbeat_ns,
+            )
+        return leadership, leadership.commits
+
+    def _end_step(self, now: Instant) -> tuple[Effect, ...]:
+        replicas = self._replicas
+        if replicas is not None:
+            changed = tuple([route for route in replicas.process(now) if self._learn(route)])
+            for route in changed:
+                replicas.follow(route)
+            if changed:
+                self._outbox.broadcast(messages.Announcement(replicas.founding, changed))
+            replicas.write(now)
+        return self._outbox.take()

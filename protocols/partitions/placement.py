@@ -1,0 +1,104 @@
+"""Which peers should hold the replicas of a partition, and which replica should lead.
+
+These are pure functions. Every leader that sees the same peers reaches the same answer, so
+replicas come to rest without anybody coordinating them.
+"""
+
+from collections.abc import Iterable, Sequence
+from hashlib import blake2b
+
+import msgspec
+
+
+class Site(msgspec.Struct, frozen=True, array_like=True, order=True):
+    """A peer, and the host and zone that it can fail together with."""
+
+    peer: bytes
+    host: str
+    zone: str = ""
+
+
+class Situation(msgspec.Struct, frozen=True, kw_only=True):
+    """The peers that a leader can choose from.
+
+    Attributes:
+        voters: How many voters the partition has.
+        healthy: Peers whose voters answer.
+        silent: Peers whose voters do not answer, but have not been away for long.
+        failed: Peers whose voters should be replaced.
+        is_shrinking: A voter's peer is being evacuated. It is in none of the lists.
+        free: Peers that could take a replica, or have a learner that works.
+        slow: Peers that have not answered a request for a replica. They are the last resort.
+        settled: The peers that have been up for long enough to move replicas without need.
+    """
+
+    voters: int
+    healthy: Sequence[Site] = ()
+    silent: Sequence[Site] = ()
+    failed: Sequence[Site] = ()
+    is_shrinking: bool = False
+    free: Sequence[Site] = ()
+    slow: Sequence[Site] = ()
+    settled: frozenset[bytes] = frozenset()
+
+
+def voters_for(peers: int, replication: int) -> int:
+    """Return how many voters a partition has in a mesh of this size: an odd number, or zero."""
+    most = min(peers, replication)
+    return most if most % 2 or not most else most - 1
+
+
+def choose(
+    partition: int, count: int, candidates: Iterable[Site], taken: Sequence[Site] = ()
+) -> list[Site]:
+    """Add candidates to those already taken until there are `count`, or no candidate is left.
+
+    Each choice prefers the least used zone, then the least used host. Rendezvous hashing (Thaler
+    and Ravishankar, 1998) breaks ties, so few replicas move when a peer comes or goes.
+    """
+    chosen = list(taken)
+    if len(chosen) >= count:
+        return chosen
+    salt = partition.to_bytes(2, "big")
+    left = [site for site in candidates if all(site.peer != other.peer for other in taken)]
+    left.sort(key=lambda site: blake2b(salt + site.peer, digest_size=8).digest())
+    while left and len(chosen) < count:
+        zones, hosts = [site.zone for site in chosen], [site.host for site in chosen]
+        best = min(left, key=lambda site: (zones.count(site.zone), hosts.count(site.host)))
+        left.remove(best)
+        chosen.append(best)
+    return chosen
+
+
+def place_voters(partition: int, replication: int, situation: Situation) -> list[Site]:
+    """Return the peers that should vote. The list is empty if no peer would be left."""
+    working = [*situation.healthy, *situation.silent]
+    available = {site.peer for site in (*working, *situation.free, *situation.slow)}
+    count = max(situation.voters, voters_for(len(available), replication))
+    if situation.is_shrinking:
+        remaining = available | {site.peer for site in situation.failed}
+        count = min(count, voters_for(len(remaining), replication))
+    if count == 1 and situation.healthy:
+        # All partitions take the same peer, so that a mesh of two depends on one peer, not both.
+        return [min(situation.healthy)]
+    is_at_ease = count == situation.voters == len(situation.healthy)
+    if is_at_ease and all(site.peer in situation.settled for site in situation.healthy):
+        newcomers = [site for site in situation.free if site.peer in situation.settled]
+        return choose(partition, count, [*situation.healthy, *newcomers])
+    chosen: list[Site] = []
+    for candidates in (
+        situation.healthy,
+        situation.silent,
+        situation.free,
+        situation.slow,
+        situation.failed,
+    ):
+        chosen = choose(partition, count, candidates, chosen)
+    return chosen
+
+
+def leader_order(partition: int, voters: Iterable[bytes]) -> list[bytes]:
+    """Return the voters in the order in which they should lead, which differs by partition."""
+    ordered = sorted(voters)
+    first = partition % len(ordered) if ordered else 0
+    return ordered[first:] + ordered[:first]

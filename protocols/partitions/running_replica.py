@@ -1,0 +1,267 @@
+"""A replica that takes part in its partition: Raft, joined to the store and to the other peers.
+
+Invariants:
+    synced-before-acknowledged: Raft hears of a write only after the store has synced it.
+    applied-in-order: rows are changed by committed entries only, in the order of the log.
+"""
+
+from collections import deque
+
+import msgspec
+
+from protocols.machine import MILLISECOND_NS, NEVER, Instant
+from protocols.partitions.layout import ChecksumRequest, Founding, entry_decoder
+from protocols.partitions.leadership import Leadership
+from protocols.partitions.messages import ChecksumReport, SnapshotChunk
+from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
+from protocols.partitions.placement import leader_order
+from protocols.partitions.routes import nonce_of, peer_of
+from protocols.partitions.snapshots import SnapshotReceiver
+from protocols.partitions.store import Change, ComputeChecksum
+from protocols.partitions.stored_replica import StoredReplica
+from protocols.partitions.surroundings import Surroundings
+from protocols.raft.events import EntriesLost, Event, InvalidMessage, ReadConfirmed, SnapshotNeeded
+from protocols.raft.messages import InstallSnapshot
+from protocols.raft.replica import Replica, Role
+from protocols.raft.settings import RaftSettings
+from protocols.raft.storage import Entry, Snapshot
+
+EARLY_VOTES = 5
+"""How often a replica asks for pre-votes before its election timeout, after gossip's news."""
+EARLY_VOTE_NS = 40 * MILLISECOND_NS
+"""The voters ask one after the other, this far apart. The pauses between tries double."""
+CHECKSUMS_LIMIT = 4
+"""Checksums that one replica has under way. It answers further requests without one."""
+
+
+class RunningReplica:
+    """One Raft replica with its disk. Call `process` after anything has been given to `raft`.
+
+    Attributes:
+        leadership: Its duties while it leads.
+        heard_at: When another replica last spoke to it.
+        failure: Why it must be retired, or "".
+        due: When `wake` is wanted.
+    """
+
+    def __init__(
+        self, stored: StoredReplica, founding: Founding, surroundings: Surroundings, now: Instant
+    ) -> None:
+        self.stored = stored
+        self._founding = founding
+        self._surroundings = surroundings
+        record, parameters = stored.record, surroundings.parameters
+        self.partition = record.partition
+        settings = RaftSettings(
+            election_timeout_ns=parameters.election_ns,
+            max_uncommitted_bytes=parameters.backlog_bytes + COMMIT_BYTES_LIMIT,
+            # Only the leader reads rows, so followers may learn of a commit with the next message.
+            announce_commits=False,
+        )
+        self.raft = Replica(
+            record.replica,
+            stored.log,
+            record.hard_state,
+            record.applied,
+            settings,
+            surroundings.rng,
+            now,
+        )
+        self.leadership: Leadership | None = None
+        self.heard_at = now
+        self.failure = ""
+        self.due: Instant = now
+        self._receiver = SnapshotReceiver(record.replica, surroundings)
+        self._complete_index = 0
+        self._unapplied: deque[Entry] = deque()
+        self._raft_write = 0
+        """The last write of Raft's that waits for the store's next write."""
+        self._syncing = 0
+        self._applying = 0
+        """The write of Raft's and the log index that the store's current write covers."""
+        self._checksums: dict[int, int] = {}
+        """The log index of each checksum that the store is computing, by request."""
+        self._early_votes = 0
+        self._early_vote_at = NEVER
+
+    @property
+    def has_unapplied(self) -> bool:
+        """Whether committed entries wait to be applied."""
+        return bool(self._unapplied) or self.raft.has_committed
+
+    def process(self, now: Instant) -> None:
+        """Carry out what Raft asks for."""
+        raft, outbox = self.raft, self._surroundings.outbox
+        while True:
+            self._follow_role(now)
+            if self.leadership is not None:
+                self.leadership.advance()
+                if self.leadership.commits is not None:
+                    self.leadership.commits.propose()
+            if not raft.has_output:
+                break
+            output = raft.take_output()
+            if (write := output.write) is not None:
+                if write.snapshot is not None:
+                    self._install(write.snapshot)
+                self.stored.append(write.hard_state, write.entries)
+                self._raft_write = write.number
+            for receiver, message in output.messages:
+                outbox.send_raft(self.partition, raft.id, receiver, message)
+            for event in output.events:
+                self._on_event(event, now)
+        deadline = raft.deadline()
+        self.due = self._early_vote_at if deadline is None else min(deadline, self._early_vote_at)
+
+    def wake(self, now: Instant) -> None:
+        """Do what is due."""
+        raft = self.raft
+        raft.wake(now)
+        if self._early_vote_at > now:
+            return
+        self._early_vote_at = NEVER
+        if raft.leader is None or peer_of(raft.leader) not in self._surroundings.members.up:
+            raft.forget_leader()
+            raft.campaign(now)
+            self._early_votes += 1
+            if self._early_votes < EARLY_VOTES:
+                pause = EARLY_VOTE_NS << self._early_votes
+                self._early_vote_at = now + self._surroundings.rng.randint(pause, 2 * pause)
+
+    def tick(self, now: Instant, is_stopping: bool) -> None:
+        """Do what is done with every heartbeat."""
+        self._receiver.tick(now)
+        self._follow_role(now)
+        if self.leadership is not None:
+            self.leadership.tick(now, is_stopping)
+
+    def hurry_election(self, now: Instant) -> None:
+        """Ask for pre-votes soon, because the leader is gone or another voter has appeared.
+
+        Pre-votes change no term, and replicas that hear a leader ignore them. So gossip can speed
+        an election up, and can never disturb a healthy leader or affect safety.
+        """
+        up = self._surroundings.members.up
+        order = leader_order(self.partition, self.raft.configuration.voters)
+        order = [voter for voter in order if voter == self.raft.id or peer_of(voter) in up]
+        if self.raft.id in order:
+            self._early_votes = 0
+            self._early_vote_at = now + order.index(self.raft.id) * EARLY_VOTE_NS
+
+    def take_chunk(self, sender: bytes, chunk: SnapshotChunk, now: Instant) -> None:
+        """Take a chunk of a snapshot, and give the snapshot to Raft once it is whole."""
+        if chunk.term < self.raft.term or not self._receiver.take(sender, chunk, now):
+            return
+        self._complete_index = chunk.complete_index
+        if not self.raft.receive_snapshot(now, sender, InstallSnapshot(chunk.term, chunk.snapshot)):
+            self._receiver.discard()
+
+    def stop(self) -> None:
+        """End its duties. It is not used afterwards."""
+        self._receiver.discard()
+        if self.leadership is not None:
+            self.leadership.end()
+
+    # The store.
+
+    def before_write(self, now: Instant) -> None:
+        """Add the committed entries to the write that is about to start."""
+        self._syncing, self._raft_write = self._raft_write, 0
+        if not self._unapplied and self.raft.has_committed:
+            self._unapplied += self.raft.take_committed()
+        if self._unapplied:
+            self._apply(now)
+
+    def after_write(self, now: Instant) -> bool:
+        """Tell Raft that the store's write has ended. Return whether that concerned it."""
+        self._receiver.written()
+        synced, applied, self._syncing, self._applying = self._syncing, self._applying, 0, 0
+        if synced:
+            self.raft.synced(now, synced)
+        # A snapshot may have overtaken the entries that were being applied.
+        if applied > self.raft.applied_index:
+            self.raft.applied(applied)
+        return bool(synced or applied)
+
+    def checksum_computed(self, request: int, digest: bytes) -> None:
+        """Report a checksum to the leader, if this replica asked for it."""
+        index = self._checksums.pop(request, None)
+        if index is not None:
+            self._report_checksum(index, digest)
+
+    def _apply(self, now: Instant) -> None:
+        """Apply entries up to the next checksum request, which must end its write."""
+        record = self.stored.record
+        index, term, configuration = msgspec.structs.astuple(record.applied)
+        changes: list[Change] = []
+        wants_checksum = False
+        while self._unapplied and not wants_checksum:
+            entry = self._unapplied[0]
+            assert entry.index == index + 1, "applied-in-order: an entry was skipped"
+            if entry.data:
+                try:
+                    content = entry_decoder.decode(entry.data)
+                except msgspec.MsgspecError as error:
+                    self.failure = f"its leader committed an entry that it cannot read: {error}"
+                    self.due = now
+                    break
+                if isinstance(content, ChecksumRequest):
+                    wants_checksum = True
+                else:
+                    changes += content.changes
+            index, term = entry.index, entry.term
+            configuration = entry.configuration or configuration
+            self._unapplied.popleft()
+        needed = index if self.leadership is None else self.leadership.needed_index(now)
+        self.stored.apply(Snapshot(index, term, configuration), changes, needed)
+        self._applying = index
+        if not wants_checksum:
+            return
+        if index < record.complete_index or len(self._checksums) >= CHECKSUMS_LIMIT:
+            self._report_checksum(index, b"")
+        else:
+            request = self._surroundings.rng.getrandbits(62)
+            self._checksums[request] = index
+            self._surroundings.writes.add(ComputeChecksum(record.rows_space, request))
+
+    def _report_checksum(self, index: int, digest: bytes) -> None:
+        raft = self.raft
+        if self.leadership is not None:
+            self.leadership.comparison.reported(raft.id, index, digest)
+        elif raft.leader is not None:
+            report = ChecksumReport(self.partition, nonce_of(raft.id), index, digest)
+            self._surroundings.outbox.send(peer_of(raft.leader), report)
+
+    def _install(self, snapshot: Snapshot) -> None:
+        space, self._receiver.space = self._receiver.space, None
+        assert space is not None, "Raft installs a snapshot whose rows have not come"
+        self._unapplied.clear()
+        self.stored.install(snapshot, space, self._complete_index)
+
+    # Raft.
+
+    def _follow_role(self, now: Instant) -> None:
+        raft = self.raft
+        is_leader = raft.role is Role.LEADER
+        if self.leadership is not None and not (is_leader and self.leadership.term == raft.term):
+            self.leadership.end()
+            self.leadership = None
+        if is_leader and self.leadership is None:
+            self.leadership = Leadership(self.stored, raft, self._founding, self._surroundings, now)
+
+    def _on_event(self, event: Event, now: Instant) -> None:
+        leadership = self.leadership
+        match event:
+            case InvalidMessage():
+                self._surroundings.outbox.blame(peer_of(event.sender), event.reason)
+            case EntriesLost() if event.replica == self.raft.id:
+                self.failure = (
+                    f"it acknowledged entries up to index {event.acknowledged_index} that its "
+                    "disk does not have, so the disk is damaged or an older copy"
+                )
+            case EntriesLost() if leadership is not None:
+                leadership.replacement.note_lost(event.replica)
+            case SnapshotNeeded() if leadership is not None and leadership.term == event.term:
+                leadership.snapshots.start(event.follower, now)
+            case ReadConfirmed() if leadership is not None and leadership.commits is not None:
+                leadership.commits.confirmed_round = event.read_round

@@ -1,0 +1,63 @@
+"""What a peer can say about its own replicas."""
+
+import msgspec
+
+from protocols.partitions.routes import Generation
+from protocols.partitions.stored_replica import StoredReplica
+from protocols.raft.replica import Replica, Role
+
+
+class ReplicaStatus(msgspec.Struct, frozen=True):
+    """One replica at this peer.
+
+    Attributes:
+        role: ``leader``, ``follower``, ``candidate``, ``learner``, ``starting`` or ``retired``.
+        lag: At a leader, by how many committed entries each follower is behind.
+        last_term: With `generation` and `last_index`, this says which replica a partition should
+            be recovered from: the complete one for which they are highest.
+    """
+
+    partition: int
+    replica: bytes
+    generation: Generation
+    role: str
+    term: int
+    applied_index: int
+    commit_index: int
+    lag: tuple[tuple[bytes, int], ...]
+    is_retired: bool
+    is_complete: bool
+    last_term: int
+    last_index: int
+
+
+def status_of(stored: StoredReplica, raft: Replica | None) -> ReplicaStatus:
+    """Describe a replica. `raft` is None unless it is running."""
+    record = stored.record
+    commit_index = record.applied.index if raft is None else raft.commit_index
+    lag: list[tuple[bytes, int]] = []
+    if raft is None:
+        role = "retired" if record.is_retired else "starting"
+    elif raft.role is Role.LEADER:
+        role = "leader"
+        for follower, progress in raft.followers.items():
+            lag.append((follower, max(0, commit_index - progress.match_index)))
+    elif raft.role is not Role.FOLLOWER:
+        role = "candidate"
+    else:
+        role = "follower" if raft.configuration.is_voter(raft.id) else "learner"
+    _, last_term, last_index = stored.progress
+    return ReplicaStatus(
+        record.partition,
+        record.replica,
+        record.generation,
+        role,
+        record.hard_state.term,
+        record.applied.index,
+        commit_index,
+        tuple(lag),
+        record.is_retired,
+        stored.is_complete,
+        last_term,
+        last_index,
+    )

@@ -1,0 +1,159 @@
+"""One replica as it is on disk: its record, its log and its rows.
+
+A change shows in memory at once and reaches the disk with the next write. The record is saved in
+the same write as the entries and rows that it describes, so they always agree.
+"""
+
+import msgspec
+
+from protocols.partitions.layout import (
+    PEER_SPACE,
+    REPLICA_PREFIX,
+    LogRecord,
+    ReplicaRecord,
+    new_space,
+)
+from protocols.partitions.routes import NONCE_BYTES, Generation, Route
+from protocols.partitions.store import Change, ChangeRows, DropSpace
+from protocols.partitions.stored_log import StoredLog
+from protocols.partitions.surroundings import Surroundings
+from protocols.raft.configuration import Configuration
+from protocols.raft.storage import Entry, HardState, Snapshot
+from protocols.wire import encode
+
+
+class StoredReplica:
+    """The durable state of a replica, running or retired."""
+
+    def __init__(self, record: ReplicaRecord, surroundings: Surroundings) -> None:
+        self.record = record
+        self._surroundings = surroundings
+        self._writes = surroundings.writes
+        self.log = StoredLog(record.log, surroundings.store, self._writes, surroundings.parameters)
+        self._is_changed = False
+
+    @classmethod
+    def create(
+        cls, partition: int, generation: Generation, surroundings: Surroundings
+    ) -> "StoredReplica":
+        """Create an empty replica with an id that has never been used."""
+        rng = surroundings.rng
+        replica = surroundings.me + rng.randbytes(NONCE_BYTES)
+        log = LogRecord(new_space(rng))
+        stored = cls(
+            ReplicaRecord(partition, replica, generation, log, new_space(rng)), surroundings
+        )
+        stored._sync()
+        return stored
+
+    @property
+    def is_listed(self) -> bool:
+        """Whether it has stored a configuration that lists it. If not, it has never had a vote."""
+        return self.record.listed_at > (0, 0)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether its rows and its log together give a state that the partition has had."""
+        return self.record.applied.index > 0 and self.log.last_index() >= self.record.complete_index
+
+    @property
+    def progress(self) -> tuple[Generation, int, int]:
+        """The generation, term and index of its last entry. A higher value is more up to date."""
+        last = self.log.last_index()
+        return self.record.generation, self.log.term(last), last
+
+    def is_removed_by(self, route: Route) -> bool:
+        """Return whether a route proves that this replica has been removed for good.
+
+        A route holds a committed configuration, and its leader has committed in its own term. So
+        a route that is not older than the configuration that lists the replica is also later in
+        the log than the entry that added it.
+        """
+        record = self.record
+        return (
+            self.is_listed
+            and route.generation == record.generation
+            and (route.term, route.configuration_index) >= record.listed_at
+            and record.replica not in route.replicas
+        )
+
+    # What Raft has written.
+
+    def install(self, snapshot: Snapshot, rows_space: int, complete_index: int) -> None:
+        """Replace the rows by those of a snapshot, and start the log after it."""
+        record = self.record
+        self._writes.add(DropSpace(record.rows_space))
+        record.rows_space, record.applied = rows_space, snapshot
+        record.complete_index = complete_index
+        self.log.reset(snapshot.index, snapshot.term, new_space(self._surroundings.rng))
+        self._note(snapshot.configuration, snapshot.term, snapshot.index)
+        self._sync()
+
+    def append(self, hard_state: HardState | None, entries: tuple[Entry, ...]) -> None:
+        """Store a new term or vote, new entries, or both."""
+        if hard_state is not None:
+            self.record.hard_state = hard_state
+        if entries:
+            self.log.append(entries)
+        for entry in entries:
+            if entry.configuration is not None:
+                self._note(entry.configuration, entry.term, entry.index)
+        self._sync()
+
+    def apply(self, last: Snapshot, changes: list[Change], needed: int) -> None:
+        """Apply the changes of the entries up to `last`, and compact the log.
+
+        This asks for no sync, because the log still has the entries if the write is lost.
+        """
+        record = self.record
+        if changes:
+            self._writes.add(ChangeRows(record.rows_space, tuple(changes)))
+        self.log.compact(record.applied.index, needed)
+        record.applied = last
+        self._is_changed = True
+
+    # The end of its life.
+
+    def retire(self) -> None:
+        """Make sure that it never runs again."""
+        self.record.is_retired = True
+        self._sync()
+
+    def recover(self, generation: Generation) -> "StoredReplica":
+        """Return the only voter of a new generation, which takes over this replica's data.
+
+        The whole log is kept. Entries that this replica has not seen committed may have been.
+        """
+        self._save(None)
+        replica = self._surroundings.me + self._surroundings.rng.randbytes(NONCE_BYTES)
+        record = msgspec.structs.replace(
+            self.record, replica=replica, generation=generation, is_retired=False
+        )
+        successor = StoredReplica(record, self._surroundings)
+        term, index = record.hard_state.term + 1, self.log.last_index() + 1
+        successor.append(HardState(term), (Entry(index, term, b"", Configuration.of([replica])),))
+        return successor
+
+    def delete(self) -> None:
+        """Delete the record, the log and the rows."""
+        self._save(None)
+        self._writes.add(DropSpace(self.record.log.space))
+        self._writes.add(DropSpace(self.record.rows_space))
+
+    def save(self) -> None:
+        """Add the record to the write that is about to start, if it has changed."""
+        if self._is_changed:
+            self._save(encode(self.record))
+
+    def _save(self, value: bytes | None) -> None:
+        self._is_changed = False
+        change = Change(REPLICA_PREFIX + self.record.replica, value)
+        self._writes.add(ChangeRows(PEER_SPACE, (change,)))
+
+    def _sync(self) -> None:
+        self._is_changed = True
+        self._writes.require_sync()
+
+    def _note(self, configuration: Configuration, term: int, index: int) -> None:
+        if self.record.replica in configuration.members:
+            self.record.listed_at = max(self.record.listed_at, (term, index))

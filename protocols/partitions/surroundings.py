@@ -1,0 +1,23 @@
+"""What all replicas at one peer share."""
+
+import random
+
+import msgspec
+
+from protocols.partitions.members import Members
+from protocols.partitions.parameters import PartitionParameters
+from protocols.partitions.raft_outbox import RaftOutbox
+from protocols.partitions.store import Store
+from protocols.partitions.write_queue import WriteQueue
+
+
+class Surroundings(msgspec.Struct, frozen=True):
+    """The peer's id, settings, disk, randomness, outgoing effects and view of the other peers."""
+
+    me: bytes
+    parameters: PartitionParameters
+    store: Store
+    writes: WriteQueue
+    rng: random.Random
+    outbox: RaftOutbox
+    members: Members
