@@ -3,7 +3,6 @@
 A route is a hint. Acting on an outdated one costs a redirect, and never a wrong answer.
 """
 
-from hashlib import blake2b
 from typing import Annotated
 
 import msgspec
@@ -70,8 +69,3 @@ def peer_of(replica: bytes) -> bytes:
 def nonce_of(replica: bytes) -> bytes:
     """Return the part of a replica's id that its peer drew."""
     return replica[PEER_BYTES:]
-
-
-def partition_of(key: bytes, partitions: int) -> int:
-    """Return the partition that a key belongs to. Stored data depends on this function."""
-    return int.from_bytes(blake2b(key, digest_size=8).digest(), "big") % partitions

@@ -1,0 +1,1 @@
+"""The partitions, without a core around them."""
