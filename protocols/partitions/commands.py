@@ -61,7 +61,7 @@ class Recover(msgspec.Struct, frozen=True, tag="partitions.recover"):
 
     This is for an operator whose partition has lost its majority for good. Commits that this
     replica never received are lost. It is refused as ``NoReplica`` if this peer has no complete
-    replica, and as ``HasLeader`` while the replica leads or hears a leader.
+    replica, and as ``HasLeader`` while this peer leads the partition or hears from its leader.
     """
 
     partition: int

@@ -69,6 +69,14 @@ class LocalReplicas:
         self._touched = dict.fromkeys(self.running)
         return list(self.running.values())
 
+    def has_leader(self, partition: int, now: Instant) -> bool:
+        """Return whether a replica here leads a partition, is about to, or hears its leader."""
+        replica = self.running.get(partition)
+        if replica is None:
+            return partition in self._starting
+        is_heard = now - replica.heard_at < self._surroundings.parameters.election_ns
+        return replica.leadership is not None or (replica.raft.leader is not None and is_heard)
+
     def generation_of(self, partition: int) -> Generation:
         """Return the latest generation that this peer has a replica of."""
         held = [stored.record.generation for stored in self._of(partition)]
@@ -115,15 +123,8 @@ class LocalReplicas:
         """Start a generation after the known one, from the best replica here.
 
         Raises:
-            Refused: The partition has a leader, or this peer has no complete replica of it.
+            Refused: This peer has no complete replica of the partition.
         """
-        replica = self.running.get(partition)
-        if partition in self._starting or (replica is not None and replica.raft.leader is not None):
-            raise Refused(
-                "HasLeader",
-                f"partition {partition} has a leader, so recovering it could only lose data; "
-                "if that leader has just been lost, try again in a few seconds",
-            )
         complete = [stored for stored in self._of(partition) if stored.is_complete]
         if not complete:
             raise Refused(

@@ -59,6 +59,8 @@ class Partitions:
         self._replicas: LocalReplicas | None = None
         """None until this peer knows the founding."""
         self._routes: dict[int, Route] = {}
+        self._led_until: dict[int, Instant] = {}
+        """When the next announcement of each partition is overdue."""
         self._tick_at = self._announce_at = 0
         self._is_stopping = False
 
@@ -202,9 +204,21 @@ class Partitions:
                     for stored in list(self._replicas.stored.values()):
                         self._replicas.retire(stored, "its store may be an older copy")
             case commands.Recover():
-                self._known().recover(command.partition, self._generation_of(command.partition))
+                self._recover(command.partition, now)
             case _:
                 raise Refused("UnknownCommand", f"partitions do not know {type(command).__name__}")
+
+    def _recover(self, partition: int, now: Instant) -> None:
+        replicas = self._known()
+        # A retired replica hears no heartbeats, so announcements count as well.
+        if replicas.has_leader(partition, now) or now < self._led_until.get(partition, now):
+            raise Refused(
+                "HasLeader",
+                f"partition {partition} has a leader, so recovering it could only lose data; "
+                "if that leader has just been lost, try again in a few seconds",
+                self._parameters.announce_ns,
+            )
+        replicas.recover(partition, self._generation_of(partition))
 
     def _on_member_up(self, member: MemberUp, now: Instant) -> None:
         is_new = member.peer not in self._members.up
@@ -271,8 +285,10 @@ class Partitions:
         elif founding != self._replicas.founding:
             self._outbox.blame(link, "its partitions were founded separately from this peer's")
             return False
+        overdue_at = now + self._parameters.announce_ns + self._parameters.election_ns
         for route in routes:
             self._learn(route)
+            self._led_until[route.partition] = overdue_at
             self._replicas.follow(route)
         return True
 

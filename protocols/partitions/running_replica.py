@@ -150,7 +150,8 @@ class RunningReplica:
 
     def take_chunk(self, sender: bytes, chunk: SnapshotChunk, now: Instant) -> None:
         """Take a chunk of a snapshot, and give the snapshot to Raft once it is whole."""
-        if chunk.term < self.raft.term or not self._receiver.take(sender, chunk, now):
+        is_from_leader = (sender, chunk.term) == (self.raft.leader, self.raft.term)
+        if not is_from_leader or not self._receiver.take(sender, chunk, now):
             return
         self._complete_index = chunk.complete_index
         if not self.raft.receive_snapshot(now, sender, InstallSnapshot(chunk.term, chunk.snapshot)):

@@ -10,7 +10,10 @@ from protocols.partitions.founding import found
 from protocols.partitions.layout import PEER_SPACE, read_founding, read_replicas
 from protocols.partitions.messages import Announcement, ReplicaOffered, SnapshotChunk
 from protocols.partitions.placement import Site
+from protocols.partitions.routes import nonce_of
 from protocols.partitions.store import LAST_KEY
+from protocols.raft.configuration import Configuration
+from protocols.raft.storage import Snapshot
 from protocols.signals import LEFT, REVOKED
 from simulations.store import StoreImage
 from tests.protocols.partitions.cluster import SMALL, Cluster, Peer, id_of
@@ -255,7 +258,7 @@ def test_a_recovery_keeps_entries_that_the_survivor_did_not_know_to_be_committed
     cluster.kill(other)
     rows = cluster.fill(3)
     cluster.kill(leader)
-    cluster.run(5)
+    cluster.run(8)
     assert cluster[survivor].rows() != rows
     cluster.submit(survivor, Recover(0))
     cluster.until(cluster.leader, seconds=0.1)
@@ -268,7 +271,7 @@ def test_the_old_generation_gives_way_when_it_returns():
     survivor = cluster.followers()[0]
     cluster.isolate(survivor)
     cluster.commit({b"old generation": b""})
-    cluster.run(5)
+    cluster.run(8)
     cluster.submit(survivor, Recover(0))
     cluster.run(1)
     cluster.propose(survivor, {b"new generation": b""})
@@ -317,3 +320,35 @@ def test_a_peer_cannot_announce_another_peer_as_leader():
     cluster.receive(first, second, Announcement(read_founding(cluster["a"].store), (forged,)))
     assert [who for who, _ in cluster.blames] == [second]
     assert cluster[first].machine.status()
+
+
+def test_the_learner_of_a_mesh_of_two_can_take_over_from_a_silent_voter():
+    cluster = Cluster("ab")
+    rows = cluster.fill(3)
+    cluster.run(1)
+    cluster.kill("a", reason=None)
+    cluster.run(8)
+    cluster.submit("b", Recover(0))
+    assert cluster.commit({}).copies == 1
+    assert cluster["b"].rows() == rows
+
+
+def test_an_older_copy_is_not_recovered_while_its_partition_has_a_leader():
+    cluster = Cluster("abc")
+    copy = cluster.followers()[0]
+    cluster.kill(copy)
+    cluster.start(copy, RetireReplicas())
+    cluster.run(0.01)
+    with pytest.raises(Refused, match="HasLeader"):
+        cluster.submit(copy, Recover(0))
+
+
+def test_only_the_leader_can_send_a_snapshot():
+    cluster = Cluster("abc")
+    rows, (first, second) = cluster.fill(3), cluster.followers()
+    ids = {name: cluster[name].machine.status()[0].replica for name in (first, second)}
+    snapshot = Snapshot(50, 9, Configuration.of(ids.values()))
+    chunk = SnapshotChunk(0, nonce_of(ids[second]), nonce_of(ids[first]), 9, 1, 0, snapshot, 50, ())
+    cluster.receive(first, second, chunk)
+    cluster.run(1)
+    assert cluster[first].rows() == rows
