@@ -14,6 +14,7 @@ import msgspec
 from protocols.raft.configuration import Configuration
 from protocols.raft.events import EntriesLost, InvalidMessage, ReadConfirmed, SnapshotNeeded
 from protocols.raft.messages import InstallSnapshot, RaftMessage
+from protocols.raft.quorum import is_quorum
 from protocols.raft.replica import Replica, Role
 from protocols.raft.settings import RaftSettings
 from protocols.raft.storage import Entry, HardState, Snapshot
@@ -333,4 +334,10 @@ class Cluster:
             assert host.log[shared - 1] == self.committed[shared - 1][0], (
                 "raft-state-machine-safety"
             )
+        if index > shared and host.raft.role is Role.LEADER:
+            last = host.log[index - 1 : index]
+            disks = [id_ for id_, h in self.hosts.items() if h.disk.log[index - 1 : index] == last]
+            assert is_quorum(host.raft.configuration, disks) or is_quorum(
+                host.raft.committed_configuration, disks
+            ), "an entry is committed before a quorum has it on disk"
         self.committed += [(entry, host.raft.term) for entry in host.log[shared:index]]
