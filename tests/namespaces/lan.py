@@ -11,6 +11,7 @@ from typing import IO
 
 import pytest
 
+from tests.namespaces.network import BRIDGE, add_host, add_switch, ip
 from tests.processes.rig import ROOT, LocalMesh, Ran, finish, start_cli
 
 SUBNET = "10.77.0"
@@ -108,22 +109,13 @@ class Lan:
 
     def build(self) -> None:
         """Makes the bridge, and another one for the far side of a partition."""
-        ip("netns", "add", self.name)
-        for bridge in ("bridge", "far"):
-            ip("-n", self.name, "link", "add", bridge, "type", "bridge")
-            ip("-n", self.name, "link", "set", bridge, "up")
+        add_switch(self.name, "far")
 
     def add(self, name: str) -> Host:
         """A new host, its cable plugged in."""
         host = Host(self, len(self.hosts) + 1, self._folder / name)
         self.hosts.append(host)
-        ip("netns", "add", host.namespace)
-        near = ("link", "add", host.port, "type", "veth")
-        ip("-n", self.name, *near, "peer", "name", "eth0", "netns", host.namespace)
-        ip("-n", self.name, "link", "set", host.port, "master", "bridge", "up")
-        ip("-n", host.namespace, "addr", "add", f"{host.address}/24", "dev", "eth0")
-        ip("-n", host.namespace, "link", "set", "eth0", "up")
-        ip("-n", host.namespace, "link", "set", "lo", "up")
+        add_host(host.namespace, host.address, self.name, host.port)
         return host
 
     def add_beside(self, host: Host, name: str) -> Host:
@@ -135,7 +127,7 @@ class Lan:
     def split(self, *far: Host) -> None:
         """From now on these hosts hear each other, and the rest each other, and no more."""
         for host in self.hosts:
-            bridge = "far" if host in far else "bridge"
+            bridge = "far" if host in far else BRIDGE
             ip("-n", self.name, "link", "set", host.port, "master", bridge)
 
     def remove(self) -> None:
@@ -144,16 +136,6 @@ class Lan:
             with contextlib.suppress(AssertionError):
                 ip("netns", "del", host.namespace)
         ip("netns", "del", self.name)
-
-
-def ip(*words: str) -> None:
-    """Runs ``ip``.
-
-    Raises:
-        AssertionError: it failed; with what it said.
-    """
-    ran = subprocess.run(["ip", *words], capture_output=True, text=True, check=False)
-    assert ran.returncode == 0, f"ip {' '.join(words)}: {ran.stderr.strip()}"
 
 
 @contextlib.contextmanager
