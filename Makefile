@@ -14,6 +14,7 @@ MUTANTS_ARGS ?=
 PYTEST_ARGS ?=
 LOCK_ARGS ?=
 PICTURES_ARGS ?=
+TORTURE_ARGS ?=
 
 # pip's settings from the environment may say where packages come from, but not
 # where they go or which are taken; and nothing may shadow what .venv holds.
@@ -72,6 +73,10 @@ bench: $(STAMP) ## measure; BENCH_ARGS="rivals --rivals FOLDER" beside JetStream
 .PHONY: mutants
 mutants: $(STAMP) ## take the guards out one at a time: does a sweep notice each?
 	$(BIN)/python -m simulations.mutants --jobs $(JOBS) $(MUTANTS_ARGS)
+
+.PHONY: torture
+torture: $(STAMP) ## five real hosts under faults, as root; TORTURE_ARGS=--help for the plans
+	@$(BIN)/python -m tests.torture $(TORTURE_ARGS)
 
 .PHONY: lock
 lock: $(STAMP) ## pin what pyproject.toml asks for, with hashes; LOCK_ARGS=--upgrade for newer

@@ -1,0 +1,140 @@
+"""The skills that the hosts run. A run copies this file into its folder, beside its ledger.
+
+Every execution appends a line to the ledger (`history.Execution`) and returns a nonce of its own,
+so the results of two executions are never equal.
+"""
+
+import asyncio
+import json
+import os
+import time
+from pathlib import Path
+from typing import Any
+
+from mesh import Agent, Context, OutcomeUnknown, TaskFailed
+
+LEDGER = Path(__file__).with_name("ledger.jsonl")
+RETRIES = 1000
+"""No handler here fails by itself, and faults must not use the retries up."""
+PRICE_TOKENS = 100
+RATE_TURNS, RATE_WINDOW_S = 2, 6
+LAST_MESSAGE = "last"
+
+agent = Agent("torture")
+skill = agent.skill(slots=16, retries=RETRIES)
+workflow = agent.workflow(retries=RETRIES)
+
+
+def record(ctx: Context, operation: str, what: str, **details: Any) -> str:
+    """Appends an execution to the ledger, and returns its nonce."""
+    nonce = os.urandom(6).hex()
+    where = {"task": ctx.task, "attempt": ctx.attempt, "host": ctx.peer}
+    line = {"operation": operation, "what": what, "time": time.time(), "nonce": nonce}
+    with LEDGER.open("ab", buffering=0) as ledger:
+        ledger.write(json.dumps(line | where | details).encode() + b"\n")
+    return nonce
+
+
+class Run:
+    """One attempt at a workflow, and the values that its steps have given it so far."""
+
+    def __init__(self, ctx: Context, operation: str, **details: Any) -> None:
+        self.seen: list[str] = []
+        self._ctx, self._operation, self._details = ctx, operation, details
+
+    async def step(self, seconds: float = 0.0, repeatable: bool = True) -> None:
+        async def execute() -> str:
+            what = "step" if repeatable else "effect"
+            nonce = record(self._ctx, self._operation, what, seen=self.seen, **self._details)
+            await asyncio.sleep(seconds)
+            return nonce
+
+        try:
+            self.seen.append(await self._ctx.options(repeatable=repeatable).step(execute))
+        except OutcomeUnknown:
+            self.seen.append("outcome unknown")
+
+    def result(self, **more: Any) -> dict[str, Any]:
+        return {"operation": self._operation, "nonce": self.seen[-1], "seen": self.seen, **more}
+
+
+@skill
+async def work(ctx: Context, operation: str, value: str = "", seconds: float = 0) -> dict[str, Any]:
+    nonce = record(ctx, operation, "work", value=value)
+    await asyncio.sleep(seconds)
+    return {"operation": operation, "nonce": nonce}
+
+
+@workflow
+async def order(
+    ctx: Context, operation: str, value: str = "", seconds: float = 0
+) -> dict[str, Any]:
+    """Has steps, a child, a keyed child, an unrepeatable effect and a timer."""
+    run = Run(ctx, operation, value=value)
+    await run.step(0.1)
+    for caller in (ctx, ctx.options(key=f"{operation}/child")):
+        child = await caller.call("work", operation=operation, value=value, seconds=0.1)
+        run.seen.append(child["nonce"])
+    await run.step(0.2, repeatable=False)
+    await ctx.sleep(seconds)
+    await run.step()
+    return run.result()
+
+
+@workflow
+async def question(ctx: Context, operation: str) -> dict[str, Any]:
+    run = Run(ctx, operation)
+    await run.step()
+    answer = await ctx.ask(operation)
+    run.seen.append(answer)
+    await run.step()
+    return run.result(answer=answer)
+
+
+@workflow
+async def mailbox(ctx: Context, operation: str) -> dict[str, Any]:
+    run, messages = Run(ctx, operation), []
+    while LAST_MESSAGE not in messages:
+        messages.append(await ctx.receive("mail"))
+        run.seen.append(messages[-1])
+        await run.step()
+    return run.result(messages=messages)
+
+
+@skill
+async def pay(ctx: Context, operation: str, item: int = 0) -> dict[str, Any]:
+    async with ctx.reserve(tokens=PRICE_TOKENS):
+        nonce = record(ctx, operation, "pay", tokens=PRICE_TOKENS)
+        await asyncio.sleep(0.2)
+        await ctx.spend(tokens=PRICE_TOKENS)
+    return {"operation": operation, "nonce": nonce}
+
+
+@workflow
+async def spend(ctx: Context, operation: str) -> dict[str, Any]:
+    """Tries to pay for five items at once; the children for the odd ones have keys."""
+
+    async def buy(item: int) -> None:
+        caller = ctx.options(key=f"{operation}/{item}") if item % 2 else ctx
+        try:
+            await caller.call("pay", operation=operation, item=item)
+        except TaskFailed as error:
+            if error.kind != "BudgetExceeded":
+                raise
+
+    run = Run(ctx, operation)
+    await ctx.gather(*map(buy, range(5)))
+    await run.step()
+    return run.result()
+
+
+@agent.skill(slots=16, retries=RETRIES, rate=f"{RATE_TURNS}/{RATE_WINDOW_S}s")
+async def limited(ctx: Context, operation: str) -> dict[str, Any]:
+    return {"operation": operation, "nonce": record(ctx, operation, "limited")}
+
+
+@workflow
+async def tick(ctx: Context, operation: str) -> None:
+    run = Run(ctx, operation, due=ctx.scheduled_time)
+    await run.step(repeatable=False)
+    await run.step()
