@@ -1,16 +1,20 @@
-"""What a recorded core was answered by its keyring and its entropy, given once more."""
+"""What a recorded core was answered by its keyring, entropy and store, given once more."""
 
 from collections import deque
 from collections.abc import Callable
+from typing import TypeVar
 
 from mesh.core.image import stand_in
-from mesh.core.recorded_core import ENTROPY, KEYRING
-from mesh.core.recording import Drew, Signed
-from protocols.errors import MeshError
+from mesh.core.recorded_core import ENTROPY, KEYRING, STORE
+from mesh.core.recording import Answer, Drew, Got, Listed, ReadFailed, Scanned, Signed
+from protocols.errors import MeshError, StorageCorrupt
 from protocols.identity import Ed25519Keyring
+from protocols.partitions.store import Row
 
 _VERIFIES_ONLY = bytes(32)
 """The seed of a keyring that only verifies."""
+
+A = TypeVar("A", bound=Answer)
 
 
 class Diverged(MeshError):
@@ -18,22 +22,24 @@ class Diverged(MeshError):
 
 
 class Answers:
-    """What the keyring and the entropy answered in the step that is replayed."""
+    """What the keyring, the entropy and the store answered in the step that is replayed."""
 
     def __init__(self) -> None:
         """Nothing is answered yet; `left` is filled for each step."""
-        self.left: deque[Signed | Drew] = deque()
+        self.left: deque[Answer] = deque()
         self.missed = ""
 
-    def next(self, wanted: str) -> bytes:
+    def next(self, wanted: type[A]) -> A:
         """The next answer, where it is of the wanted kind."""
         answer = self.left.popleft() if self.left else None
-        kind = type(answer).__name__
-        if answer is None or kind != wanted:
+        if isinstance(answer, ReadFailed):
+            raise StorageCorrupt(answer.message)
+        if not isinstance(answer, wanted):
             # Kept as well: a core answers an exception in a remote step by isolating the sender.
-            self.missed = f"the core asks for what is {wanted} where the recorded one did not"
+            kind = wanted.__name__
+            self.missed = f"the core asks for what is {kind} where the recorded one did not"
             raise Diverged(self.missed)
-        return answer.data
+        return answer
 
 
 class ReplayedKeyring:
@@ -46,7 +52,7 @@ class ReplayedKeyring:
 
     def sign(self, domain: str, body: bytes) -> bytes:
         """The recorded signature."""
-        return self._answers.next("Signed")
+        return self._answers.next(Signed).data
 
     def __reduce__(self) -> tuple[Callable[[str], object], tuple[str]]:
         return stand_in, (KEYRING,)
@@ -60,7 +66,31 @@ class ReplayedEntropy:
 
     def __call__(self, size: int) -> bytes:
         """The recorded secret bytes."""
-        return self._answers.next("Drew")
+        return self._answers.next(Drew).data
 
     def __reduce__(self) -> tuple[Callable[[str], object], tuple[str]]:
         return stand_in, (ENTROPY,)
+
+
+class ReplayedStore:
+    """Answers each read with what the recorded one returned."""
+
+    def __init__(self, answers: Answers) -> None:
+        self._answers = answers
+
+    def get(self, space: int, key: bytes) -> bytes | None:
+        """Return the recorded value."""
+        return self._answers.next(Got).value
+
+    def scan(
+        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
+    ) -> list[Row]:
+        """Return the recorded rows."""
+        return list(self._answers.next(Scanned).rows)
+
+    def spaces(self) -> list[int]:
+        """Return the recorded numbers of spaces."""
+        return list(self._answers.next(Listed).spaces)
+
+    def __reduce__(self) -> tuple[Callable[[str], object], tuple[str]]:
+        return stand_in, (STORE,)

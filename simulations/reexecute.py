@@ -1,12 +1,12 @@
 """Re-executes a real peer's core from its flight recording, and proves that it is the same.
 
 A recording (`mesh/core/recording.py`) holds what the core was told, and what its
-keyring and entropy answered. The core that is fed with them here is the production
+keyring, entropy and store answered. The core that is fed with them here is the production
 core, as everywhere in simulation. Three things are compared on the way:
 
 - each block's link of the hash chain over all that was written and sent;
 - where a segment ends and the next begins: the state come to, and the state recorded;
-- that every recorded signature and secret is asked for, in its place, and no other.
+- that every recorded signature, secret and read is asked for, in its place, and no other.
 """
 
 import re
@@ -21,21 +21,20 @@ import msgspec
 from mesh.core.image import NotAnImage, state_digest, thaw
 from mesh.core.outward import Outward
 from mesh.core.peer import PeerCore
-from mesh.core.recorded_core import ENTROPY, KEYRING
+from mesh.core.recorded_core import ENTROPY, KEYRING, STORE
 from mesh.core.recording import (
     FIRST_LINK,
     KINDS,
     MAGIC,
+    Answer,
     Asked,
     Chain,
-    Drew,
     Entry,
     Image,
     Opening,
     Received,
     Recorded,
     RecordingDamaged,
-    Signed,
     Steps,
     Submitted,
     Took,
@@ -45,7 +44,7 @@ from mesh.core.recording import (
 from protocols.errors import MeshError, Refused
 from protocols.identity import text_id
 from protocols.machine import Now
-from simulations.answers import Answers, Diverged, ReplayedEntropy, ReplayedKeyring
+from simulations.answers import Answers, Diverged, ReplayedEntropy, ReplayedKeyring, ReplayedStore
 
 SEGMENT_NAME = re.compile(r"([0-9]{6,})-([0-9]{6,})\.rec")
 RECURSION_FACTOR = 4
@@ -235,7 +234,8 @@ class _Replay:
         assert self._opening is not None, "the first block is an opening"
         answers = self._answers = Answers()
         keyring = ReplayedKeyring(self._opening.peer, self._opening.root, answers)
-        core = thaw(image.data, {KEYRING: keyring, ENTROPY: ReplayedEntropy(answers)})
+        entropy, store = ReplayedEntropy(answers), ReplayedStore(answers)
+        core = thaw(image.data, {KEYRING: keyring, ENTROPY: entropy, STORE: store})
         if self._core is not None and state_digest(core) != state_digest(self._core):
             raise Diverged("the core came to another state than the recorded one")
         self._core = core
@@ -253,7 +253,8 @@ class _Replay:
             if self._answers.missed:
                 raise Diverged(self._answers.missed)
             if answers and self._raised is None:
-                raise Diverged(f"the core signed or drew less than the recorded one: {answers[0]}")
+                left = type(answers[0]).__name__
+                raise Diverged(f"the core signed, drew or read less than the recorded one: {left}")
         if self._chain.close() != steps.link:
             raise Diverged(
                 f"between inputs {self._inputs - len(steps.entries)} and {self._inputs} the core "
@@ -338,12 +339,12 @@ def _command(entry: Submitted) -> msgspec.Struct:
         raise RecordingDamaged(f"a {entry.kind} does not decode: {error}") from None
 
 
-def _with_answers(entries: tuple[Entry, ...]) -> Iterator[tuple[Entry, deque[Signed | Drew]]]:
-    """Each input, and what was signed and drawn in its step."""
+def _with_answers(entries: tuple[Entry, ...]) -> Iterator[tuple[Entry, deque[Answer]]]:
+    """Each input, and what was signed, drawn and read in its step."""
     told: Entry | None = None
-    answers: deque[Signed | Drew] = deque()
+    answers: deque[Answer] = deque()
     for entry in entries:
-        if isinstance(entry, Signed | Drew):
+        if isinstance(entry, Answer):
             answers.append(entry)
             continue
         if told is not None:

@@ -4,7 +4,7 @@
 timers, links, rumours, what waits at the gate, the state of the random generators.
 A core that is thawed from it goes on exactly where the frozen one was.
 
-What was injected is not in it. Whoever freezes injects a keyring and an entropy
+What was injected is not in it. Whoever freezes injects a keyring, an entropy and a store
 whose `__reduce__` is `stand_in` with their name; whoever thaws gives others.
 
 An image is a pickle, and recordings are passed on to people, so `thaw` reads it as a

@@ -10,7 +10,7 @@ images are large.
 """
 
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 import msgspec
 
@@ -20,12 +20,13 @@ from mesh.core.peer import PeerCore
 from mesh.core.recording import FIRST_LINK, Chain, Image, Opening
 from mesh.core.records import StepRecord
 from protocols.blobs.commands import ChunkRead
-from protocols.errors import MeshError
+from protocols.errors import MeshError, StorageCorrupt
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
+from protocols.partitions.store import Row, Store
 from protocols.wire import encode
 
-KEYRING, ENTROPY = "keyring", "entropy"
+KEYRING, ENTROPY, STORE = "keyring", "entropy", "store"
 """The names of what is injected into an image."""
 BLOCK_BYTES = 64 * 1024
 """A block is closed when it holds so much."""
@@ -40,7 +41,10 @@ IMAGE_SHARE = 4
 RESUME_NS = 60 * SECOND_NS
 """A recording that stopped is begun anew after so long."""
 _SUBMITTED, _RECEIVED, _WOKEN, _RECORDED, _TOOK, _SIGNED, _DREW, _ASKED = range(8)
+_GOT, _SCANNED, _LISTED, _READ_FAILED = range(8, 12)
 """The tags of `recording.Entry`."""
+
+T = TypeVar("T")
 
 
 class Sink(Protocol):
@@ -69,11 +73,13 @@ class Tape:
     Attributes:
         entries: what was recorded, as `Entry` encodes; None when nothing is recorded.
         size: about how many bytes they take.
+        is_in_step: whether the core is in a step, so that a replay will repeat what it reads.
     """
 
     def __init__(self) -> None:
         self.entries: list[tuple[Any, ...]] | None = None
         self.size = 0
+        self.is_in_step = False
 
 
 class RecordedKeyring:
@@ -116,6 +122,54 @@ class RecordedEntropy:
         return stand_in, (ENTROPY,)
 
 
+class RecordedStore:
+    """Reads from another store, and records what the core's steps were answered.
+
+    Queries between steps also read through it. They are left out, because a replay makes none.
+    """
+
+    def __init__(self, store: Store, tape: Tape) -> None:
+        """Take the store that is read."""
+        self._store = store
+        self._tape = tape
+
+    def get(self, space: int, key: bytes) -> bytes | None:
+        """Return the value of one row, or None."""
+        value = self._read(self._store.get, space, key)
+        self._record(_GOT, value, len(value or b""))
+        return value
+
+    def scan(
+        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
+    ) -> list[Row]:
+        """Return the first rows of a range."""
+        rows = self._read(self._store.scan, space, start, end, max_rows, max_bytes)
+        self._record(_SCANNED, tuple(rows), sum([len(row.key) + len(row.value) for row in rows]))
+        return rows
+
+    def spaces(self) -> list[int]:
+        """Return the numbers of the spaces that hold rows."""
+        spaces = self._read(self._store.spaces)
+        self._record(_LISTED, tuple(spaces), 0)
+        return spaces
+
+    def _read(self, read: Callable[..., T], *arguments: object) -> T:
+        try:
+            return read(*arguments)
+        except StorageCorrupt as error:
+            self._record(_READ_FAILED, str(error), 0)
+            raise
+
+    def _record(self, tag: int, answer: object, size: int) -> None:
+        tape = self._tape
+        if tape.entries is not None and tape.is_in_step:
+            tape.entries.append((tag, answer))
+            tape.size += size
+
+    def __reduce__(self) -> tuple[Callable[[str], object], tuple[str]]:
+        return stand_in, (STORE,)
+
+
 class RecordedCore:
     """A core as a driver knows it, and a tape of all that the driver tells it."""
 
@@ -131,7 +185,7 @@ class RecordedCore:
         """Takes the core, restored and otherwise as new, and begins the first segment.
 
         Args:
-            core: what is recorded; its keyring and entropy write to the same tape.
+            core: what is recorded; its keyring, entropy and store write to the same tape.
             tape: where they write.
             sink: where blocks go.
             opening: what each segment says of itself; its number, time and link are filled in.
@@ -167,7 +221,11 @@ class RecordedCore:
             )
             if isinstance(command, ChunkRead):
                 self._tape.size += len(command.data)
-        self._core.submit(command, now)
+        self._tape.is_in_step = True
+        try:
+            self._core.submit(command, now)
+        finally:
+            self._tape.is_in_step = False
 
     def receive(self, link: bytes, frame: bytes, now: Now) -> None:
         """Takes a frame."""
@@ -176,7 +234,11 @@ class RecordedCore:
         if tape.entries is not None:
             tape.entries.append((_RECEIVED, now.monotonic_ns, now.wall_ns, link, frame))
             tape.size += len(frame)
-        self._core.receive(link, frame, now)
+        self._tape.is_in_step = True
+        try:
+            self._core.receive(link, frame, now)
+        finally:
+            self._tape.is_in_step = False
 
     def wake(self, now: Now) -> None:
         """Does what is due."""
@@ -184,7 +246,11 @@ class RecordedCore:
         entries = self._tape.entries
         if entries is not None:
             entries.append((_WOKEN, now.monotonic_ns, now.wall_ns))
-        self._core.wake(now)
+        self._tape.is_in_step = True
+        try:
+            self._core.wake(now)
+        finally:
+            self._tape.is_in_step = False
 
     def deadline(self) -> Instant | None:
         """When `wake` is wanted."""

@@ -1,6 +1,6 @@
 """The flight recorder's format: what a core was told, entry by entry.
 
-A core is a function of its inputs, and of what its injected sign and entropy calls
+A core is a function of its inputs, and of what its keyring, its entropy and its store
 answered. A recording holds both, so that `simulations/reexecute.py` can do it all
 again. A recording is a row of *segments*, one file each; a segment is a row of
 blocks, each behind its length and a checksum:
@@ -25,6 +25,7 @@ from mesh.core.outward import Outward
 from mesh.core.records import StepRecord
 from mesh.core.routing import COMMANDS
 from protocols.errors import MeshError
+from protocols.partitions.store import Row
 from protocols.wire import encode
 
 MAGIC = b"MESHREC\n"
@@ -89,7 +90,32 @@ class Asked(msgspec.Struct, frozen=True, array_like=True, tag=7):
     """The core was asked for its deadline, and dropped what it found outdated on the way."""
 
 
-Entry = Submitted | Received | Woken | Recorded | Took | Signed | Drew | Asked
+class Got(msgspec.Struct, frozen=True, array_like=True, tag=8):
+    """What the store's `get` returned, in the step before this entry."""
+
+    value: bytes | None
+
+
+class Scanned(msgspec.Struct, frozen=True, array_like=True, tag=9):
+    """What the store's `scan` returned, in the step before this entry."""
+
+    rows: tuple[Row, ...]
+
+
+class Listed(msgspec.Struct, frozen=True, array_like=True, tag=10):
+    """What the store's `spaces` returned, in the step before this entry."""
+
+    spaces: tuple[int, ...]
+
+
+class ReadFailed(msgspec.Struct, frozen=True, array_like=True, tag=11):
+    """A read of the store raised `StorageCorrupt`, in the step before this entry."""
+
+    message: str
+
+
+Answer = Signed | Drew | Got | Scanned | Listed | ReadFailed
+Entry = Submitted | Received | Woken | Recorded | Took | Asked | Answer
 
 
 class Opening(msgspec.Struct, frozen=True, array_like=True, tag="opening"):

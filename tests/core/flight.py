@@ -7,15 +7,25 @@ import msgspec
 from mesh.core.commands import Announce
 from mesh.core.outward import Execute, Notify, Outward
 from mesh.core.peer import PeerCore
-from mesh.core.recorded_core import RecordedCore, RecordedEntropy, RecordedKeyring, Tape
+from mesh.core.recorded_core import (
+    RecordedCore,
+    RecordedEntropy,
+    RecordedKeyring,
+    RecordedStore,
+    Tape,
+)
 from mesh.core.recording import FIRST_LINK, FORMAT, MAGIC, Opening, framed
 from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.partitions.founding import found
+from protocols.partitions.placement import Site
+from protocols.partitions.store import Write, Written
 from protocols.tasks.commands import HostSkills, JobsEnded, SubmitTasks, TaskSpec
 from protocols.tasks.events import RunJobs, TasksSettled
 from protocols.tasks.messages import Outcome
 from protocols.tasks.skills import SkillSpec
+from simulations.store import SimulatedStore
 from tests.core.lone_core import ROOT, LoneCore
 
 INPUT = msgspec.Raw(msgspec.msgpack.encode({"text": "x" * 200}))
@@ -51,8 +61,12 @@ class Files:
 class Flight:
     """A recorded core that hosts `echo` and is its own client, in virtual time."""
 
-    def __init__(self, folder: Path, limit: int = LARGE, boot: int = 1) -> None:
+    def __init__(
+        self, folder: Path, limit: int = LARGE, boot: int = 1, store: SimulatedStore | None = None
+    ) -> None:
+        """An empty `store` is given one partition, of which this core is the only voter."""
         lone = LoneCore(7)
+        self._store = store
         tape = Tape()
         self.now = lone.now
         self.told: list[str] = []
@@ -69,7 +83,11 @@ class Flight:
             lone.rng,
             RecordedEntropy(lone.rng.randbytes, tape),
             compile_schema,
+            store and RecordedStore(store, tape),
         )
+        if store is not None:
+            store.apply(found(lone.peer, [Site(lone.peer, "127.0.0.1")], partitions=1))
+            self.inner.restore((), self.now)
         opening = Opening(
             FORMAT,
             "1.2.3",
@@ -120,5 +138,8 @@ class Flight:
                     for job in jobs
                 )
                 self.core.submit(JobsEnded(ends), self.now)
+            case Execute(Write() as write):
+                for answer in (Written(), *self._store.apply(write)):
+                    self.core.submit(answer, self.now)
             case Notify(TasksSettled(settled=settled)):
                 self.settled += len(settled)
