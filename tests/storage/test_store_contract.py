@@ -22,6 +22,7 @@ from protocols.partitions.store import (
     Row,
     Write,
 )
+from simulations.store import SimulatedStore
 from tests.storage.opened_store import UNLIMITED, OpenedStore
 
 WRITES = 400
@@ -40,8 +41,20 @@ class OnDisk:
         self.store.close()
 
 
-@pytest.fixture(params=[OnDisk])
-def subject(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[OnDisk]:
+class Simulated:
+    def __init__(self, folder: Path) -> None:
+        self.store = SimulatedStore()
+
+    def restart(self) -> None:
+        self.store.collect()
+        self.store.open()
+
+    def close(self) -> None:
+        pass
+
+
+@pytest.fixture(params=[OnDisk, Simulated])
+def subject(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[OnDisk | Simulated]:
     made = request.param(tmp_path)
     yield made
     made.close()
@@ -106,7 +119,7 @@ class Model:
         return found
 
 
-def test_a_store_behaves_as_its_model(subject: OnDisk, rng: random.Random) -> None:
+def test_a_store_behaves_as_its_model(subject: OnDisk | Simulated, rng: random.Random) -> None:
     model = Model(rng)
     for number in range(WRITES):
         operations = [model.operation() for _ in range(rng.randrange(5))]
