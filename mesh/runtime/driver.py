@@ -15,7 +15,8 @@ to 30 ms, in which no ping is answered; gossip waits for 500.
 
 If the journal fails, nothing that waited for it ever leaves: `run` ends with
 `JournalFailed`. A commit that hangs cannot be left from this thread; the
-journal's watchdog calls `end_hung_process` from its own.
+journal's watchdog calls `end_hung_process` from its own. Writes to the partition store
+are jobs, which `partitions.py` carries out on another thread.
 """
 
 import contextlib
@@ -205,7 +206,7 @@ class Driver:
         self._batch: Batch | _NoBatch = _NoBatch()
         self._dirty = True
         self._flushing = False
-        self._failure: JournalFailed | None = None
+        self._failure: MeshError | None = None
         self._alarm = Alarm(clock)
 
     def attach(self, host: Host) -> None:
@@ -250,7 +251,7 @@ class Driver:
             self._flushing = True
             try:
                 for _ in range(ROUNDS_PER_FLUSH):
-                    if not self._dirty:
+                    if not self._dirty or self._failure:
                         break
                     self._dirty = False
                     if self._core.must_sync:
@@ -272,15 +273,21 @@ class Driver:
             await self._alarm.wait()
             await self._wake()
 
+    def fail(self, error: MeshError) -> None:
+        """Let nothing enter or leave the core from now on, and make `run` raise this error."""
+        self._failure = self._failure or error
+        self._alarm.set(0)
+
     def _mark(self) -> None:
         self._dirty = True
         if not self._flushing and not self._batch.depth:
             self._alarm.set(0)  # whoever submits may flush itself, which sets it anew
 
     def _set_alarm(self) -> None:
-        self._alarm.set(0 if self._dirty else self._core.deadline())
+        self._alarm.set(0 if self._dirty or self._failure else self._core.deadline())
 
     async def _wake(self) -> None:
+        self._refuse_after_failure()
         due, now = self._core.deadline(), self._clock.now()
         if due is None or due > now.monotonic_ns:
             return

@@ -12,12 +12,13 @@ from protocols.blobs import events as blob_events
 from protocols.errors import Refused
 from protocols.gossip import events as gossip_events
 from protocols.invitations import events as invitation_events
+from protocols.partitions import events as partition_events
 from protocols.tasks import events as task_events
 from protocols.voting import events as voting_events
 
 MODULES: tuple[ModuleType, ...] = (
     auction_events, blob_events, board_events, core_events, gossip_events,
-    invitation_events, signals, task_events, voting_events,
+    invitation_events, partition_events, signals, task_events, voting_events,
 )  # fmt: skip
 OWN = (
     "agent.bid-failed", "agent.bid-refused", "agent.bid-restored", "agent.kept", "agent.log",

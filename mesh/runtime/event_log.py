@@ -29,6 +29,7 @@ from protocols.blobs.events import (
 from protocols.credentials import decode_chain
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import SECOND_NS, Instant
+from protocols.partitions.events import Committed
 from protocols.signals import CredentialRenewed
 from protocols.tasks.events import (
     AttemptsFailed,
@@ -74,7 +75,7 @@ ANSWERS = frozenset(
     {
         CancelAnswered, ChildrenAccepted, ChildrenSettled, GivenAnswered, PutInOrderDone,
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
-        PartsRead, RunAnswered,
+        PartsRead, RunAnswered, Committed,
     }
 )  # fmt: skip
 """What only answers one client or handler: whoever looks shall not fill the log with it."""

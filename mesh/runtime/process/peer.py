@@ -1,8 +1,9 @@
 """One peer as an operating-system process: everything put together.
 
-Start: fork the first workers, lock the folder, load keys and credential, open the journal,
-restore the core, bind the sockets, serve. Stop (SIGTERM, SIGINT): refuse new work, let what
-runs finish for a while, say goodbye, close. A second signal has it wait for nothing
+Start: fork the first workers, lock the folder, load keys and credential, open the journal and
+any partition store, restore the core, bind the sockets, serve. Stop (SIGTERM, SIGINT): refuse
+new work, let what runs finish for a while, hand over the leadership of partitions, say
+goodbye, close. A second signal has it wait for nothing
 that runs; everything is closed all the same. kill -9 at any moment is a start from
 the journal.
 """
@@ -31,7 +32,13 @@ from mesh.agent.process import print_anything
 from mesh.core.commands import Announce
 from mesh.core.outward import Accuse
 from mesh.core.peer import PeerCore
-from mesh.core.recorded_core import RecordedCore, RecordedEntropy, RecordedKeyring, Tape
+from mesh.core.recorded_core import (
+    RecordedCore,
+    RecordedEntropy,
+    RecordedKeyring,
+    RecordedStore,
+    Tape,
+)
 from mesh.core.recording import FIRST_LINK, FORMAT, Opening
 from mesh.core.records import SetAside
 from mesh.core.restoring import POWER_LOST, restored_core
@@ -58,6 +65,7 @@ from mesh.runtime.membership.invitations import InvitationService
 from mesh.runtime.membership.issuer import Issuer
 from mesh.runtime.membership.membership import Membership
 from mesh.runtime.membership.renewal import Renewal
+from mesh.runtime.partitions import Leaderships, PeerStore
 from mesh.runtime.process.launcher import LOOPBACK, PROBE
 from mesh.runtime.process.serve_file import AS_UP, Serving
 from mesh.runtime.telling import Teller, teller_of
@@ -79,6 +87,7 @@ from protocols.gossip.commands import Contact, Join
 from protocols.identity import Ed25519Keyring, peer_of_text, text_id
 from protocols.invitations.messages import Seed
 from protocols.machine import SECOND_NS
+from protocols.partitions.store import Write
 from protocols.signals import CustodianKnown
 
 CONTACTS_LIMIT = 16
@@ -177,7 +186,7 @@ class PeerProcess:
         """Loads what the peer is from its folder; `forked` wait to be the workers of agent files.
 
         Raises:
-            ConfigurationError: keys, credential or journal cannot be used.
+            ConfigurationError: keys, credential, journal or partition store cannot be used.
         """
         self._folder = folder
         self._name = name
@@ -198,6 +207,11 @@ class PeerProcess:
             serving.durability,
             self._watchdog,
         )
+        self._store: PeerStore | None = None
+        if self._place.store.exists():
+            self._store = PeerStore(
+                self._place.store, self._material.root, self._keyring.peer, self._watchdog
+            )
         self._is_to_stop = trio.Event()
         self._waits_for_others = False
         self._accusations = Accusations(lambda: self._clock.now().monotonic_ns)
@@ -224,6 +238,7 @@ class PeerProcess:
                 rng,
                 RecordedEntropy(os.urandom, tape),
                 compile_schema,
+                None if self._store is None else RecordedStore(self._store.reader, tape),
             )
 
         with reading_back():
@@ -244,7 +259,11 @@ class PeerProcess:
         self._set_aside(aside)
         with self._recorded(tape) as core:
             self._driver = Driver(core, self._journal, self._clock)
+            if self._store is not None:
+                self._store.begin(self._driver)
             await self._serve(boot, rng)
+        if self._store is not None:
+            self._store.close()
         self._journal.close()
         self._watchdog.stop()
         self._events.close()
@@ -261,7 +280,8 @@ class PeerProcess:
             self._events.write({**event, "reason": each.why, "file": file})
         if aside or self._journal.may_have_forgotten:
             self._journal.checkpoint(self._core.snapshot())
-        self._journal.remember_machine()
+        with contextlib.nullcontext() if self._store is None else self._store.following_stamp():
+            self._journal.remember_machine()
 
     @contextlib.contextmanager
     def _recorded(self, tape: Tape) -> Iterator[Core]:
@@ -339,11 +359,12 @@ class PeerProcess:
         )
         self._server = self._make_server(boot)
         self._draining = Draining(self._driver, self._core)
+        self._leaderships = Leaderships(self._driver, self._core)
         self._membership.begin(self._driver, self._transport)
         self._listeners = _listeners(
             self._draining, self._membership, self._invitations, self._ballots, self._board,
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
-            self._teller,
+            self._teller, self._leaderships,
         )  # fmt: skip
         self._driver.attach(self)
         self._driver.answer_in(self._server.flusher)
@@ -362,6 +383,8 @@ class PeerProcess:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._transport.run)
                 nursery.start_soon(self._blobs.run)
+                if self._store is not None:
+                    nursery.start_soon(self._store.run, self._driver)
                 await nursery.start(self._server.serve, socket)
                 await nursery.start(self._workers.run)
                 self._driver.submit(Announce(self._name, door, self._transport.data_port))
@@ -430,6 +453,7 @@ class PeerProcess:
             await self._draining.drained.wait()
             if self._waits_for_others:
                 await trio.sleep_forever()
+        await self._leaderships.hand_over()
         self._draining.leave()
         await trio.sleep(GOODBYE_S)
         await self._transport.stop()
@@ -463,7 +487,10 @@ class PeerProcess:
         self._server.notify(event)
 
     def execute(self, job: msgspec.Struct) -> None:
-        """Takes work for this peer's workers."""
+        """Takes work for this peer's disk or its workers."""
+        if self._store is not None and isinstance(job, Write):
+            self._store.write(job)
+            return
         if not (self._ballots.execute(job) or self._blobs.execute(job)):
             self._workers.execute(job)
 

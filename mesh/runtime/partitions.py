@@ -1,0 +1,121 @@
+"""What a running peer does for its partitions: it drives their store, and hands over as it stops.
+
+The core reads the store directly. Its writes go to the store's thread, and their answers come back
+as commands. An error of the store ends `PeerStore.run`, and with it the peer, before the write
+that failed is reported.
+"""
+
+import contextlib
+from pathlib import Path
+
+import msgspec
+import trio
+
+from mesh.core.peer import PeerCore
+from mesh.runtime.driver import CommandSink, Driver, end_hung_process
+from mesh.storage.store.reader import StoreReader
+from mesh.storage.store.threads import StoreThreads
+from mesh.storage.store.writer import StoreWriter
+from mesh.storage.watchdog import Watchdog
+from protocols.partitions.commands import RetireReplicas, TransferLeaderships
+from protocols.partitions.events import LeadershipEnded
+from protocols.partitions.store import Write
+
+HAND_OVER_S = 1.0
+"""How long a peer that stops waits for other voters to take over its partitions."""
+RETIREMENT_WRITES = 2
+"""A command's changes are in the next write, or in the one after it if the core had already made
+the next one."""
+
+
+class PeerStore:
+    """The partition store of a running peer.
+
+    Attributes:
+        reader: What the core is given to read from.
+    """
+
+    def __init__(self, path: Path, mesh: bytes, peer: bytes, watchdog: Watchdog) -> None:
+        """Open the store. `watchdog` is the one that watches the event loop's calls to the disk.
+
+        Raises:
+            ConfigurationError: The store belongs to another peer, or a newer release wrote it.
+            StorageCorrupt: It is damaged.
+            StorageFailed: The disk refused.
+        """
+        self._write_watchdog = Watchdog(f"a write to {path}", end_hung_process)
+        self._write_watchdog.start()
+        self._writer = StoreWriter(path, mesh, peer, self._write_watchdog)
+        self.reader = StoreReader(path, watchdog)
+        self._writes_until_retired = 0
+
+    def following_stamp(self) -> contextlib.AbstractContextManager[None]:
+        """Return the context in which the journal must renew the stamp file, before `begin`."""
+        return self._writer.following_stamp()
+
+    def begin(self, driver: Driver) -> None:
+        """Start taking writes. Call it before the driver gives the restored core anything else."""
+        self.reader.on_failure = driver.fail
+        if self._writer.is_copy:
+            self._writes_until_retired = RETIREMENT_WRITES
+        self._threads = StoreThreads(self._writer)
+        if self._writes_until_retired:
+            driver.submit(RetireReplicas())
+
+    def write(self, write: Write) -> None:
+        """Begin a write that the core has released."""
+        self._threads.submit(write, completes_retirement=self._writes_until_retired == 1)
+        self._writes_until_retired = max(0, self._writes_until_retired - 1)
+
+    async def run(self, driver: CommandSink) -> None:
+        """Give the store's answers to the core until cancelled.
+
+        Raises:
+            StorageCorrupt: The store is damaged.
+            StorageFailed: The disk refused a write.
+        """
+        while True:
+            await trio.lowlevel.wait_readable(self._threads.fileno())
+            for answer in self._threads.take_answers():
+                driver.submit(answer)
+            driver.flush()
+
+    def close(self) -> None:
+        """Finish the write that is under way, and close the store."""
+        self._threads.close()
+        self.reader.close()
+        self._writer.close()
+        self._write_watchdog.stop()
+
+
+class Leaderships:
+    """Hands over the partitions that a peer leads, so that they need no election when it stops."""
+
+    hears = (LeadershipEnded,)
+
+    def __init__(self, driver: CommandSink, core: PeerCore) -> None:
+        """Take the driver, and the core, which is only read."""
+        self._driver = driver
+        self._partitions = core.partitions
+        self._has_ended = trio.Event()
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Take note that a leadership has ended."""
+        self._has_ended.set()
+
+    async def hand_over(self) -> None:
+        """Ask other voters to take over, and wait briefly until they have."""
+        if self._partitions is None:
+            return
+        self._driver.submit(TransferLeaderships())
+        self._driver.flush()
+        with trio.move_on_after(HAND_OVER_S):
+            while self._leads_other_voters():
+                self._has_ended = trio.Event()
+                await self._has_ended.wait()
+
+    def _leads_other_voters(self) -> bool:
+        assert self._partitions is not None
+        led = [each.partition for each in self._partitions.status() if each.role == "leader"]
+        routes = [self._partitions.route(partition) for partition in led]
+        return any(route is not None and len(route.voters) > 1 for route in routes)
