@@ -44,6 +44,7 @@ class Progress:
     """
 
     __slots__ = (
+        "_has_probed",
         "_inflight",
         "_inflight_bytes",
         "is_active",
@@ -67,13 +68,15 @@ class Progress:
         self.sent_commit_index = 0
         self.is_append_due = True
         self.retries_on_response = False
+        self._has_probed = False
         self._inflight: deque[tuple[int, int]] = deque()  # each message's last index and bytes
         self._inflight_bytes = 0
 
     def has_room(self, settings: RaftSettings) -> bool:
         """Whether another message with entries may be sent now."""
         if self.state is not Flow.REPLICATE:
-            return self.state is Flow.PROBE and self.is_append_due
+            # A probe is repeated without its entries, which may be large and still on their way.
+            return self.state is Flow.PROBE and self.is_append_due and not self._has_probed
         return (
             len(self._inflight) < settings.max_inflight_messages
             and self._inflight_bytes < settings.max_inflight_bytes
@@ -83,6 +86,7 @@ class Progress:
         """Record an `Append` of `count` entries from `next_index` on, of `size` bytes in all."""
         last_index = self.next_index + count - 1
         self.is_append_due = False
+        self._has_probed = self.state is Flow.PROBE
         self.sent_commit_index = min(commit_index, last_index)
         if count and self.state is Flow.REPLICATE:
             self.next_index = last_index + 1
@@ -117,6 +121,6 @@ class Progress:
     def _enter(self, state: Flow, next_index: int) -> None:
         self.state = state
         self.next_index = next_index
-        self.is_append_due = False
+        self.is_append_due = self._has_probed = False
         self._inflight.clear()
         self._inflight_bytes = 0
