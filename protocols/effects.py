@@ -16,6 +16,8 @@ class Send(msgspec.Struct, frozen=True, gc=False):
     """True for probes and acks, which wait for no record."""
     ahead: bool = False
     """True for what rests on nothing that its step persists after it: it does not wait for that."""
+    in_order: bool = False
+    """True if it must not overtake long messages that are waiting for the same peer."""
 
 
 class Broadcast(msgspec.Struct, frozen=True, gc=False):

@@ -73,6 +73,11 @@ class Outgoing:
         self._waiting_bytes += len(message)
         return True
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a message has chunks that have not left."""
+        return bool(self._waiting)
+
     def chunks(self, now: Instant) -> list[Chunk]:
         """The chunks that may leave now."""
         made: list[Chunk] = []
@@ -194,6 +199,11 @@ class BulkTraffic:
             outgoing = self._outgoing[to] = Outgoing(self._first_session)
         outgoing.offer(message)
         self.due[to] = None
+
+    def is_waiting(self, to: bytes) -> bool:
+        """Whether a short message that left now would overtake one for this peer."""
+        outgoing = self._outgoing.get(to)
+        return outgoing is not None and outgoing.is_waiting
 
     def take(self, now: Instant) -> Iterator[tuple[bytes, list[Chunk]]]:
         """The chunks that may leave now, by peer."""

@@ -63,7 +63,10 @@ def outward_of(
         if type(effect) is Send:
             if effect.message is not last:  # else it goes to several peers
                 last, data = effect.message, encode(effect.message)
-            _add(frames, effect.to, data, bulk)
+            if effect.in_order and bulk.is_waiting(effect.to):
+                bulk.offer(effect.to, data)
+            else:
+                _add(frames, effect.to, data, bulk)
         elif type(effect) is Emit:
             rest.append(Notify(effect.event))
         elif type(effect) is Broadcast:

@@ -18,7 +18,9 @@ from mesh.core.bulk import (
     Incoming,
     Outgoing,
 )
-from protocols.wire import BULK_LIMIT
+from mesh.core.outward import outward_of
+from protocols.effects import Send
+from protocols.wire import BULK_LIMIT, MESSAGE_LIMIT, encode
 
 
 def carry(outgoing: Outgoing, incoming: Incoming, drop: set[int] | None = None) -> list[bytes]:
@@ -163,3 +165,12 @@ def test_peers_that_long_messages_are_sent_to_are_bounded(
     monkeypatch.setattr(bulk, "PEERS_LIMIT", 2)
     traffic = BulkTraffic(boot=1)
     assert [len(sent_to(traffic, peer, b"x")) for peer in (b"a", b"b", b"c", b"a")] == [1, 1, 0, 1]
+
+
+@pytest.mark.parametrize("in_order", [False, True])
+def test_a_short_message_overtakes_a_long_one_unless_it_must_stay_in_order(in_order: bool) -> None:
+    peer, short, long = bytes(32), bulk.Credit(1, 2), Chunk(0, 0, 0, 0, bytes(MESSAGE_LIMIT))
+    effects = [Send(peer, long), Send(peer, short, in_order=in_order)]
+    (transmit,) = outward_of(effects, list, BulkTraffic(1), 0)
+    positions = [index for index, each in enumerate(transmit.messages) if encode(short) in each]
+    assert positions == [2 if in_order else 0]
