@@ -12,7 +12,8 @@ class Commit(msgspec.Struct, frozen=True, tag="partitions.commit", gc=False):
     read, may be shown to anybody before `Committed` reports this number. A commit without changes
     writes nothing: it confirms that the reads before it were made by the current leader.
 
-    It is refused as ``NotLeader``, ``Busy`` or ``TooLarge``, and then nothing has changed.
+    It is refused as ``NotLeader``, ``Busy``, ``TooLarge`` or ``Invalid``, and then nothing has
+    changed.
 
     Attributes:
         number: Chosen by the caller. It must be above zero and grow with each commit of one

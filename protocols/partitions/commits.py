@@ -12,7 +12,7 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.partitions.commands import Commit
 from protocols.partitions.events import Committed
-from protocols.partitions.layout import RowChanges
+from protocols.partitions.layout import RowChanges, entry_decoder
 from protocols.partitions.leader_rows import LeaderRows
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
 from protocols.partitions.store import KEY_LIMIT, Change
@@ -65,7 +65,7 @@ class Commits:
         """Take a commit.
 
         Raises:
-            Refused: It is too large, or too many commits are waiting. Nothing has changed.
+            Refused: It is too large or invalid, or too many commits are waiting.
         """
         assert commit.number > self._last_number, "commits-in-order: a number does not grow"
         data = encode(RowChanges(commit.changes)) if commit.changes else b""
@@ -77,6 +77,12 @@ class Commits:
             )
         if any(len(change.key) > KEY_LIMIT for change in commit.changes):
             raise Refused("TooLarge", f"a key is longer than {KEY_LIMIT} bytes; use its hash")
+        if data:
+            try:
+                entry_decoder.decode(data)
+            except msgspec.ValidationError as error:
+                # No replica could ever apply it.
+                raise Refused("Invalid", f"keys and values must be bytes: {error}") from None
         if self._backlog_bytes >= self._surroundings.parameters.backlog_bytes:
             raise Refused(
                 "Busy",

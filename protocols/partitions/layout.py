@@ -61,8 +61,6 @@ class ReplicaRecord(msgspec.Struct, array_like=True):
 
     Attributes:
         applied: The log position that the rows stand at.
-        complete_index: Rows that came in a snapshot may be ahead of `applied`. They are a state of
-            the partition once this index has been applied.
         listed_at: The term and index of the latest configuration that it has stored and that lists
             this replica, or (0, 0).
     """
@@ -74,7 +72,6 @@ class ReplicaRecord(msgspec.Struct, array_like=True):
     rows_space: int
     hard_state: HardState = HardState()
     applied: Snapshot = Snapshot()
-    complete_index: int = 0
     listed_at: tuple[int, int] = (0, 0)
     is_retired: bool = False
 

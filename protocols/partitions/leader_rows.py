@@ -1,8 +1,9 @@
 """The rows of a partition as its leader reads them: the store, and its own commits on top."""
 
+from bisect import bisect_left, insort
 from collections.abc import Iterable
 
-from protocols.partitions.layout import PAGE_BYTES
+from protocols.partitions.layout import PAGE_BYTES, PAGE_ROWS
 from protocols.partitions.store import Change, Row, Store
 
 
@@ -20,6 +21,8 @@ class LeaderRows:
         """The last change of each key that is not known to be in the store."""
         self._numbers: dict[bytes, int] = {}
         """The commit that made each of these changes."""
+        self._keys: list[bytes] = []
+        """Their keys, in order."""
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a row, or None if there is no such row."""
@@ -31,25 +34,28 @@ class LeaderRows:
     ) -> list[Row]:
         """Return the first rows with `start <= key < end`, limited as in `Store.scan`."""
         found: list[Row] = []
+        page_rows, page_bytes = max_rows, max_bytes
         while start < end:
-            stored = self._store.scan(self._space, start, end, max_rows - len(found), max_bytes)
+            stored = self._store.scan(self._space, start, end, page_rows, page_bytes)
             stop = stored[-1].key + b"\0" if stored else end
             values: dict[bytes, bytes | None] = {row.key: row.value for row in stored}
-            for key, change in self._pending.items():
-                if start <= key < stop:
-                    values[key] = change.value
+            for key in self._keys[bisect_left(self._keys, start) : bisect_left(self._keys, stop)]:
+                values[key] = self._pending[key].value
             for key in sorted(values):
                 if (value := values[key]) is not None:
                     found.append(Row(key, value))
                     max_bytes -= len(key) + len(value)
                     if len(found) >= max_rows or max_bytes <= 0:
                         return found
-            start = stop
+            # Rows that this leader has deleted may hide many more pages.
+            start, page_rows, page_bytes = stop, max(page_rows, PAGE_ROWS), PAGE_BYTES
         return found
 
     def add(self, number: int, changes: Iterable[Change]) -> None:
         """Show the changes of a commit."""
         for change in changes:
+            if change.key not in self._pending:
+                insort(self._keys, change.key)
             self._pending[change.key] = change
             self._numbers[change.key] = number
 
@@ -58,3 +64,4 @@ class LeaderRows:
         for change in changes:
             if self._numbers.get(change.key) == number:
                 del self._pending[change.key], self._numbers[change.key]
+                del self._keys[bisect_left(self._keys, change.key)]

@@ -36,7 +36,7 @@ class Leadership:
         self._surroundings = surroundings
         self.term = raft.term
         self.snapshots = SnapshotSender(stored, raft, surroundings)
-        self.replacement = Replacement(raft, founding, surroundings)
+        self.replacement = Replacement(raft, founding, surroundings, now)
         self.comparison = Comparison(stored.record.partition, raft, surroundings)
         self.commits: Commits | None = None
         self.route: Route | None = None
@@ -49,7 +49,6 @@ class Leadership:
         if self.commits is None:
             if raft.applied_index < raft.term_start_index:
                 return
-            assert raft.applied_index >= record.complete_index, "a leader's rows are incomplete"
             self.commits = Commits(record.partition, raft, record.rows_space, self._surroundings)
             started = LeadershipStarted(record.partition, record.generation, self.term)
             self._surroundings.outbox.emit(started)
@@ -106,7 +105,7 @@ class Leadership:
         needed = raft.last_index
         for follower, progress in raft.followers.items():
             if follower in streams:
-                needed = min(needed, streams[follower].chunk.snapshot.index)
+                needed = min(needed, streams[follower].index)
             elif self.replacement.is_healthy(follower, now):
                 needed = min(needed, progress.match_index or progress.next_index - 1)
         return needed

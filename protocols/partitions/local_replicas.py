@@ -119,8 +119,8 @@ class LocalReplicas:
         if not stored.is_listed:
             self._delete(stored)
 
-    def recover(self, partition: int, known: Generation) -> None:
-        """Start a generation after the known one, from the best replica here.
+    def recover(self, partition: int, generation: Generation) -> None:
+        """Start a new generation from the best replica here.
 
         Raises:
             Refused: This peer has no complete replica of the partition.
@@ -137,7 +137,6 @@ class LocalReplicas:
         del self.stored[best.record.replica]
         for other in self._of(partition):
             self.retire(other, "the partition was recovered from a better replica")
-        generation = Generation(known.number + 1, self._surroundings.rng.getrandbits(62))
         self._start(best.recover(generation))
 
     def tick(self, now: Instant, is_stopping: bool) -> None:

@@ -16,11 +16,12 @@ EVACUATIONS_LIMIT = 256
 
 
 class Member(msgspec.Struct):
-    """A peer that is up: where it runs, and since when this process of it is known."""
+    """A peer that is up: where it runs, since when it is known, and whether it takes replicas."""
 
     site: Site
     boot: int
     since: Instant
+    is_available: bool = False
 
 
 class Members:
@@ -46,6 +47,11 @@ class Members:
             return False
         self.up[member.peer] = Member(site, member.boot, now)
         return known is not None
+
+    def note_available(self, peer: bytes) -> None:
+        """Note that a peer has a store and can be asked for replicas."""
+        if peer in self.up:
+            self.up[peer].is_available = True
 
     def site_of(self, peer: bytes) -> Site:
         """Return where a peer runs. One that is not up counts as a host of its own."""

@@ -12,13 +12,12 @@ from protocols.partitions.checksum import CHECKSUM_BYTES
 from protocols.partitions.layout import Founding
 from protocols.partitions.parameters import PARTITIONS_LIMIT
 from protocols.partitions.routes import NONCE_BYTES, PartitionField, Route
-from protocols.partitions.store import Row
+from protocols.partitions.store import Change
 from protocols.raft.messages import RaftMessage
 from protocols.raft.storage import Snapshot
 from protocols.wire import CountField, Message, PeerIdField
 
 ENVELOPES_LIMIT = 256
-CHUNK_ROWS_LIMIT = 2048
 
 NonceField = Annotated[bytes, msgspec.Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
 
@@ -45,6 +44,10 @@ class Announcement(Message, frozen=True, array_like=True, tag="partitions.announ
     routes: Annotated[tuple[Route, ...], msgspec.Meta(max_length=PARTITIONS_LIMIT)]
 
 
+class Available(Message, frozen=True, array_like=True, tag="partitions.available"):
+    """Answers an announcement: the sender has a store, and can be asked for replicas."""
+
+
 class ReplicaWanted(Message, frozen=True, array_like=True, tag="partitions.replica-wanted"):
     """A leader asks a peer to create an empty replica."""
 
@@ -68,40 +71,60 @@ class ReplicaMissing(Message, frozen=True, array_like=True, tag="partitions.repl
     replica: NonceField
 
 
-class SnapshotChunk(Message, frozen=True, array_like=True, tag="partitions.snapshot-chunk"):
-    """The next rows of a snapshot. A chunk without rows is the last one.
+class ChunkId(msgspec.Struct, frozen=True, array_like=True, order=True, gc=False):
+    """Names a chunk of a snapshot.
 
     Attributes:
         stream: Numbers the snapshots that a leader sends in its term.
         sequence: Numbers the chunks of a snapshot from zero.
-        snapshot: The log position at which the leader began to read its rows.
-        complete_index: No row so far was changed by an entry after this index.
+    """
+
+    term: CountField
+    stream: CountField
+    sequence: CountField
+
+
+class SnapshotChunk(Message, frozen=True, array_like=True, tag="partitions.snapshot-chunk"):
+    """The next changes to the rows of a snapshot. The last chunk says where they then stand."""
+
+    partition: PartitionField
+    sender: NonceField
+    receiver: NonceField
+    chunk: ChunkId
+    changes: tuple[Change, ...]
+    snapshot: Snapshot | None
+
+
+class ChunkQuery(Message, frozen=True, array_like=True, tag="partitions.chunk-query"):
+    """Follows a chunk that has not been answered, and asks whether it was lost.
+
+    Attributes:
+        sends: How often the chunk had been sent before this query.
     """
 
     partition: PartitionField
     sender: NonceField
     receiver: NonceField
-    term: CountField
-    stream: CountField
-    sequence: CountField
-    snapshot: Snapshot
-    complete_index: CountField
-    rows: Annotated[tuple[Row, ...], msgspec.Meta(max_length=CHUNK_ROWS_LIMIT)]
+    chunk: ChunkId
+    sends: CountField
 
 
 class ChunkAnswered(Message, frozen=True, array_like=True, tag="partitions.chunk-answered"):
-    """A follower has stored a chunk, or cannot because it lacks the ones before."""
+    """Says which chunk a follower wants: the next one, the same one again, or the first.
+
+    Attributes:
+        sends: Copied from the query, if this answers one.
+    """
 
     partition: PartitionField
     sender: NonceField
-    term: CountField
-    stream: CountField
-    sequence: CountField
-    is_stored: bool
+    chunk: ChunkId
+    wanted: CountField
+    sends: CountField
 
 
 class ChecksumReport(Message, frozen=True, array_like=True, tag="partitions.checksum-report"):
-    """The checksum of a replica's rows at a log index. It is empty if they were not complete."""
+    """The checksum of a replica's rows at a log index. It is empty if the replica is too busy."""
 
     partition: PartitionField
     sender: NonceField
@@ -128,10 +151,12 @@ FOR_LEADERS = (ReplicaOffered, ReplicaMissing, ChunkAnswered, ChecksumReport)
 KINDS = (
     RaftMessages,
     Announcement,
+    Available,
     ReplicaWanted,
     ReplicaOffered,
     ReplicaMissing,
     SnapshotChunk,
+    ChunkQuery,
     ChunkAnswered,
     ChecksumReport,
     EvacuationWanted,

@@ -27,7 +27,8 @@ class PartitionParameters(msgspec.Struct, frozen=True, kw_only=True):
             it has been up for this long.
         log_entries: A log keeps this many applied entries for followers that fall behind.
         log_bytes: It keeps fewer if they take more than this many bytes.
-        backlog_bytes: A leader refuses commits while this many bytes wait to be applied.
+        backlog_bytes: A leader refuses commits while this many bytes wait to be applied, and a
+            follower takes no entries.
         snapshot_chunk_bytes: A snapshot travels in chunks of about this size.
     """
 
@@ -50,6 +51,11 @@ class PartitionParameters(msgspec.Struct, frozen=True, kw_only=True):
         for name in self.__struct_fields__:
             if getattr(self, name) <= 0:
                 raise ConfigurationError(f"partitions.{name} must be above zero")
+        if self.snapshot_chunk_bytes > COMMIT_BYTES_LIMIT // 2:
+            raise ConfigurationError(
+                f"partitions.snapshot_chunk_bytes must be at most {COMMIT_BYTES_LIMIT // 2}, or a "
+                "chunk that ends with a large row does not fit into a message"
+            )
         if self.election_ns < 2 * self.heartbeat_ns:
             raise ConfigurationError(
                 "partitions.election_ns must be at least twice partitions.heartbeat_ns, or "

@@ -11,7 +11,7 @@ import msgspec
 
 from protocols.effects import Effect
 from protocols.errors import Refused
-from protocols.machine import NEVER, Instant, Now
+from protocols.machine import NEVER, SECOND_NS, Instant, Now
 from protocols.partitions import commands, messages
 from protocols.partitions.commits import Commits
 from protocols.partitions.evacuation import Evacuations
@@ -98,6 +98,8 @@ class Partitions:
         founding = read_founding(self._surroundings.store)
         if founding is not None:
             self._replicas = LocalReplicas(founding, self._surroundings, now.monotonic_ns)
+            overdue_at = self._overdue_at(now.monotonic_ns)
+            self._led_until = dict.fromkeys(range(founding.partitions), overdue_at)
 
     def snapshot(self) -> tuple[msgspec.Struct, ...]:
         """Return no records, because the journal holds nothing of the partitions."""
@@ -127,7 +129,7 @@ class Partitions:
                 if command.has_ended or command.reason == LEFT:
                     self._forget_leaders_at(command.peer, at)
             case _:
-                self._on_operator(command, at)
+                self._on_operator(command, now)
         return self._end_step(at)
 
     def receive(
@@ -140,13 +142,16 @@ class Partitions:
                 for envelope in message.envelopes:
                     replica = self._addressed(link, envelope.partition, envelope.receiver, at)
                     if replica is not None:
-                        replica.raft.receive(at, link + envelope.sender, envelope.message)
-            case messages.SnapshotChunk():
+                        replica.receive(link + envelope.sender, envelope.message, at)
+            case messages.SnapshotChunk() | messages.ChunkQuery():
                 replica = self._addressed(link, message.partition, message.receiver, at)
                 if replica is not None:
                     replica.take_chunk(link + message.sender, message, at)
             case messages.Announcement():
-                self._on_routes(link, message.founding, message.routes, at)
+                if self._on_routes(link, message.founding, message.routes, at):
+                    self._outbox.send(link, messages.Available())
+            case messages.Available():
+                self._members.note_available(link)
             case messages.ReplicaWanted():
                 self._on_replica_wanted(link, message, at)
             case messages.EvacuationWanted():
@@ -186,7 +191,8 @@ class Partitions:
 
     # Commands.
 
-    def _on_operator(self, command: msgspec.Struct, now: Instant) -> None:
+    def _on_operator(self, command: msgspec.Struct, clock: Now) -> None:
+        now = clock.monotonic_ns
         match command:
             case commands.CompareReplicas():
                 leadership = self._serving(command.partition)[0]
@@ -204,21 +210,22 @@ class Partitions:
                     for stored in list(self._replicas.stored.values()):
                         self._replicas.retire(stored, "its store may be an older copy")
             case commands.Recover():
-                self._recover(command.partition, now)
+                self._recover(command.partition, clock)
             case _:
                 raise Refused("UnknownCommand", f"partitions do not know {type(command).__name__}")
 
-    def _recover(self, partition: int, now: Instant) -> None:
-        replicas = self._known()
+    def _recover(self, partition: int, clock: Now) -> None:
+        replicas, now = self._known(), clock.monotonic_ns
         # A retired replica hears no heartbeats, so announcements count as well.
         if replicas.has_leader(partition, now) or now < self._led_until.get(partition, now):
             raise Refused(
                 "HasLeader",
-                f"partition {partition} has a leader, so recovering it could only lose data; "
-                "if that leader has just been lost, try again in a few seconds",
+                f"partition {partition} may have a leader, and recovering it would lose data; "
+                "if the leader was just lost or this peer just started, try again in a few seconds",
                 self._parameters.announce_ns,
             )
-        replicas.recover(partition, self._generation_of(partition))
+        number = max(self._generation_of(partition).number + 1, clock.wall_ns // SECOND_NS)
+        replicas.recover(partition, Generation(number, self._surroundings.rng.getrandbits(62)))
 
     def _on_member_up(self, member: MemberUp, now: Instant) -> None:
         is_new = member.peer not in self._members.up
@@ -285,10 +292,9 @@ class Partitions:
         elif founding != self._replicas.founding:
             self._outbox.blame(link, "its partitions were founded separately from this peer's")
             return False
-        overdue_at = now + self._parameters.announce_ns + self._parameters.election_ns
         for route in routes:
             self._learn(route)
-            self._led_until[route.partition] = overdue_at
+            self._led_until[route.partition] = self._overdue_at(now)
             self._replicas.follow(route)
         return True
 
@@ -334,6 +340,9 @@ class Partitions:
         running = () if self._replicas is None else self._replicas.running.values()
         leaderships = [each.leadership for each in running if each.leadership is not None]
         return tuple([each.route for each in leaderships if each.route is not None])
+
+    def _overdue_at(self, now: Instant) -> Instant:
+        return now + self._parameters.announce_ns + self._parameters.election_ns
 
     def _generation_of(self, partition: int) -> Generation:
         held, route = self._known().generation_of(partition), self._routes.get(partition)

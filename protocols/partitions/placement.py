@@ -28,7 +28,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
         failed: Peers whose voters should be replaced.
         is_shrinking: A voter's peer is being evacuated. It is in none of the lists.
         free: Peers that could take a replica, or have a learner that works.
-        slow: Peers that have not answered a request for a replica. They are the last resort.
+        slow: Peers that have yet to answer. They are the last resort, and no reason to grow.
         settled: The peers that have been up for long enough to move replicas without need.
     """
 
@@ -73,10 +73,10 @@ def choose(
 def place_voters(partition: int, replication: int, situation: Situation) -> list[Site]:
     """Return the peers that should vote. The list is empty if no peer would be left."""
     working = [*situation.healthy, *situation.silent]
-    available = {site.peer for site in (*working, *situation.free, *situation.slow)}
+    available = {site.peer for site in (*working, *situation.free)}
     count = max(situation.voters, voters_for(len(available), replication))
     if situation.is_shrinking:
-        remaining = available | {site.peer for site in situation.failed}
+        remaining = available | {site.peer for site in (*situation.slow, *situation.failed)}
         count = min(count, voters_for(len(remaining), replication))
     if count == 1 and situation.healthy:
         # All partitions take the same peer, so that a mesh of two depends on one peer, not both.

@@ -1,6 +1,8 @@
 """The effects of a step, in which the Raft messages of all partitions are coalesced per peer."""
 
-from protocols.effects import Effect
+import msgspec
+
+from protocols.effects import Effect, Send
 from protocols.outbox import Outbox
 from protocols.partitions.messages import ENVELOPES_LIMIT, Envelope, RaftMessages
 from protocols.partitions.routes import nonce_of, peer_of
@@ -16,12 +18,16 @@ class RaftOutbox(Outbox):
         super().__init__()
         self._envelopes: dict[bytes, list[Envelope]] = {}
 
+    def send_in_order(self, to: bytes, message: msgspec.Struct) -> None:
+        """Send a message behind the long ones that are waiting for the same peer."""
+        self._effects.append(Send(to, message, in_order=True))
+
     def send_raft(self, partition: int, sender: bytes, to: bytes, message: RaftMessage) -> None:
         """Send a message from one replica to another."""
         envelope = Envelope(partition, nonce_of(sender), nonce_of(to), message)
-        if type(message) is Append and message.entries:
-            # Entries can be large, and must not hold up the heartbeats of other partitions.
-            self.send(peer_of(to), RaftMessages((envelope,)))
+        if type(message) is Append:
+            # An append that overtook a long one would be rejected, and both would be sent again.
+            self.send_in_order(peer_of(to), RaftMessages((envelope,)))
         else:
             self._envelopes.setdefault(peer_of(to), []).append(envelope)
 

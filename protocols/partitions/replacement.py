@@ -23,6 +23,9 @@ from protocols.raft.replica import Replica
 
 REQUEST_ELECTIONS = 2
 """A peer that offers no replica within this many election timeouts is passed over for a while."""
+PATIENT_ANNOUNCEMENTS = 2
+"""A peer that answers none of this many announcements is taken to have no store. A peer is also
+passed over for this long."""
 
 
 class Request(msgspec.Struct):
@@ -36,10 +39,14 @@ class Request(msgspec.Struct):
 class Replacement:
     """Watches the replicas of a partition for its leader, and changes its configuration."""
 
-    def __init__(self, raft: Replica, founding: Founding, surroundings: Surroundings) -> None:
+    def __init__(
+        self, raft: Replica, founding: Founding, surroundings: Surroundings, now: Instant
+    ) -> None:
+        self._started_at = now
         self._raft = raft
         self._founding = founding
         self._surroundings = surroundings
+        self._patience_ns = PATIENT_ANNOUNCEMENTS * surroundings.parameters.announce_ns
         self._watched_since: dict[bytes, Instant] = {}
         self._lost: set[bytes] = set()
         self._requests: dict[bytes, Request] = {}
@@ -103,25 +110,28 @@ class Replacement:
             if replica in self._lost and peer in candidates:
                 del held[peer]
         offered = self._request([peer for peer in wanted if peer not in held], route, now)
-        learners = [
-            each
-            for each in configuration.learners
-            if peer_of(each) in wanted and held.get(peer_of(each)) == each
-        ]
-        learners += offered[: REPLICAS_LIMIT - len(configuration.voters) - len(learners)]
-        if sorted(learners) != list(configuration.learners):
-            self._raft.change_configuration(configuration.voters, learners)
+        needed = [held[peer] for peer in wanted if peer in held]
+        newcomers = [each for each in needed if each not in configuration.voters]
+        has_successors = len(needed) == len(wanted) > 1 and all(
+            self.is_caught_up(each, now) for each in newcomers
+        )
+        # A learner that is not wanted any more may hold the only second copy, or be wanted again.
+        others = [each for each in configuration.learners if each not in newcomers]
+        kept = [] if has_successors else [each for each in others if self._may_hold(peer_of(each))]
+        learners = [*newcomers, *offered, *kept][: REPLICAS_LIMIT - len(configuration.voters)]
+        if set(learners) != set(configuration.learners):
+            self._raft.change_configuration(configuration.voters, set(learners))
         elif all(peer in held for peer in voting):
             voters = sorted(held[peer] for peer in voting)
-            newcomers = [each for each in voters if each not in configuration.voters]
-            is_ready = all(self.is_caught_up(each, now) for each in newcomers)
-            if (
-                voters != list(configuration.voters)
-                and is_ready
-                and self._has_majority(voters, now)
-            ):
-                standby = [held[peer] for peer in wanted if peer in held and peer not in voting]
+            is_ready = all(self.is_caught_up(each, now) for each in voters if each in newcomers)
+            is_change = voters != list(configuration.voters)
+            if is_change and is_ready and self._has_majority(voters, now):
+                standby = [each for each in (*needed, *kept) if each not in voters]
                 self._raft.change_configuration(voters, standby)
+
+    def _may_hold(self, peer: bytes) -> bool:
+        members = self._surroundings.members
+        return peer not in members.revoked and not members.is_evacuated(peer)
 
     def _situation(self, now: Instant) -> Situation:
         members, configuration = self._surroundings.members, self._raft.configuration
@@ -133,18 +143,26 @@ class Replacement:
                 group = healthy if self.is_healthy(voter, now) else silent
                 group = failed if self._has_failed(voter, now) else group
                 group.append(members.site_of(peer_of(voter)))
-        peers = dict.fromkeys(members.up)
+        # Whether each peer that may have a store is known to have one.
+        peers = {
+            peer: member.is_available
+            for peer, member in members.up.items()
+            if member.is_available or now < max(member.since, self._started_at) + self._patience_ns
+        }
+        for learner in configuration.learners:
+            if learner not in self._lost and self._has_failed(learner, now):
+                self._pass_over(peer_of(learner), now)
+        for peer in self._passed_over_until.keys() & peers.keys():
+            peers[peer] = False
         for learner in configuration.learners:
             if self.is_healthy(learner, now):
-                peers[peer_of(learner)] = None
-            elif learner not in self._lost and self._has_failed(learner, now):
-                self._pass_over(peer_of(learner), now)
+                peers[peer_of(learner)] = True
         voting = {peer_of(each) for each in configuration.voters if each not in self._lost}
-        free = [
-            members.site_of(peer)
-            for peer in peers
-            if peer not in voting and peer not in members.revoked and not members.is_evacuated(peer)
-        ]
+        peers = {
+            peer: is_free
+            for peer, is_free in peers.items()
+            if peer not in voting and self._may_hold(peer)
+        }
         since = now - self._surroundings.parameters.balance_ns
         return Situation(
             voters=len(configuration.voters),
@@ -152,8 +170,8 @@ class Replacement:
             silent=silent,
             failed=failed,
             is_shrinking=len(healthy) + len(silent) + len(failed) < len(configuration.voters),
-            free=[site for site in free if site.peer not in self._passed_over_until],
-            slow=[site for site in free if site.peer in self._passed_over_until],
+            free=[members.site_of(peer) for peer, is_free in peers.items() if is_free],
+            slow=[members.site_of(peer) for peer, is_free in peers.items() if not is_free],
             settled=frozenset([peer for peer in members.up if members.is_up_since(peer, since)]),
         )
 
@@ -165,9 +183,7 @@ class Replacement:
         learners = [
             each
             for each in self._raft.configuration.learners
-            if each not in self._lost
-            and peer_of(each) not in members.revoked
-            and not members.is_evacuated(peer_of(each))
+            if each not in self._lost and self._may_hold(peer_of(each))
         ]
         kept = [members.site_of(peer_of(each)) for each in learners]
         working = [
@@ -197,7 +213,7 @@ class Replacement:
         return offered
 
     def _pass_over(self, peer: bytes, now: Instant) -> None:
-        self._passed_over_until[peer] = now + self._surroundings.parameters.replace_ns
+        self._passed_over_until[peer] = now + self._patience_ns
 
     def _has_failed(self, replica: bytes, now: Instant) -> bool:
         if replica == self._raft.id:

@@ -24,7 +24,8 @@ ReplicasField = Annotated[tuple[ReplicaField, ...], msgspec.Meta(max_length=REPL
 class Generation(msgspec.Struct, frozen=True, array_like=True, order=True, gc=False):
     """Which life of a partition something belongs to. Each recovery starts a later one.
 
-    The nonce orders two recoveries that started from the same generation.
+    A recovery takes its wall clock's second as the number, or the next number if that is higher.
+    So of two recoveries that know nothing of each other the later one wins, as far as clocks agree.
     """
 
     number: CountField

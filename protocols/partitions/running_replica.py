@@ -12,7 +12,7 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, NEVER, Instant
 from protocols.partitions.layout import ChecksumRequest, Founding, entry_decoder
 from protocols.partitions.leadership import Leadership
-from protocols.partitions.messages import ChecksumReport, SnapshotChunk
+from protocols.partitions.messages import ChecksumReport, ChunkQuery, SnapshotChunk
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
 from protocols.partitions.placement import leader_order
 from protocols.partitions.routes import nonce_of, peer_of
@@ -21,7 +21,7 @@ from protocols.partitions.store import Change, ComputeChecksum
 from protocols.partitions.stored_replica import StoredReplica
 from protocols.partitions.surroundings import Surroundings
 from protocols.raft.events import EntriesLost, Event, InvalidMessage, ReadConfirmed, SnapshotNeeded
-from protocols.raft.messages import InstallSnapshot
+from protocols.raft.messages import Append, InstallSnapshot, RaftMessage
 from protocols.raft.replica import Replica, Role
 from protocols.raft.settings import RaftSettings
 from protocols.raft.storage import Entry, Snapshot
@@ -71,8 +71,7 @@ class RunningReplica:
         self.heard_at = now
         self.failure = ""
         self.due: Instant = now
-        self._receiver = SnapshotReceiver(record.replica, surroundings)
-        self._complete_index = 0
+        self._receiver = SnapshotReceiver(record.partition, record.replica, surroundings)
         self._unapplied: deque[Entry] = deque()
         self._raft_write = 0
         """The last write of Raft's that waits for the store's next write."""
@@ -130,7 +129,7 @@ class RunningReplica:
 
     def tick(self, now: Instant, is_stopping: bool) -> None:
         """Do what is done with every heartbeat."""
-        self._receiver.tick(now)
+        self._receiver.tick(self.raft.term, now)
         self._follow_role(now)
         if self.leadership is not None:
             self.leadership.tick(now, is_stopping)
@@ -148,14 +147,26 @@ class RunningReplica:
             self._early_votes = 0
             self._early_vote_at = now + order.index(self.raft.id) * EARLY_VOTE_NS
 
-    def take_chunk(self, sender: bytes, chunk: SnapshotChunk, now: Instant) -> None:
+    def receive(self, sender: bytes, message: RaftMessage, now: Instant) -> None:
+        """Give a message to Raft. Entries are dropped while too many wait to be applied."""
+        raft = self.raft
+        if type(message) is Append and message.entries:
+            waiting = self.stored.log.size_between(raft.applied_index, raft.commit_index)
+            if waiting > self._surroundings.parameters.backlog_bytes:
+                return
+        raft.receive(now, sender, message)
+
+    def take_chunk(self, sender: bytes, message: SnapshotChunk | ChunkQuery, now: Instant) -> None:
         """Take a chunk of a snapshot, and give the snapshot to Raft once it is whole."""
-        is_from_leader = (sender, chunk.term) == (self.raft.leader, self.raft.term)
-        if not is_from_leader or not self._receiver.take(sender, chunk, now):
+        raft = self.raft
+        if (sender, message.chunk.term) != (raft.leader, raft.term):
             return
-        self._complete_index = chunk.complete_index
-        if not self.raft.receive_snapshot(now, sender, InstallSnapshot(chunk.term, chunk.snapshot)):
-            self._receiver.discard()
+        if isinstance(message, ChunkQuery):
+            self._receiver.queried(sender, message)
+        elif self._receiver.take(sender, message, now) and message.snapshot is not None:
+            install = InstallSnapshot(raft.term, message.snapshot)
+            if not raft.receive_snapshot(now, sender, install):
+                self._receiver.discard()
 
     def stop(self) -> None:
         """End its duties. It is not used afterwards."""
@@ -218,7 +229,7 @@ class RunningReplica:
         self._applying = index
         if not wants_checksum:
             return
-        if index < record.complete_index or len(self._checksums) >= CHECKSUMS_LIMIT:
+        if len(self._checksums) >= CHECKSUMS_LIMIT:
             self._report_checksum(index, b"")
         else:
             request = self._surroundings.rng.getrandbits(62)
@@ -237,7 +248,7 @@ class RunningReplica:
         space, self._receiver.space = self._receiver.space, None
         assert space is not None, "Raft installs a snapshot whose rows have not come"
         self._unapplied.clear()
-        self.stored.install(snapshot, space, self._complete_index)
+        self.stored.install(snapshot, space)
 
     # Raft.
 

@@ -71,6 +71,15 @@ class StoredLog:
             raise StorageCorrupt(f"the log of a partition lacks entries from index {low} on")
         return entries
 
+    def size_between(self, low: int, high: int) -> int:
+        """Return the bytes in the whole segments that lie after index `low`, up to `high`."""
+        size, start = 0, self._record.start_index
+        for segment in self._record.segments:
+            if low <= start and start + segment.entries <= high:
+                size += segment.size
+            start += segment.entries
+        return size
+
     def append(self, entries: Sequence[Entry]) -> None:
         """Store entries in place of all those with the same or a higher index."""
         if entries[0].index <= self._last:

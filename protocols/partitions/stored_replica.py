@@ -53,8 +53,8 @@ class StoredReplica:
 
     @property
     def is_complete(self) -> bool:
-        """Whether its rows and its log together give a state that the partition has had."""
-        return self.record.applied.index > 0 and self.log.last_index() >= self.record.complete_index
+        """Whether it has a state of the partition. A new replica has none until its snapshot."""
+        return self.record.applied.index > 0
 
     @property
     def progress(self) -> tuple[Generation, int, int]:
@@ -79,12 +79,11 @@ class StoredReplica:
 
     # What Raft has written.
 
-    def install(self, snapshot: Snapshot, rows_space: int, complete_index: int) -> None:
+    def install(self, snapshot: Snapshot, rows_space: int) -> None:
         """Replace the rows by those of a snapshot, and start the log after it."""
         record = self.record
         self._writes.add(DropSpace(record.rows_space))
         record.rows_space, record.applied = rows_space, snapshot
-        record.complete_index = complete_index
         self.log.reset(snapshot.index, snapshot.term, new_space(self._surroundings.rng))
         self._note(snapshot.configuration, snapshot.term, snapshot.index)
         self._sync()

@@ -18,6 +18,7 @@ FOUNDING = layout.Founding(digest=b"d" * 16, partitions=16, replication=3)
 CONFIGURATION = Configuration(voters=(REPLICA,), learners=(), outgoing=())
 SNAPSHOT = Snapshot(index=9, term=2, configuration=CONFIGURATION)
 ENTRY = Entry(index=10, term=3, data=b"x", configuration=None)
+CHUNK = messages.ChunkId(term=2, stream=3, sequence=4)
 ROUTE = Route(
     partition=1,
     generation=Generation(number=2, nonce=3),
@@ -44,12 +45,11 @@ FROZEN = [
             rows_space=8,
             hard_state=HardState(term=3, vote=REPLICA),
             applied=SNAPSHOT,
-            complete_index=10,
             listed_at=(1, 2),
             is_retired=True,
         ),
-        "9a01c428 {P} {N} 920203940405019193020607089203c428 {P} {N} 9309029391c428 {P} {N} "
-        "90900a920102c3",
+        "9901c428 {P} {N} 920203940405019193020607089203c428 {P} {N} 9309029391c428 {P} {N} "
+        "9090920102c3",
     ),
     (
         layout.RowChanges((Change(key=b"k", value=b"v"), Change(key=b"l", value=None))),
@@ -122,21 +122,21 @@ FROZEN = [
             partition=1,
             sender=NONCE,
             receiver=bytes(8),
-            term=2,
-            stream=3,
-            sequence=4,
+            chunk=CHUNK,
+            changes=(Change(key=b"k", value=b"v"),),
             snapshot=SNAPSHOT,
-            complete_index=11,
-            rows=(Row(key=b"k", value=b"v"),),
         ),
-        "9ab9706172746974696f6e732e736e617073686f742d6368756e6b01c408 {N} "
-        "c40800000000000000000203049309029391c428 {P} {N} 90900b9192c4016bc40176",
+        "97b9706172746974696f6e732e736e617073686f742d6368756e6b01c408 {N} "
+        "c4080000000000000000930203049192c4016bc401769309029391c428 {P} {N} 9090",
+    ),
+    (messages.Available(), "91b4706172746974696f6e732e617661696c61626c65"),
+    (
+        messages.ChunkQuery(partition=1, sender=NONCE, receiver=bytes(8), chunk=CHUNK, sends=5),
+        "96b6706172746974696f6e732e6368756e6b2d717565727901c408 {N} c40800000000000000009302030405",
     ),
     (
-        messages.ChunkAnswered(
-            partition=1, sender=NONCE, term=2, stream=3, sequence=4, is_stored=True
-        ),
-        "97b9706172746974696f6e732e6368756e6b2d616e73776572656401c408 {N} 020304c3",
+        messages.ChunkAnswered(partition=1, sender=NONCE, chunk=CHUNK, wanted=5, sends=6),
+        "96b9706172746974696f6e732e6368756e6b2d616e73776572656401c408 {N} 930203040506",
     ),
     (
         messages.ChecksumReport(partition=1, sender=NONCE, index=2, digest=b"d" * 16),

@@ -20,6 +20,7 @@ from protocols.signals import PROCESS_GONE, MemberDown, MemberUp
 from protocols.wire import BULK_LIMIT, Codec, encode
 from simulations.store import SimulatedStore
 
+HOUR_NS = 3600 * SECOND_NS
 CODEC = Codec(KINDS)
 SMALL = {"log_entries": 8, "snapshot_chunk_bytes": 64}
 """Settings under which a few commits lead to compaction, and to snapshots of many chunks."""
@@ -210,7 +211,7 @@ class Cluster:
         for effect in effects:
             match effect:
                 case Send(to, message):
-                    self._send(peer, name_of(to), message)
+                    self._send(peer, name_of(to), message, effect.in_order)
                 case Broadcast(message):
                     for other in self.running():
                         if other is not peer:
@@ -228,7 +229,7 @@ class Cluster:
                     elif isinstance(event, LeadershipEnded):
                         peer.leads.remove(event.partition)
 
-    def _send(self, peer, receiver, message):
+    def _send(self, peer, receiver, message, in_order=False):
         self.sent.append((peer.name, receiver, message))
         if receiver in self.peers and not self.drops(peer.name, receiver, message):
             self._later(self.receive, receiver, peer.name, message)

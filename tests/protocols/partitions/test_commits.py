@@ -115,6 +115,7 @@ def test_commits_that_cannot_be_taken_are_refused_and_change_nothing():
     assert refusal(cluster.propose, leader, {b"key": b"value"}, 7) == "NotLeader"
     assert refusal(cluster.propose, leader, {b"key": bytes(COMMIT_BYTES_LIMIT)}) == "TooLarge"
     assert refusal(cluster.propose, leader, {bytes(KEY_LIMIT + 1): b""}) == "TooLarge"
+    assert refusal(cluster.propose, leader, {b"key": "text"}) == "Invalid"
     cluster.propose(leader, {b"large": bytes(1000)})
     assert refusal(cluster.propose, leader, {b"key": b"value"}) == "Busy"
     assert cluster[leader].machine.rows(0).get(b"key") is None
@@ -180,3 +181,17 @@ def test_a_comparison_finds_the_replica_whose_rows_differ():
     (compared,) = cluster[leader].saw(ReplicasCompared)
     digests = {name_of(replica): digest for replica, digest in compared.checksums}
     assert sorted(name for name in "abc" if digests[name] != digests[leader]) == [odd]
+
+
+def test_a_scan_does_not_read_deleted_rows_one_at_a_time():
+    cluster = Cluster("a")
+    keys = [b"%05d" % key for key in range(2000)]
+    cluster.commit(dict.fromkeys(keys, b""))
+    cluster.run(1)
+    cluster["a"].holds_writes = True
+    cluster.propose("a", dict.fromkeys(keys[:-1]))
+    store, calls = cluster["a"].store, []
+    scan = store.scan
+    store.scan = lambda *arguments: calls.append(1) or scan(*arguments)
+    assert len(cluster["a"].machine.rows(0).scan(b"", b"\xff", 1)) == 1
+    assert len(calls) < 50, len(calls)

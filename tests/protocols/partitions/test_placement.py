@@ -43,6 +43,7 @@ def test_a_choice_uses_distinct_hosts_and_does_not_depend_on_the_others(sites, p
         (Situation(voters=3, healthy=[A, B], failed=[C]), [A, B, C]),
         (Situation(voters=3, healthy=[A, B], is_shrinking=True, free=[D]), [A, B, D]),
         (Situation(voters=3, healthy=[B, A], is_shrinking=True), [A]),
+        (Situation(voters=1, healthy=[B], free=[A], slow=[C]), [B]),
         (Situation(voters=1, is_shrinking=True), []),
     ],
 )
@@ -88,5 +89,7 @@ def test_a_founding_that_cannot_work_is_refused(arguments, cause):
 def test_settings_that_cannot_work_are_refused():
     with pytest.raises(ConfigurationError, match="log_bytes must be above zero"):
         PartitionParameters(log_bytes=0)
+    with pytest.raises(ConfigurationError, match="does not fit into a message"):
+        PartitionParameters(snapshot_chunk_bytes=2**23)
     with pytest.raises(ConfigurationError, match="at least twice"):
         PartitionParameters(election_ns=3, heartbeat_ns=2)

@@ -8,17 +8,15 @@ from protocols.partitions.commands import Evacuate, Recover, RetireReplicas, Tra
 from protocols.partitions.events import Evacuated, ReplicaRetired
 from protocols.partitions.founding import found
 from protocols.partitions.layout import PEER_SPACE, read_founding, read_replicas
-from protocols.partitions.messages import Announcement, ReplicaOffered, SnapshotChunk
+from protocols.partitions.messages import Announcement, ChunkId, ReplicaOffered, SnapshotChunk
 from protocols.partitions.placement import Site
-from protocols.partitions.routes import nonce_of
+from protocols.partitions.routes import FIRST_GENERATION, nonce_of
 from protocols.partitions.store import LAST_KEY
 from protocols.raft.configuration import Configuration
 from protocols.raft.storage import Snapshot
 from protocols.signals import LEFT, REVOKED
 from simulations.store import StoreImage
-from tests.protocols.partitions.cluster import SMALL, Cluster, Peer, id_of
-
-HOUR_NS = 3600 * 10**9
+from tests.protocols.partitions.cluster import HOUR_NS, SMALL, Cluster, Peer, id_of
 
 
 def chunks(cluster):
@@ -74,8 +72,7 @@ def test_rows_that_change_while_a_snapshot_is_read_end_up_right():
         cluster.commit(changes)
         rows |= changes
     cluster.run(3)
-    assert {chunk.stream for chunk in chunks(cluster)} == {1}
-    assert chunks(cluster)[-1].complete_index > chunks(cluster)[-1].snapshot.index
+    assert {each.chunk.stream for each in chunks(cluster)} == {1}
     assert cluster["b"].rows() == {key: value for key, value in rows.items() if value is not None}
 
 
@@ -90,7 +87,7 @@ def test_a_snapshot_survives_lost_chunks_and_a_restart_of_its_receiver():
     cluster.kill("b")
     cluster.start("b")
     cluster.run(10)
-    assert {chunk.stream for chunk in chunks(cluster)} == {1, 2}
+    assert {each.chunk.stream for each in chunks(cluster)} == {1, 2}
     assert cluster["b"].rows() == rows
     assert len(cluster["b"].store.spaces()) <= 3
 
@@ -263,7 +260,7 @@ def test_a_recovery_keeps_entries_that_the_survivor_did_not_know_to_be_committed
     cluster.submit(survivor, Recover(0))
     cluster.until(cluster.leader, seconds=0.1)
     assert cluster[survivor].rows() == rows
-    assert cluster.route().generation.number == 2
+    assert cluster.route().generation > FIRST_GENERATION
 
 
 def test_the_old_generation_gives_way_when_it_returns():
@@ -279,7 +276,9 @@ def test_the_old_generation_gives_way_when_it_returns():
     cluster.run(20)
     assert cluster.voters() == "abc"
     for name in "abc":
-        assert [each.generation.number for each in cluster[name].machine.status()] == [2]
+        assert [each.generation > FIRST_GENERATION for each in cluster[name].machine.status()] == [
+            True
+        ]
         assert cluster[name].rows() == {b"new generation": b""}
 
 
@@ -348,7 +347,94 @@ def test_only_the_leader_can_send_a_snapshot():
     rows, (first, second) = cluster.fill(3), cluster.followers()
     ids = {name: cluster[name].machine.status()[0].replica for name in (first, second)}
     snapshot = Snapshot(50, 9, Configuration.of(ids.values()))
-    chunk = SnapshotChunk(0, nonce_of(ids[second]), nonce_of(ids[first]), 9, 1, 0, snapshot, 50, ())
+    chunk = SnapshotChunk(
+        0, nonce_of(ids[second]), nonce_of(ids[first]), ChunkId(9, 1, 0), (), snapshot
+    )
     cluster.receive(first, second, chunk)
     cluster.run(1)
     assert cluster[first].rows() == rows
+
+
+def add_member_without_store(cluster, name):
+    for peer in cluster.running():
+        cluster.submit(peer.name, Peer(name, "", "").up())
+
+
+def test_a_member_without_a_store_does_not_block_an_evacuation():
+    cluster = Cluster("abc")
+    add_member_without_store(cluster, "w")
+    cluster.submit("a", Evacuate(id_of("c")))
+    cluster.run(20)
+    assert Evacuated(id_of("c")) in cluster["a"].events
+
+
+def test_a_member_without_a_store_does_not_block_the_replacement_of_a_wiped_voter():
+    cluster = Cluster("abcd", replication=5)
+    add_member_without_store(cluster, "w")
+    wiped, before = cluster.followers()[0], cluster.route().voters
+    cluster.kill(wiped)
+    cluster[wiped].store.restore(StoreImage())
+    cluster.start(wiped)
+    cluster.run(20)
+    assert cluster.route().voters != before
+
+
+def test_the_rows_of_a_retired_learner_stay_until_it_has_been_replaced():
+    cluster = Cluster("ab")
+    cluster.fill(3)
+    cluster.run(1)
+    cluster.kill("b")
+    cluster.drops = lambda _, __, message: isinstance(message, SnapshotChunk)
+    cluster.start("b", RetireReplicas())
+    cluster.run(3)
+    cluster.kill("a")
+    cluster.run(8)
+    cluster.submit("b", Recover(0))
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_an_abandoned_recovery_does_not_beat_a_later_one(seed):
+    cluster = Cluster("abc")
+    cluster.rng.seed(seed)
+    for name in "abc":
+        cluster.kill(name)
+    cluster.start("a")
+    cluster.run(8)
+    cluster.submit("a", Recover(0))
+    cluster.run(1)
+    cluster.kill("a")
+    for name in "bde":
+        cluster.start(name)
+    cluster.run(8)
+    cluster.submit("b", Recover(0))
+    cluster.run(5)
+    assert cluster.voters() == "bde"
+    cluster.commit({b"acknowledged": b""})
+    cluster.start("a")
+    cluster.run(10)
+    assert cluster[cluster.leader()].rows() == {b"acknowledged": b""}
+
+
+def test_a_peer_that_has_just_started_does_not_recover_beside_a_live_leader():
+    cluster = Cluster("abc")
+    name = cluster.followers()[0]
+    cluster.kill(name)
+    cluster.fill(3)
+    with pytest.raises(Refused, match="HasLeader"):
+        cluster.start(name, Recover(0))
+
+
+def test_an_installed_snapshot_is_a_state_that_the_partition_has_had():
+    cluster = Cluster("a", **SMALL)
+    rows = cluster.fill(30)
+    cluster.start("b")
+    cluster.until(lambda: len(chunks(cluster)) == 3)
+    changes = {b"key 000": b"newer", b"key 029": b"newer"}
+    for _ in range(2):  # The second commit has the first one applied.
+        cluster.commit(changes)
+    cluster.until(lambda: cluster["b"].machine.status()[0].is_complete)
+    cluster.isolate("a")
+    cluster.run(8)
+    cluster.submit("b", Recover(0))
+    cluster.until(lambda: cluster["b"].leads)
+    assert cluster["b"].rows() == rows | changes
