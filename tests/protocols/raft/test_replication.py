@@ -211,6 +211,8 @@ def test_an_unreachable_follower_gets_one_probe_per_answered_heartbeat():
     cluster.read(A)
     cluster.settle(hold=Append)
     assert sent_to(cluster, B) == []
+    cluster.beat(A, hold=Append)
+    assert sent_to(cluster, B) == [[]], "a repeated probe carries no entries"
 
 
 def test_a_probed_follower_that_lacks_nothing_returns_to_replication():
