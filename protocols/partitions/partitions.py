@@ -116,6 +116,9 @@ class Partitions:
             case commands.Commit():
                 self._serving(command.partition)[1].add(command)
                 self._known().touch(command.partition)
+                if self._surroundings.writes.is_writing:
+                    # The end of that write is another step, which proposes all commits together.
+                    return ()
             case Written():
                 self._surroundings.writes.end()
                 self._known().written(at)

@@ -11,6 +11,7 @@ from protocols.partitions.layout import read_replicas
 from protocols.partitions.messages import RaftMessages
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
 from protocols.partitions.store import KEY_LIMIT, LAST_KEY, Change, ChangeRows, Row, Write
+from protocols.raft.messages import Append
 from tests.protocols.partitions.cluster import Cluster, name_of
 
 
@@ -153,6 +154,17 @@ def test_all_partitions_of_a_peer_share_one_sync():
     numbers = [cluster.propose("a", {b"key": b""}, partition) for partition in range(16)]
     cluster.until(lambda: cluster.acknowledgement("a", numbers[-1], 15))
     assert [write.sync for write in cluster["a"].writes[before:]] == [True, True]
+
+
+def test_commits_that_come_during_a_write_share_one_append():
+    cluster = Cluster("abc")
+    cluster.run(1)
+    cluster.sent.clear()
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    numbers = [cluster.propose(leader, {b"%d" % key: b""}) for key in range(20)]
+    cluster.until(lambda: cluster.acknowledgement(leader, numbers[-1]))
+    sent = [each.envelopes[0].message for _, to, each in cluster.sent if to == follower]
+    assert [len(each.entries) for each in sent if isinstance(each, Append)] == [1, 19]
 
 
 def test_an_idle_mesh_writes_nothing_and_coalesces_its_heartbeats():
