@@ -563,7 +563,7 @@ class Custody:
         group = self._groups.get(shard)
         return (
             self.known.is_holder(link, shard)
-            or (group is not None and link in group.members.all)
+            or (group is not None and (link in group.members.all or link in group.departing))
             or (self._knows_nothing(shard) and self.known.is_named(link, shard))
         )
 

@@ -37,7 +37,12 @@ class Holding:
         is_alone = len(members.voters) == 1
         if len(ready) >= (min(2, self._parameters.holders - 1) if is_alone else 1):
             return self._with_vote(group, self._first(group, ready), lost)
-        return self._with_another(group, lost, now)
+        changed = self._with_another(group, lost, now)
+        if changed is None and group.ends_with_removal:
+            # The commit index is not stored. Repeating the members proves after a restart that
+            # the removal was committed, so that no election waits for the peer that left.
+            return members
+        return changed
 
     def _is_lost(self, group: Group, peer: bytes, now: Instant) -> bool:
         """Whether a holder is to be replaced: away for long, leaving, or not keeping up."""

@@ -102,7 +102,7 @@ class AskVote(GroupMessage, frozen=True, array_like=True, tag="custody.ask-vote"
     is_handed: bool = False
     """The leader itself has asked it to take over."""
     is_for_newcomer: bool = False
-    """Whoever is asked has no vote yet, for all that the candidate knows."""
+    """The recipient is not a voter in the candidate's log: it is new, or is being removed."""
 
 
 class Vote(GroupMessage, frozen=True, array_like=True, tag="custody.vote"):

@@ -188,9 +188,28 @@ class Group:
     def may_hold(self) -> bool:
         """Whether a custodian may have written anything: it does once an open group counts."""
         log = self.log
-        # After a restart it is not known what counts; the change before the newest one does.
-        is_open = log.members_at(max(self.counted, log.members_since - 1)).is_open
+        is_open = self._committed_members().is_open
         return is_open or (self.members.is_open and log.last > log.members_since)
+
+    def _committed_members(self) -> Members:
+        # After a restart it is not known what counts; the change before the newest one does.
+        return self.log.members_at(max(self.counted, self.log.members_since - 1))
+
+    @property
+    def departing(self) -> tuple[bytes, ...]:
+        """The third voter, as long as its removal is not known here to be committed."""
+        return self._removed_since(self._committed_members())
+
+    @property
+    def ends_with_removal(self) -> bool:
+        """Whether the newest change removed the third voter, so a restart makes it `departing`."""
+        log = self.log
+        return bool(self._removed_since(log.members_at(max(log.base, log.members_since - 1))))
+
+    def _removed_since(self, before: Members) -> tuple[bytes, ...]:
+        voters = self.members.voters
+        removed = [peer for peer in before.voters if peer not in voters] if len(voters) == 2 else []
+        return tuple(peer for peer in removed if peer not in self._outcasts)
 
     def is_contradicted(self, said: Append | SnapshotPart) -> bool:
         """Whether the leader of a newer term has an entry in the place of one that counts here."""
@@ -503,12 +522,13 @@ class Group:
         return (*self._remaining(), *self._may_have_votes())
 
     def _may_have_votes(self) -> tuple[bytes, ...]:
-        """Newcomers beside two voters: the other voter and they may have gone on without this one.
+        """The peers with which the other of two voters may have formed a majority.
 
-        Of three voters one leaves first, and that does not count unless both others know it.
+        A newcomer may have been given its vote since. A voter that was removed can still be
+        elected by a member that never received the removal.
         """
         learners = self.members.learners if len(self.members.voters) == 2 else ()
-        return tuple(peer for peer in learners if peer not in self._outcasts)
+        return (*(peer for peer in learners if peer not in self._outcasts), *self.departing)
 
     def _has_majority(self) -> bool:
         return self._is_majority(self._votes.get(peer, False) for peer in self.members.voters)

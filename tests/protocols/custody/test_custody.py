@@ -7,6 +7,7 @@ from protocols.custody.commands import HandOver
 from protocols.custody.custody import Custody
 from protocols.custody.messages import DATA, Append, AskVote, Entry, Replaced, ShardTold
 from protocols.custody.parameters import SHARDS_LIMIT, CustodyParameters
+from protocols.custody.records import DoubtRecord
 from protocols.machine import SECOND_NS
 from protocols.signals import (
     DEAD,
@@ -250,6 +251,42 @@ def test_of_three_peers_two_can_leave():
     mesh.kill(first)
     first.start()
     assert first.keepers[first.id].records == [b"x", b"y"]
+
+
+def test_two_peers_recover_from_a_power_cut_without_the_one_that_left():
+    mesh = settled()
+    first, second, gone = mesh.peers
+    first.write(first.id, b"x")
+    gone.stop()
+    for peer in (first, second):
+        peer.submit(MemberDown(gone.id, "", 0, LEFT))
+    mesh.run(1)
+    for peer in (first, second):
+        peer.stop()
+        peer.disk.append(DoubtRecord(b"", 0, True))
+    for peer in (first, second):
+        peer.start()
+    mesh.run_until(lambda: first.id in first.keepers, seconds=10)
+    assert first.keepers[first.id].records == [b"x"]
+
+
+def test_a_voter_whose_removal_is_uncommitted_is_heard_after_a_checkpoint():
+    mesh = settled()
+    first, second, third = mesh.peers
+    first.write(first.id, b"x")
+    mesh.run(1)
+    second.stop()
+    third.stop()
+    first.submit(MemberDown(third.id, "", 0, LEFT))
+    assert third.id not in first.machine.group(first.id).members.all
+    first.disk = list(first.machine.snapshot())
+    first.stop()
+    second.disk = []
+    third.disk = []
+    for peer in mesh.peers:
+        peer.start()
+    mesh.run_until(lambda: first.id in first.keepers, seconds=10)
+    assert first.keepers[first.id].records == [b"x"]
 
 
 @pytest.mark.parametrize("size", [3, 5])

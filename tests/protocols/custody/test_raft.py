@@ -244,6 +244,25 @@ def test_nothing_counts_by_a_newcomer_that_does_not_know_of_its_vote():
     assert ring.groups["A"].records() == (b"x",)
 
 
+def test_two_voters_are_not_all_while_the_removal_of_the_third_is_uncommitted():
+    ring = Ring("ABC")
+    ring.elect("A", "B", "C")
+    ring.do("A", lambda group: group.change_members(Members((A, B), (), True), ring.now))
+    ring.restart("A")
+    backup = list(ring.disks["B"])
+    assert ring.elect("C", "B")
+    ring.write("C", b"x")
+    ring.talk("B", "C")
+    assert ring.groups["C"].records() == (b"x",)
+    ring.disks["B"] = backup
+    ring.restart("B")
+    ring.do("B", lambda group: group.doubt(ring.now))
+    assert not ring.elect("A", "B"), "only C remembers the newer term and its entry"
+    assert not ring.elect("A", "B", "C")
+    assert ring.elect("C", "A", "B")
+    assert ring.groups["C"].records() == (b"x",)
+
+
 def test_a_wiped_member_is_trusted_again_once_it_has_what_counts():
     ring = Ring("ABC")
     ring.elect("A", "B", "C")
