@@ -179,7 +179,7 @@ class Delivery:
         """The custodian is back, or asks: what it has not acknowledged goes out again."""
         for batch in self._batches.values():
             if batch.custodian == custodian:
-                batch.pause, batch.waited = self._parameters.resend_first_ns, 0
+                batch.pause = batch.waited = 0
                 batch.next_at = now
                 self._again_at = min(self._again_at, now)
 
@@ -195,7 +195,7 @@ class Delivery:
                 is_away = self._outbox.is_away(batch.custodian)
                 most = AWAY_MOST_NS if is_away else self._parameters.resend_most_ns
                 batch.waited += batch.pause
-                batch.pause = min(batch.pause * 2, most)
+                batch.pause = min(batch.pause * 2 or self._parameters.resend_first_ns, most)
                 batch.next_at = now + batch.pause
                 self._transmit(batch)
             least = min(least, batch.next_at)

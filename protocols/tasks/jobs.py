@@ -24,6 +24,7 @@ from protocols.tasks.parameters import (
     TERM,
 )
 from protocols.tasks.skills import SkillSpec
+from protocols.tasks.task import KEYED_ID_LENGTH
 
 QUEUED, HANDED, PARKED, RETURNING, ENDED = "queued", "running", "parked", "returning", "ended"
 SHORT_US = 1_000
@@ -51,8 +52,8 @@ class HeldJob:
 
     __slots__ = (
         "custodian", "deadline", "due", "handed_at", "hosted", "is_alone", "is_begun", "is_direct",
-        "is_stopped", "is_suspect", "job", "keeps_steps", "key", "lease_until", "lot", "size",
-        "state", "taken_at", "time_up",
+        "is_resubmittable", "is_stopped", "is_suspect", "job", "keeps_steps", "key", "lease_until",
+        "lot", "size", "state", "taken_at", "time_up",
     )  # fmt: skip
 
     def __init__(
@@ -84,6 +85,8 @@ class HeldJob:
         self.state = QUEUED
         self.is_alone = job.term <= TERM
         """Its custodian kept it alone when it sent it, and in no shard."""
+        self.is_resubmittable = not job.parent and len(job.task) == KEYED_ID_LENGTH
+        """A client submitted the task with a key, so it can submit it again at another peer."""
         self.is_begun = False
         self.is_stopped = False
         self.is_suspect = job.is_suspect

@@ -220,10 +220,12 @@ class Worker:
         return found
 
     def _has_heirs(self, job: HeldJob, ended_at: int, now: int) -> bool:
-        """Whether a task outlives the peer that sent this attempt at it, as far as can be told."""
+        """Whether the result must be left to a leader, which may end the task in another way."""
         if not self._outbox.is_held(job.custodian):
             return False
-        if not job.is_alone:
+        # Only a call that its client would submit again may end without a leader. And if this
+        # peer sent the attempt itself and no longer has the task, then it has replicated it.
+        if not job.is_alone or not job.is_resubmittable or job.custodian == self._me:
             return True
         # What lasts longer is copied while it runs. Whoever keeps the shard now may know better.
         if ended_at - job.taken_at < SHORT_NS or now - ended_at >= HEIRS_NS:

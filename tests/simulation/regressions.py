@@ -167,6 +167,10 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("exclusive", 1012),
     # A cancelled workflow is suspended on a function that is running.
     ("workflows", 35),
+    # A leader crashes with an uncommitted removal, and the other voter is restored from a backup.
+    ("workflows", 38),
+    # A deposed leader has the unacknowledged result of a child that its successor cancels.
+    ("runs", 5000),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.

@@ -3,12 +3,16 @@
 from typing import Any
 
 import msgspec
+import pytest
 
+from protocols.effects import Send
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import CustodianKnown, CustodyLost
 from protocols.tasks import commands, events
+from protocols.tasks.jobs import HANDED
 from protocols.tasks.messages import (
     CancelJobs,
+    FollowTasks,
     InShard,
     JobKey,
     Outcome,
@@ -493,6 +497,87 @@ def test_a_short_call_is_told_by_whoever_ran_it() -> None:
     made.run(50 * MILLISECOND_NS)
     assert made["c"].settled[task].state == "done"
     assert starts(made, task) == 1
+
+
+def lose_results(made: MeshWithCustody) -> None:
+    """No leader receives a result, neither directly nor in the name of a shard."""
+
+    def is_result(sender: Peer, to: Peer, message: msgspec.Struct) -> bool:
+        if isinstance(message, InShard):
+            return b"tasks.results" in bytes(message.message)
+        return isinstance(message, Results)
+
+    made.drop = is_result
+
+
+def reported(made: MeshWithCustody, task: str) -> str:
+    """The state that the worker of a task reports to a follower."""
+    (worker,) = [peer for peer in made.up() if any(job.task == task for job in peer.started)]
+    effects = worker.receive(made["d"], FollowTasks((task,)))
+    sent = [effect.message for effect in effects if isinstance(effect, Send)]
+    (end,) = [end for message in sent if isinstance(message, TasksEnded) for end in message.ends]
+    return end.state
+
+
+def with_one_worker(name: str, duration_ns: int) -> MeshWithCustody:
+    made = MeshWithCustody("a", "b", "c", "d")
+    for each in made.peers:
+        hosted = [(skill(), 8), (skill("plain"), 8)] if each == name else []
+        made.start(each, *hosted, run=echo(duration_ns))
+    made.run(10 * MILLISECOND_NS)
+    made.open()
+    made.run(10 * MILLISECOND_NS)
+    lose_results(made)
+    return made
+
+
+@pytest.mark.parametrize("key", ["", "k"])
+@pytest.mark.parametrize("duration_ns", [MILLISECOND_NS, SECOND_NS])
+def test_a_worker_never_reports_the_result_of_a_child_that_may_be_replicated(
+    key: str, duration_ns: int
+) -> None:
+    made = with_one_worker("c", duration_ns)
+    made["c"].run = lambda peer, job: (echo(duration_ns) if job.parent else hanging)(peer, job)
+    made["a"].submit(spec("plain"), is_awaited=True)
+    made.run(20 * MILLISECOND_NS)
+    request = made["c"].call(made["c"].started[0], spec(key=key))
+    made.run(2 * SECOND_NS)
+    (child,) = made["c"].children(request)
+    made.crash("a")
+    made.run(15 * SECOND_NS)
+    assert keeper(made, child).view(child).state == "running"
+    assert reported(made, child) == HANDED
+
+
+def test_a_worker_never_reports_the_result_of_a_task_without_a_key() -> None:
+    made = with_one_worker("c", SECOND_NS)
+    (task,) = made["a"].submit(spec(), is_awaited=True)
+    made.run(2 * SECOND_NS)
+    made.crash("a")
+    made.run(15 * SECOND_NS)
+    assert keeper(made, task).view(task).state == "running"
+    assert reported(made, task) == HANDED
+
+
+def test_a_deposed_leader_does_not_report_the_result_that_it_computed_itself() -> None:
+    made = with_one_worker("a", 3 * SECOND_NS)
+    task = call(made, "a")
+    made.run(2 * SECOND_NS)
+    made.lead("a", "b")
+    made.run(15 * SECOND_NS)
+    assert keeper(made, task).name == "b"
+    assert reported(made, task) == HANDED
+
+
+def test_a_new_leader_has_time_to_acknowledge_a_call_before_its_worker_reports_it() -> None:
+    made = with_one_worker("c", 80 * MILLISECOND_NS)
+    task = call(made, "a")
+    made.run(95 * MILLISECOND_NS)
+    made.crash("a")
+    made.run(made.election_ns + 100 * MILLISECOND_NS)
+    assert reported(made, task) == HANDED
+    made.run(SECOND_NS)
+    assert reported(made, task) == "done"
 
 
 def test_a_peer_that_is_back_runs_new_tasks_before_it_has_its_shard() -> None:
