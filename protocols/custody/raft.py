@@ -636,7 +636,9 @@ class Group:
             is_known = progress.waits_since is None and progress.next > log.base
             before = progress.next - 1 if is_known else 0
             self._out.send(peer, self._made(made, before, has_entries=False))
-        if self._handing is not None and self._handing[0] == peer and progress.match == log.last:
+        # A refused connection reports the peer as gone again, so sending to it would loop.
+        is_successor = self._handing is not None and self._handing[0] == peer
+        if is_successor and progress.match == log.last and not progress.is_gone:
             self._out.send(peer, TimeoutNow(self.shard, self.founded, self.term))
 
     def _may_feed(self, progress: Progress) -> bool:

@@ -171,6 +171,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("workflows", 38),
     # A deposed leader has the unacknowledged result of a child that its successor cancels.
     ("runs", 5000),
+    # The peer to which a leader is handing over has crashed, and refuses connections.
+    ("runs", 61002),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # A custodian that was stopped tells of an attempt that its successor has long replaced.

@@ -397,6 +397,18 @@ def test_a_lead_that_nobody_takes_is_kept_after_another_election():
     assert ring.elect("A", "C")
 
 
+def test_a_refused_connection_to_the_successor_causes_no_further_message():
+    ring = Ring("ABC")
+    ring.elect("A", "B", "C")
+    ring.do("A", lambda group: group.hand_over(B, ring.now))
+    ring.waiting.clear()
+    ring.do("A", lambda group: group.peer_gone(B, ring.now))
+    assert not ring.waiting["A", "B"], "it would be refused too, and so on without end"
+    ring.do("A", lambda group: group.beat(ring.now))
+    ring.talk("A", "B", "C")
+    assert ring.groups["B"].is_keeping, "the transfer goes on once the successor answers"
+
+
 def test_the_last_disk_leads_alone_once_the_others_are_revoked():
     ring = Ring("ABC")
     ring.elect("A", "B", "C")
