@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from mesh.core.records import StepRecord
 from protocols.errors import StorageCorrupt
 from protocols.machine import Instant
+from simulations.store import SimulatedStore, StoreImage
 
 LOG_GROUPS = 120
 """Groups in the log before it moves into the main file. The real one counts pages."""
@@ -34,9 +35,17 @@ class Group:
 class DiskImage:
     """A copy of a disk, as a backup holds it. `taken_at` is when it was made."""
 
-    __slots__ = ("boot", "groups", "moved", "taken_at")
+    __slots__ = ("boot", "groups", "moved", "store", "taken_at")
 
-    def __init__(self, taken_at: Instant, boot: int, groups: tuple[Group, ...], moved: int) -> None:
+    def __init__(
+        self,
+        taken_at: Instant,
+        boot: int,
+        groups: tuple[Group, ...],
+        moved: int,
+        store: StoreImage | None = None,
+    ) -> None:
+        self.store = store or StoreImage()
         self.taken_at = taken_at
         self.boot = boot
         self.groups = groups
@@ -52,6 +61,8 @@ class Disk:
         always_sync: every group is synced: durability ``disk``.
         slow_ns: what a commit takes beyond what it should.
         stuck_for_ns: where set, the next commit takes so long, and its process with it.
+        store: Where the partitions keep their replicas, or None at a peer that holds none.
+        is_store_a_copy: The store was restored, and its replicas have not been retired on disk.
     """
 
     def __init__(self) -> None:
@@ -64,6 +75,8 @@ class Disk:
         self.always_sync = False
         self.slow_ns = 0
         self.stuck_for_ns = 0
+        self.store: SimulatedStore | None = None
+        self.is_store_a_copy = False
 
     def mend(self) -> None:
         """It works again; what it has lost stays lost."""
@@ -146,6 +159,8 @@ class Disk:
 
     def lose_power(self, rng: random.Random) -> Instant | None:
         """What was synced is kept, and of the rest a prefix of whole groups."""
+        if self.store is not None:
+            self.store.lose_power()
         synced = 0
         for index, group in enumerate(self._groups):
             if group.synced:
@@ -176,10 +191,14 @@ class Disk:
 
     def copy(self, now: Instant) -> DiskImage:
         """A copy of what is there now."""
-        return DiskImage(now, self.boot, tuple(self._groups), self._moved)
+        store = None if self.store is None else self.store.copy()
+        return DiskImage(now, self.boot, tuple(self._groups), self._moved, store)
 
     def restore(self, image: DiskImage) -> Instant:
         """Puts a copy in its place; everything since it was made is forgotten."""
+        if self.store is not None:
+            self.store.restore(image.store)
+            self.is_store_a_copy = bool(image.store.rows)
         self.boot = image.boot
         self._groups = list(image.groups)
         self._moved = image.moved

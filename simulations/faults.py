@@ -20,6 +20,7 @@ from simulations.schedule import (
     Conditions,
     Crash,
     Cut,
+    Disaster,
     DiskTrouble,
     Fault,
     Join,
@@ -28,6 +29,7 @@ from simulations.schedule import (
     Partition,
     Pause,
     Restore,
+    Revoke,
     Slow,
 )
 from simulations.world import World
@@ -45,7 +47,8 @@ PUT_BACK_MS = 50
 """Nobody puts a copy of a disk back, and starts a peer on it, in less: `mesh up` takes longer."""
 
 
-def _ns(milliseconds: float) -> int:
+def to_ns(milliseconds: float) -> int:
+    """Convert a time of a schedule to nanoseconds."""
     return round(milliseconds * MILLISECOND_NS)
 
 
@@ -60,7 +63,7 @@ class Injector:
         self._is_over = False
         self._returns: dict[str, tuple[float, bool]] = {}
         """How long each peer that is about to die stays down, and whether it moves."""
-        self._backups: dict[Restore, dict[str, DiskImage]] = {}
+        self._backups: dict[Restore | Disaster, dict[str, DiskImage]] = {}
         self._images: dict[str, DiskImage] = {}
         """What peers that are down are started on."""
         self._spares: list[SimulatedPeer] = []
@@ -70,9 +73,9 @@ class Injector:
         """Plans all faults; now is their instant 0. Who has not begun yet is a spare."""
         self._spares = [peer for peer in world.peers if not peer.starts]
         for fault in self._faults:
-            if isinstance(fault, Restore):  # first: both may be due at one instant
-                world.after(_ns(max(0, fault.at_ms - fault.age_ms)), self._backup(world, fault))
-            world.after(_ns(fault.at_ms), self._due(world, fault))
+            if isinstance(fault, Restore | Disaster):  # first: both may be due at one instant
+                world.after(to_ns(max(0, fault.at_ms - fault.age_ms)), self._backup(world, fault))
+            world.after(to_ns(fault.at_ms), self._due(world, fault))
 
     def _due(self, world: World, fault: Fault) -> Callable[[], None]:
         def strike() -> None:
@@ -91,8 +94,10 @@ class Injector:
                 self._begin_spare(world, fault)
             case Blackout():
                 self._black_out(world, fault, rng)
+            case Revoke() | Disaster():
+                pass  # they need partitions: see `partition_faults.py`
             case _:
-                peer = _victim(world, fault.peer, rng)
+                peer = self._victim(world, fault.peer, rng)
                 if peer is not None:
                     self._befall(world, fault, peer, rng)
 
@@ -107,10 +112,10 @@ class Injector:
             case Pause():
                 self._pause(world, fault, peer)
             case Slow():
-                _struck(world, peer.name, fault, "slow")
+                note_strike(world, peer.name, fault, "slow")
                 peer.speed = 1 / fault.factor
                 if fault.for_ms:
-                    world.after(_ns(fault.for_ms), lambda: setattr(peer, "speed", 1.0))
+                    world.after(to_ns(fault.for_ms), lambda: setattr(peer, "speed", 1.0))
             case Cut():
                 self._cut(world, fault, peer, rng)
             case DiskTrouble():
@@ -122,6 +127,18 @@ class Injector:
             case Lose():
                 self._lose(world, fault, peer)
 
+    def _victim(self, world: World, who: str, rng: random.Random) -> SimulatedPeer | None:
+        """The peer that a fault means, where there is such a one now."""
+        peers = world.peers
+        match who:
+            case "working":
+                peers = [p for p in peers if p.workers is not None and p.workers.handlings] or peers
+            case "busy":
+                peers = [p for p in peers if p.core is not None and p.core.tasks.undecided] or peers
+            case name if name != ANY:
+                return _named(world, name)
+        return rng.choice(peers)
+
     # Processes.
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
@@ -132,7 +149,7 @@ class Injector:
         if peer.is_gone:
             return
         down_ms, moved = self._returns.pop(peer.name, (1_000.0, False))
-        world.after(_ns(down_ms), lambda: self._restart(world, peer, moved))
+        world.after(to_ns(down_ms), lambda: self._restart(world, peer, moved))
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""
@@ -155,7 +172,7 @@ class Injector:
         """Kill -9: at once, or between two effects that are released."""
         if peer.core is None:
             return
-        _struck(world, peer.name, fault, "crash")
+        note_strike(world, peer.name, fault, "crash")
         self._returns[peer.name] = (fault.down_ms, fault.moved)
         why = "power" if fault.power else "crash"
         if fault.power:
@@ -171,7 +188,7 @@ class Injector:
             peer.stop(why)
 
     def _black_out(self, world: World, fault: Blackout, rng: random.Random) -> None:
-        _struck(world, "", fault, "blackout")
+        note_strike(world, "", fault, "blackout")
         for peer in world.peers:
             down_ms = rng.uniform(0, fault.down_ms)
             if peer.core is not None:
@@ -184,7 +201,7 @@ class Injector:
         if fault.for_good:
             self._retire(world, fault, peer)
             return
-        _struck(world, peer.name, fault, "leave")
+        note_strike(world, peer.name, fault, "leave")
         peer.submit(SayGoodbye())
         core = peer.core
 
@@ -199,7 +216,7 @@ class Injector:
         """Drained, it hands over what it keeps; then it says goodbye, and never comes back."""
         if not self._may_go(world):
             return
-        _struck(world, peer.name, fault, "leave for good")
+        note_strike(world, peer.name, fault, "leave for good")
         peer.is_gone = True
         peer.submit(Drain())
         if peer.core is not None:
@@ -215,7 +232,7 @@ class Injector:
             peer.forgot(0)
 
         world.after(DRAINED_NS, say_goodbye)
-        world.after(_ns(fault.down_ms), lambda: self._begin_spare(world, fault))
+        world.after(to_ns(fault.down_ms), lambda: self._begin_spare(world, fault))
 
     def _may_go(self, world: World) -> bool:
         """Whether enough peers are there without one more."""
@@ -226,26 +243,26 @@ class Injector:
         """The machine is gone, and what was on its disk."""
         if peer.core is None or not self._may_go(world):
             return
-        _struck(world, peer.name, fault, "lose")
+        note_strike(world, peer.name, fault, "lose")
         peer.is_gone = True
         peer.stop()
         peer.forgot(0)
-        world.after(_ns(fault.down_ms), lambda: self._begin_spare(world, fault))
+        world.after(to_ns(fault.down_ms), lambda: self._begin_spare(world, fault))
 
     def _begin_spare(self, world: World, fault: Fault) -> None:
         """The next spare peer joins the mesh, where there is one."""
         if self._spares and not self._is_over:
             peer = self._spares.pop(0)
-            _struck(world, peer.name, Join(at_ms=fault.at_ms), "join")
+            note_strike(world, peer.name, Join(at_ms=fault.at_ms), "join")
             peer.start()
 
     def _pause(self, world: World, fault: Pause, peer: SimulatedPeer) -> None:
         if peer.core is None:
             return
-        _struck(world, peer.name, fault, "pause")
+        note_strike(world, peer.name, fault, "pause")
         if peer.workers is not None and peer.workers.handlings:
             world.coverage["pause with handlers running"] += 1
-        peer.paused_until = max(peer.paused_until, world.now + _ns(fault.for_ms))
+        peer.paused_until = max(peer.paused_until, world.now + to_ns(fault.for_ms))
 
     # Disks.
 
@@ -261,22 +278,22 @@ class Injector:
                 disk.room = fault.room
                 self._returns[peer.name] = (fault.down_ms, False)
             case "hanging":
-                disk.stuck_for_ns = _ns(fault.for_ms)
+                disk.stuck_for_ns = to_ns(fault.for_ms)
                 self._returns[peer.name] = (fault.down_ms, False)
             case "slow":
-                disk.slow_ns = _ns(fault.slow_ms)
+                disk.slow_ns = to_ns(fault.slow_ms)
             case "rot" | "rot-in-log":
                 if not disk.rot(fault.kind == "rot-in-log", rng):
                     return
-        _struck(world, peer.name, fault, f"disk: {fault.kind}")
+        note_strike(world, peer.name, fault, f"disk: {fault.kind}")
 
         def mended() -> None:
             if peer.core is core:
                 disk.mend()
 
-        world.after(_ns(fault.for_ms), mended)
+        world.after(to_ns(fault.for_ms), mended)
 
-    def _backup(self, world: World, fault: Restore) -> Callable[[], None]:
+    def _backup(self, world: World, fault: Restore | Disaster) -> Callable[[], None]:
         def take() -> None:
             copies = {peer.name: peer.disk.copy(world.now) for peer in world.peers}
             self._backups[fault] = copies
@@ -286,7 +303,7 @@ class Injector:
     def _restore(self, world: World, fault: Restore, peer: SimulatedPeer) -> None:
         if peer.core is None:
             return
-        _struck(world, peer.name, fault, "restore")
+        note_strike(world, peer.name, fault, "restore")
         self._returns[peer.name] = (max(PUT_BACK_MS, fault.down_ms), False)
         if fault.wiped:
             world.coverage["a disk is wiped"] += 1
@@ -295,7 +312,7 @@ class Injector:
         peer.stop()
 
     def _trouble_clocks(self, world: World, fault: Clock, peer: SimulatedPeer) -> None:
-        _struck(world, peer.name, fault, "clock")
+        note_strike(world, peer.name, fault, "clock")
         if fault.drift_ppm:
             world.coverage["clocks drift"] += 1
             peer.clocks.drift(fault.drift_ppm, world.now)
@@ -303,14 +320,14 @@ class Injector:
         if fault.jump_ms:
             if peer.core is not None and peer.core.tasks.undecided:
                 world.coverage["a wall clock jumps with tasks undecided"] += 1
-            peer.clocks.jump(_ns(fault.jump_ms))
+            peer.clocks.jump(to_ns(fault.jump_ms))
 
     # The network.
 
     def _cut(self, world: World, fault: Cut, peer: SimulatedPeer, rng: random.Random) -> None:
         others = [each for each in world.peers if each is not peer]
         other = rng.choice(others) if fault.other == ANY else _named(world, fault.other)
-        _struck(world, peer.name, fault, "cut" if fault.both else "cut one way")
+        note_strike(world, peer.name, fault, "cut" if fault.both else "cut one way")
         pairs = [(peer, other)]
         if fault.both:
             pairs.append((other, peer))
@@ -322,7 +339,7 @@ class Injector:
         if fault.near:
             near = [_named(world, name) for name in fault.near]
         far = [peer for peer in world.peers if peer not in near]
-        _struck(world, "", fault, "partition one way" if fault.one_way else "partition")
+        note_strike(world, "", fault, "partition one way" if fault.one_way else "partition")
         pairs = [(b, a) for a in near for b in far]
         if not fault.one_way:
             pairs += [(a, b) for a in near for b in far]
@@ -335,7 +352,7 @@ class Injector:
             world.network.cut(sender.peer, receiver.peer)
             world.after(LINK_DEAD_NS, self._heartbeat(world, sender, receiver))
         mended = [(sender.peer, receiver.peer) for sender, receiver in pairs]
-        world.after(_ns(for_ms), lambda: world.network.mend(mended))
+        world.after(to_ns(for_ms), lambda: world.network.mend(mended))
 
     def _heartbeat(
         self, world: World, sender: SimulatedPeer, receiver: SimulatedPeer
@@ -349,10 +366,10 @@ class Injector:
         return check
 
     def _impose(self, world: World, fault: Conditions, rng: random.Random) -> None:
-        _struck(world, "", fault, "conditions")
+        note_strike(world, "", fault, "conditions")
         conditions = NetworkConditions(
-            delay_least_ns=_ns(fault.delay_least_ms),
-            delay_most_ns=_ns(fault.delay_most_ms),
+            delay_least_ns=to_ns(fault.delay_least_ms),
+            delay_most_ns=to_ns(fault.delay_most_ms),
             loss=fault.loss,
             duplication=fault.duplication,
             reorder=fault.reorder,
@@ -361,11 +378,11 @@ class Injector:
         )
         ends = []
         for who in (fault.peer, fault.other):
-            peer = _victim(world, who, rng) if who else None
+            peer = self._victim(world, who, rng) if who else None
             ends.append(b"" if peer is None else peer.peer)
         imposition = world.network.impose(conditions, *ends)
         if fault.for_ms:
-            world.after(_ns(fault.for_ms), lambda: world.network.lift(imposition))
+            world.after(to_ns(fault.for_ms), lambda: world.network.lift(imposition))
 
     def make_peace(self, world: World) -> None:
         """Everything is mended and restarted; no fault follows."""
@@ -380,23 +397,11 @@ class Injector:
             self._restart(world, peer)
 
 
-def _struck(world: World, name: str, fault: Fault, what: str) -> None:
+def note_strike(world: World, name: str, fault: Fault, what: str) -> None:
+    """Count a fault as coverage, and put it into the trace."""
     world.coverage[what] += 1
     world.note(name, "fault", fault)
 
 
 def _named(world: World, name: str) -> SimulatedPeer:
     return next(peer for peer in world.peers if peer.name == name)
-
-
-def _victim(world: World, who: str, rng: random.Random) -> SimulatedPeer | None:
-    """The peer that a fault means, where there is such a one now."""
-    peers = world.peers
-    match who:
-        case "working":
-            peers = [p for p in peers if p.workers is not None and p.workers.handlings] or peers
-        case "busy":
-            peers = [p for p in peers if p.core is not None and p.core.tasks.undecided] or peers
-        case name if name != ANY:
-            return _named(world, name)
-    return rng.choice(peers)

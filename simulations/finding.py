@@ -84,6 +84,8 @@ def resized(
     """
     if peers is not None:
         least = max(PEERS_LEAST, len(scenario.liars) + 1)
+        if scenario.partitions is not None:
+            least = scenario.spares + 1
         if not least <= peers <= PEERS_MOST:
             raise PlanError(f"{scenario.name} needs {least} to {PEERS_MOST} peers, not {peers}")
         scenario = msgspec.structs.replace(scenario, peers=peers)

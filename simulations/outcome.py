@@ -8,6 +8,7 @@ from collections.abc import Callable
 import msgspec
 
 from protocols.machine import SECOND_NS
+from simulations.partition_run import PartitionRun
 from simulations.plan import Plan
 from simulations.run import Report, Run
 from simulations.trace import Tracer
@@ -52,10 +53,15 @@ class Outcome(msgspec.Struct, frozen=True):
     failure: Failure | None = None
 
 
+def prepare(plan: Plan) -> Run | PartitionRun:
+    """Return the kind of run that a plan's scenario asks for."""
+    return Run(plan) if plan.scenario.partitions is None else PartitionRun(plan)
+
+
 def execute(plan: Plan, listen: Listen | None = None) -> Outcome:
     """Executes a plan; whatever goes wrong is in the outcome."""
     begun = time.process_time()
-    run = Run(plan)
+    run = prepare(plan)
     world = run.world
     if listen is not None:
         world.tracer = listen({peer.peer: peer.name for peer in world.peers})

@@ -24,6 +24,8 @@ from protocols.errors import Refused, StorageCorrupt
 from protocols.gossip.commands import Contact, Join
 from protocols.identity import Keyring
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Instant, Now
+from protocols.partitions.commands import RetireReplicas
+from protocols.partitions.store import Write
 from protocols.signals import DiskDoubted
 from protocols.tasks.commands import HostSkills
 from protocols.voting.commands import AskVoter
@@ -33,6 +35,7 @@ from simulations.blob_files import BLOB_JOBS, BlobFiles
 from simulations.clock import SKEW_MOST_NS, Clocks
 from simulations.disk import Disk
 from simulations.observations import AgentsTold, DiskForgot, PeerStarted, PeerStopped
+from simulations.store_driver import StoreDriver
 from simulations.trace import FrameArrived, RecordsWritten, kind_of
 
 if TYPE_CHECKING:
@@ -93,6 +96,7 @@ class SimulatedPeer:
         """The machine lost power, or the log was damaged: its next process is told so."""
         self.links: dict[bytes, FrameWriter] = {}
         self.workers: Executor | None = None
+        self._store_driver: StoreDriver | None = None
         self.clocks = Clocks(world.rng.randint(-SKEW_MOST_NS, SKEW_MOST_NS))
         self._group: tuple[StepRecord, ...] = ()
         self._wake_at: Instant | None = None
@@ -113,7 +117,7 @@ class SimulatedPeer:
     def start(self, skills: tuple[HostedSkill, ...] | None = None, agents_ns: int = 0) -> None:
         """Starts it, or starts it again from its disk; its agents attach so much later."""
         assert self.core is None, f"{self.name} is running"
-        world = self._world
+        world, store = self._world, self.disk.store
         core = self.core = PeerCore(
             world.settings,
             self.keyring,
@@ -123,7 +127,11 @@ class SimulatedPeer:
             random.Random(world.rng.getrandbits(64)),
             world.entropy,
             compile_schema,
+            store,
         )
+        if store is not None:
+            store.open()
+            self._store_driver = StoreDriver(world, self, store, WATCHDOG_NS)
         if skills is not None:
             self.skills = skills
         self.links.clear()
@@ -148,6 +156,8 @@ class SimulatedPeer:
             self.stop("corrupt")
             return
         self.blobs.keep_only([blob for blob, _, _ in core.blobs.listed()])
+        if self.disk.is_store_a_copy:
+            self.submit(RetireReplicas())
         if self.is_doubted:
             self.is_doubted = False
             self.submit(DiskDoubted())
@@ -189,6 +199,10 @@ class SimulatedPeer:
         if self.core.tasks.undecided:
             world.coverage["crash with tasks undecided"] += 1
         world.copies.stops(world, self)
+        if self.disk.store is not None:
+            if self.disk.store.under_way is not None:
+                world.coverage["crash during a write to the store"] += 1
+            self.disk.store.crash()
         self.core = None
         self.workers = None
         world.observe(self, PeerStopped(why))
@@ -394,6 +408,8 @@ class SimulatedPeer:
                         self.workers.hear(outward.event)
                 case Execute() if isinstance(outward.job, BLOB_JOBS):
                     self.blobs.take(world, self, core, outward.job)
+                case Execute(Write() as write) if self._store_driver is not None:
+                    self._store_driver.take(write)
                 case Execute() if isinstance(outward.job, AskVoter):
                     world.observe(self, outward.job)
                 case Execute():

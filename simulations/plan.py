@@ -3,6 +3,7 @@
 import random
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import get_args
 
 import msgspec
 
@@ -15,6 +16,8 @@ from simulations.schedule import (
     Conditions,
     Crash,
     Cut,
+    Disaster,
+    DisasterKind,
     DiskTrouble,
     Fault,
     Join,
@@ -23,7 +26,9 @@ from simulations.schedule import (
     Partition,
     Pause,
     Restore,
+    Revoke,
     Slow,
+    kind_of,
     names_in,
 )
 
@@ -43,7 +48,8 @@ def draw(scenario: Scenario, seed: int) -> Plan:
     """The plan of a scenario under a seed.
 
     Raises:
-        PlanError: a fault names a peer that the mesh has not, or there is no such liar.
+        PlanError: a fault names a peer that the mesh has not, there is no such liar, or the
+            scenario has faults or liars that do not go with its load.
     """
     names = [f"peer-{index + 1}" for index in range(scenario.peers)]
     for fault in scenario.faults:
@@ -61,7 +67,19 @@ def draw(scenario: Scenario, seed: int) -> Plan:
         for fault in (*explicit, *_drawn(scenario, seed, names))
     ]
     faults.sort(key=lambda fault: fault.at_ms)
+    _check_fit(scenario, faults)
     return Plan(scenario, seed, tuple(faults))
+
+
+def _check_fit(scenario: Scenario, faults: list[Fault]) -> None:
+    """Refuse what only works with partitions, or only without them."""
+    if scenario.partitions is not None and scenario.liars:
+        raise PlanError(f"{scenario.name}: partitions do not tolerate liars; remove `liars`")
+    for fault in faults:
+        if scenario.partitions is None and isinstance(fault, Revoke | Disaster):
+            raise PlanError(
+                f"{scenario.name}: the fault {kind_of(fault)!r} needs a [partitions] table"
+            )
 
 
 def _liars(scenario: Scenario, seed: int) -> tuple[str, ...]:
@@ -219,6 +237,19 @@ def _blackout(at_ms: float, rates: Rates, rng: random.Random) -> Blackout:
     return Blackout(at_ms=at_ms, down_ms=_down(rates, rng), power=rng.random() < rates.power)
 
 
+def _revoke(at_ms: float, rates: Rates, rng: random.Random) -> Revoke:
+    return Revoke(at_ms=at_ms, peer=_victim(rng), down_ms=_long(rates, rng))
+
+
+def _disaster(at_ms: float, rates: Rates, rng: random.Random) -> Disaster:
+    return Disaster(
+        at_ms=at_ms,
+        kind=rng.choice(get_args(DisasterKind)),
+        age_ms=round(rng.uniform(1, rates.down_most_ms), 3),
+        down_ms=_down(rates, rng),
+    )
+
+
 _MAKERS: dict[
     str, tuple[Callable[[Rates], float], Callable[[float, Rates, random.Random], Fault]]
 ] = {
@@ -234,6 +265,8 @@ _MAKERS: dict[
     "losses": (lambda rates: rates.losses, _lose),
     "joins": (lambda rates: rates.joins, _join),
     "blackouts": (lambda rates: rates.blackouts, _blackout),
+    "revocations": (lambda rates: rates.revocations, _revoke),
+    "disasters": (lambda rates: rates.disasters, _disaster),
 }
 """Each kind's rate, and what makes one."""
 

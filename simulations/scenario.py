@@ -13,6 +13,7 @@ from simulations.clients.agents import AgentLoad
 from simulations.clients.blobs import BlobLoad
 from simulations.clients.board import BoardLoad
 from simulations.clients.homes import HomeLoad
+from simulations.clients.partitions import PartitionLoad
 from simulations.clients.people import PeopleLoad
 from simulations.clients.queries import QueryLoad
 from simulations.clients.runs import RunLoad
@@ -113,6 +114,10 @@ class Rates(
     joins: Rate = 0.0
     blackouts: Rate = 0.0
     """All processes die at once."""
+    revocations: Rate = 0.0
+    """Peers that are revoked. Only scenarios with partitions have them."""
+    disasters: Rate = 0.0
+    """Failures of a majority of a partition's disks. Only scenarios with partitions have them."""
     slow: Share = 0.0
     """The share of peers that are slow, four to twenty times."""
     down_most_ms: Milliseconds = 6_000
@@ -158,6 +163,8 @@ class Scenario(
     board: BoardLoad = BoardLoad()
     blobs: BlobLoad = BlobLoad()
     voting: VotingLoad = VotingLoad()
+    partitions: PartitionLoad | None = None
+    """If set, peers have stores, and clients of the partitions are the only load."""
     rates: Rates = Rates()
     faults: tuple[Fault, ...] = ()
     """Faults that strike in every run, beside those that are drawn."""

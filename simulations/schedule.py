@@ -22,6 +22,7 @@ Share = Annotated[float, msgspec.Meta(ge=0, le=1)]
 Milliseconds = Annotated[float, msgspec.Meta(ge=0)]
 Shape = Literal["uniform", "lognormal", "pareto"]
 DiskKind = Literal["full", "failing", "hanging", "slow", "rot", "rot-in-log"]
+DisasterKind = Literal["lost", "wiped", "restored", "all-restored"]
 
 
 class _Fault(
@@ -181,9 +182,33 @@ class Restore(_Fault, frozen=True, tag="restore"):
     """The disk is empty instead: only its identity is left."""
 
 
+class Revoke(_Fault, frozen=True, tag="revoke"):
+    """A peer is revoked, and goes on running for `down_ms`. Then a spare peer takes its place.
+
+    Only scenarios with partitions have this fault.
+    """
+
+    peer: str = ANY
+    down_ms: Milliseconds = 1_000
+
+
+class Disaster(_Fault, frozen=True, tag="disaster"):
+    """Several disks fail at once, and an operator recovers the partitions that lost a majority.
+
+    Only scenarios with partitions have this fault.
+    """
+
+    kind: DisasterKind = "lost"
+    """``lost`` and ``wiped`` strike a majority of one partition's voters. ``restored`` puts that
+    majority back on copies, and ``all-restored`` the whole mesh."""
+    age_ms: Milliseconds = 1_000
+    """How old the copies are."""
+    down_ms: Milliseconds = 1_000
+
+
 Fault = (
     Crash | Leave | Pause | Slow | Cut | Partition | Conditions | Clock | DiskTrouble | Restore
-    | Lose | Join | Blackout
+    | Lose | Join | Blackout | Revoke | Disaster
 )  # fmt: skip
 """Every kind of fault."""
 
@@ -201,6 +226,8 @@ KINDS: dict[str, type[Fault]] = {
     "lose": Lose,
     "join": Join,
     "blackout": Blackout,
+    "revoke": Revoke,
+    "disaster": Disaster,
 }
 """The kinds by the name that a schedule file gives them."""
 

@@ -17,7 +17,7 @@ Invariants:
 
 import random
 from bisect import bisect_left, insort
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import msgspec
 
@@ -52,6 +52,7 @@ class _Undo(msgspec.Struct):
 
     rows: list[tuple[int, bytes, bytes | None]] = []
     dropped: list[int] = []
+    write: Write | None = None
 
 
 class SimulatedStore:
@@ -59,6 +60,7 @@ class SimulatedStore:
 
     Attributes:
         under_way: The write that has begun and has not ended.
+        on_durable: Called with each write as soon as no power cut can lose it.
     """
 
     def __init__(self, rng: random.Random | None = None) -> None:
@@ -70,6 +72,7 @@ class SimulatedStore:
         self._collecting: dict[int, None] = {}
         self._unsynced: list[_Undo] = []
         self.under_way: Write | None = None
+        self.on_durable: Callable[[Write], None] | None = None
         self._visibility = 0.0
         self._shown: _Undo | None = None
         """Set while the rows include the write that is under way."""
@@ -129,7 +132,7 @@ class SimulatedStore:
         assert write is not None, "no write is under way"
         self._end(is_kept=True)
         if write.sync:
-            self._unsynced.clear()
+            self._sync()
         checksums = []
         for operation in write.operations:
             if type(operation) is DropSpace:
@@ -157,6 +160,12 @@ class SimulatedStore:
         if space not in self._rows:
             del self._collecting[space]
 
+    def _sync(self) -> None:
+        unsynced, self._unsynced = self._unsynced, []
+        for undo in unsynced:
+            if undo.write is not None and self.on_durable is not None:
+                self.on_durable(undo.write)
+
     def _end(self, is_kept: bool) -> None:
         self._show(is_kept)
         if self._shown is not None:
@@ -172,7 +181,7 @@ class SimulatedStore:
             self._shown = None
 
     def _carry_out(self, write: Write) -> _Undo:
-        undo = _Undo()
+        undo = _Undo(write=write)
         for operation in write.operations:
             space = operation.space
             assert 0 <= space <= SPACE_LIMIT, f"store-limits-are-kept: space {space}"
@@ -232,13 +241,13 @@ class SimulatedStore:
         lost = self._rng.choice((unsynced, self._rng.randint(0, unsynced)))
         for _ in range(lost):
             self._undo(self._unsynced.pop())
-        self._unsynced.clear()
+        self._sync()
         return lost
 
     def open(self) -> None:
         """Open the store for a new process, which syncs whatever the last one left."""
         self.crash()
-        self._unsynced.clear()
+        self._sync()
 
     # Backups, and what checkers look at.
 
@@ -247,14 +256,6 @@ class SimulatedStore:
         self._show(False)
         rows = {space: dict(rows) for space, rows in self._rows.items()}
         return StoreImage(rows, frozenset(self._dropped))
-
-    def synced(self) -> "SimulatedStore":
-        """Return another store that holds only what no power cut can take from this one."""
-        other = SimulatedStore()
-        other.restore(self.copy())
-        for undo in reversed(self._unsynced):
-            other._undo(undo)
-        return other
 
     def restore(self, image: StoreImage) -> None:
         """Replace everything by a copy. `StoreImage()` wipes the store."""

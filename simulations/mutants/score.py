@@ -13,11 +13,14 @@ from collections.abc import Iterator
 from simulations.mutants.board import BOARD_MUTANTS
 from simulations.mutants.custody import CUSTODY_MUTANTS
 from simulations.mutants.machines import MACHINE_MUTANTS
+from simulations.mutants.partitions import PARTITION_MUTANTS
 from simulations.mutants.patches import Mutant
 from simulations.mutants.replay import REPLAY_MUTANTS
 from simulations.mutants.runs import RUN_MUTANTS
 from simulations.mutants.voting import VOTING_MUTANTS
-from simulations.run import run
+from simulations.outcome import prepare
+from simulations.plan import draw
+from simulations.scenario import SCENARIOS
 
 SCORE_LEAST = 0.95
 """The share of guards whose absence a sweep has to notice."""
@@ -29,6 +32,7 @@ MUTANTS = (
     *RUN_MUTANTS,
     *REPLAY_MUTANTS,
     *CUSTODY_MUTANTS,
+    *PARTITION_MUTANTS,
 )
 
 
@@ -38,7 +42,7 @@ def attempt(mutant: Mutant, seeds: int) -> tuple[str, str]:
         for seed in range(seeds):
             for name in mutant.scenarios:
                 try:
-                    run(name, seed)
+                    prepare(draw(SCENARIOS[name], seed)).execute()
                 except Exception as error:  # noqa: BLE001 - any failure is what is wanted
                     return f"{name} seed {seed}", f"{type(error).__name__}: {error}"[:160]
     return "", ""

@@ -5,6 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from simulations.clients.partitions import PartitionLoad
 from simulations.plan import Plan, PlanError, draw, load, save
 from simulations.run import Run
 from simulations.scenario import LIES, SCENARIOS, Rates, Scenario, load_scenario, unmet
@@ -18,7 +19,8 @@ BUSY = Rates(
 
 
 def test_rates_draw_every_kind_of_fault_and_a_seed_always_the_same(run_seed: int) -> None:
-    scenario = Scenario(name="busy", rates=BUSY)
+    rates = msgspec.structs.replace(BUSY, revocations=5, disasters=5)
+    scenario = Scenario(name="busy", rates=rates, partitions=PartitionLoad())
     plan = draw(scenario, run_seed)
     assert {kind_of(fault) for fault in plan.faults} == set(KINDS)
     assert plan == draw(scenario, run_seed)
@@ -107,6 +109,8 @@ def test_a_file_that_is_no_plan_is_told_with_its_place(tmp_path: Path) -> None:
         (Scenario(name="x", liars=("politician",)), "no liar is called 'politician'"),
         (Scenario(name="x", peers=2, liars=("garbler", "garbler")), "leave nobody"),
         (Scenario(name="x", peers=2, spares=1, liars=("garbler",)), "1 spares leave nobody"),
+        (Scenario(name="x", rates=Rates(disasters=1)), "'disaster' needs a .partitions. table"),
+        (Scenario(name="x", partitions=PartitionLoad(), liars=("garbler",)), "tolerate liars"),
     ],
 )
 def test_what_does_not_fit_together_is_refused(scenario: Scenario, complaint: str) -> None:

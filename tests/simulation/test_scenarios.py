@@ -19,6 +19,7 @@ import pytest
 
 from simulations.clients.tasks import Load
 from simulations.clients.voting import VotingLoad
+from simulations.outcome import prepare
 from simulations.plan import Plan, draw, save
 from simulations.run import Run
 from simulations.scenario import SCENARIOS, Scenario
@@ -55,14 +56,15 @@ def brief(name: str, seed: int) -> Plan:
 
 
 def held(plan: Plan, folder: Path) -> int:
-    """How many tasks a run had; a plan that fails is saved, and the message tells where."""
+    """Return how many tasks or commits a run had. A plan that fails is saved for a replay."""
     try:
-        return Run(plan).execute().tasks
+        report = prepare(plan).execute()
     except AssertionError as failure:
         path = folder / f"{plan.scenario.name}-{plan.seed}.json"
         save(plan, path)
         failure.add_note(f"mesh sim replay {path}")
         raise
+    return report.tasks + report.coverage.get("a commit is acknowledged", 0)
 
 
 @pytest.mark.parametrize("name", list(fresh()))
@@ -82,7 +84,7 @@ def test_everything_at_once_holds_under_fresh_seeds(
 @pytest.mark.parametrize(("name", "seed"), SEEDS)
 def test_a_seed_that_once_failed_holds(name: str, seed: int) -> None:
     scenario = msgspec.structs.replace(SCENARIOS[name], **LOADS_THEN.get(name, {}))
-    assert Run(draw(scenario, seed)).execute().seed == seed
+    assert prepare(draw(scenario, seed)).execute().seed == seed
 
 
 @pytest.mark.slow
@@ -93,8 +95,9 @@ def test_a_brief_run_that_once_failed_holds(name: str, seed: int, tmp_path: Path
 
 def digest_in_another_process(name: str, seed: int, hash_seed: str, folder: Path) -> str:
     code = (
-        "from simulations.run import Run; from tests.simulation.test_scenarios import brief; "
-        f"print(Run(brief({name!r}, {seed})).execute().digest)"
+        "from simulations.outcome import prepare; "
+        "from tests.simulation.test_scenarios import brief; "
+        f"print(prepare(brief({name!r}, {seed})).execute().digest)"
     )
     return subprocess.run(
         [sys.executable, "-P", "-c", code],
@@ -105,7 +108,7 @@ def digest_in_another_process(name: str, seed: int, hash_seed: str, folder: Path
     ).stdout
 
 
-@pytest.mark.parametrize("name", ["everything-at-once", "workflows"])
+@pytest.mark.parametrize("name", ["everything-at-once", "workflows", "partitions-growing"])
 def test_the_same_seed_gives_the_same_trace_in_another_process_and_folder(name, run_seed, tmp_path):
     # The errors of real handlers have tracebacks, which name the folder that the code is in.
     root, elsewhere = Path(__file__).parents[2], tmp_path / "elsewhere"

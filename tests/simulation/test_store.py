@@ -68,10 +68,14 @@ def test_a_crash_keeps_reported_writes_and_perhaps_the_one_under_way():
 def test_a_power_cut_loses_any_suffix_of_the_unsynced_writes():
     seen = set()
     for store in stores():
-        for key in (b"a", b"b", b"c", b"d"):
-            store.apply(put(key, sync=key == b"b"))
-        assert keys_of(store.synced()) == b"ab"
+        durable = []
+        store.on_durable = durable.append
+        writes = [put(key, sync=key == b"b") for key in (b"a", b"b", b"c", b"d")]
+        for write in writes:
+            store.apply(write)
+        assert durable == writes[:2]
         store.lose_power()
+        assert durable == writes[: len(keys_of(store))]
         seen.add(keys_of(store))
     assert seen == {b"ab", b"abc", b"abcd"}
 

@@ -1,0 +1,76 @@
+"""The partitions hold as much state after many peers have joined and left as before."""
+
+import io
+import pickle
+
+import msgspec
+import pytest
+
+from protocols.gossip.commands import Leave
+from protocols.gossip.parameters import GossipParameters
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from simulations.clients.partitions import PartitionLoad
+from simulations.partition_operator import Evacuation
+from simulations.partition_run import PartitionRun
+from simulations.plan import Plan
+from simulations.scenario import SCENARIOS, Scenario
+from simulations.store import SimulatedStore
+
+PARTITIONS = 2
+TURNOVER = 1_000
+WINDOW = 100
+"""Logs grow and are compacted in turn, so peaks over this many peers are compared."""
+
+
+class WithoutStore(pickle.Pickler):
+    def persistent_id(self, value):
+        return "store" if isinstance(value, SimulatedStore) else None
+
+
+def sizes(peer):
+    """Return the bytes that a peer's partitions take in memory and in its store."""
+    memory = io.BytesIO()
+    WithoutStore(memory).dump(peer.core.partitions)
+    spaces = peer.disk.store.copy().rows.values()
+    return memory.tell(), sum(
+        len(key) + len(value) for rows in spaces for key, value in rows.items()
+    )
+
+
+def replace_peer(run, leaving, joining):
+    world, evacuations = run.world, run.operator.evacuations
+    joining.start()
+    world.run(500 * MILLISECOND_NS)
+    evacuations[leaving] = Evacuation(lambda: leaving.submit(Leave()))
+    assert world.run_until(lambda: not evacuations, 60 * SECOND_NS, 250 * MILLISECOND_NS)
+    for partition in range(PARTITIONS):
+        run.clients.write_at_leaders(world, partition)
+    world.run(100 * MILLISECOND_NS)
+    leaving.is_gone = True
+    leaving.stop("left")
+
+
+@pytest.mark.slow
+def test_state_does_not_grow_as_a_thousand_peers_join_and_leave():
+    # Gossip remembers a departed peer for half an hour, which would only make the test slow.
+    gossip = GossipParameters(forget_after_ns=10 * SECOND_NS)
+    scenario = Scenario(
+        name="turnover",
+        peers=3 + TURNOVER,
+        spares=TURNOVER,
+        partitions=PartitionLoad(count=PARTITIONS, bursts=0, large=0),
+        settings=msgspec.structs.replace(SCENARIOS["partitions-one"].settings, gossip=gossip),
+    )
+    run = PartitionRun(Plan(scenario, 1))
+    run.start()
+    staying, passing = run.world.peers[:2], run.world.peers[2:]
+    measured = []
+    for number in range(TURNOVER):
+        replace_peer(run, passing[number], passing[number + 1])
+        measured.append([size for peer in staying for size in sizes(peer)])
+    run.await_rest()
+    early = [max(column) for column in zip(*measured[:WINDOW], strict=True)]
+    late = [max(column) for column in zip(*measured[-WINDOW:], strict=True)]
+    assert run.world.coverage["a peer is evacuated"] == TURNOVER
+    # Indexes and terms take a few more bytes as they grow. One byte for each peer would show.
+    assert max(after - before for before, after in zip(early, late, strict=True)) < 800
