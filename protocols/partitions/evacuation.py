@@ -10,10 +10,16 @@ from protocols.partitions.surroundings import Surroundings
 
 
 class Evacuation(msgspec.Struct):
-    """One evacuation, and the partitions whose leaders have not confirmed it."""
+    """One evacuation.
+
+    Attributes:
+        remaining: The partitions whose leaders have not confirmed it.
+        boot: Once it is done, the process of the evacuated peer that was up then, if one was.
+    """
 
     request: int
     remaining: set[int]
+    boot: int | None = None
 
 
 class Evacuations:
@@ -44,7 +50,9 @@ class Evacuations:
         """Tell all leaders again, this peer included."""
         surroundings = self._surroundings
         for peer, evacuation in list(self._by_peer.items()):
-            if evacuation.remaining or peer in surroundings.members.up:
+            # A peer that restarts quickly has gone too, although gossip never reports it as down.
+            member = surroundings.members.up.get(peer)
+            if evacuation.remaining or (member is not None and member.boot == evacuation.boot):
                 wanted = EvacuationWanted(peer, evacuation.request)
                 surroundings.outbox.broadcast(wanted)
                 surroundings.outbox.send(surroundings.me, wanted)
@@ -57,4 +65,6 @@ class Evacuations:
         if evacuation is not None and evacuation.request == done.request and evacuation.remaining:
             evacuation.remaining.difference_update(done.partitions)
             if not evacuation.remaining:
+                member = self._surroundings.members.up.get(done.peer)
+                evacuation.boot = None if member is None else member.boot
                 self._surroundings.outbox.emit(Evacuated(done.peer))

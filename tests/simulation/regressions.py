@@ -14,6 +14,8 @@ LOADS_THEN: dict[str, dict[str, Any]] = {
 }
 """What a scenario asked of its mesh when its seeds failed, where that is not what it asks now."""
 SEEDS: tuple[tuple[str, int], ...] = (
+    # An evacuated peer restarts before gossip has noticed, and never gets replicas again.
+    ("partitions-three", 6),
     # A peer wins slots, takes tasks and says nothing more: others' slots idle beside the line.
     ("byzantine-defaulter", 1),
     # A paused custodian gives an attempt up, and finds its result in the queue.
