@@ -1,8 +1,13 @@
-"""The evacuations that were asked for at this peer."""
+"""The evacuations that were asked for at this peer.
+
+A leader that stops hearing of an evacuation forgets it, and may give the peer a replica again. So
+confirmations count only if all of them answer one request, within one election timeout.
+"""
 
 import msgspec
 
 from protocols.errors import Refused
+from protocols.machine import Instant
 from protocols.partitions.events import Evacuated
 from protocols.partitions.members import EVACUATIONS_LIMIT
 from protocols.partitions.messages import EvacuationDone, EvacuationWanted
@@ -13,12 +18,15 @@ class Evacuation(msgspec.Struct):
     """One evacuation.
 
     Attributes:
-        remaining: The partitions whose leaders have not confirmed it.
+        remaining: The partitions whose leaders have not confirmed the current request.
+        until: When the current request expires.
         boot: Once it is done, the process of the evacuated peer that was up then, if one was.
     """
 
+    partitions: int
     request: int
     remaining: set[int]
+    until: Instant
     boot: int | None = None
 
 
@@ -29,7 +37,7 @@ class Evacuations:
         self._surroundings = surroundings
         self._by_peer: dict[bytes, Evacuation] = {}
 
-    def start(self, peer: bytes, partitions: int) -> None:
+    def start(self, peer: bytes, partitions: int, now: Instant) -> None:
         """Begin to evacuate a peer.
 
         Raises:
@@ -43,13 +51,15 @@ class Evacuations:
             )
         if len(leaving) > EVACUATIONS_LIMIT:
             raise Refused("Busy", "too many peers are being evacuated; wait for some to finish")
-        request = self._surroundings.rng.getrandbits(62)
-        self._by_peer[peer] = Evacuation(request, set(range(partitions)))
+        self._by_peer[peer] = self._new_request(partitions, now)
 
-    def tick(self) -> None:
+    def tick(self, now: Instant) -> None:
         """Tell all leaders again, this peer included."""
         surroundings = self._surroundings
-        for peer, evacuation in list(self._by_peer.items()):
+        for peer in list(self._by_peer):
+            evacuation = self._by_peer[peer]
+            if evacuation.remaining and evacuation.until <= now:
+                evacuation = self._by_peer[peer] = self._new_request(evacuation.partitions, now)
             # A peer that restarts quickly has gone too, although gossip never reports it as down.
             member = surroundings.members.up.get(peer)
             if evacuation.remaining or (member is not None and member.boot == evacuation.boot):
@@ -59,12 +69,19 @@ class Evacuations:
             else:
                 del self._by_peer[peer]
 
-    def confirmed(self, done: EvacuationDone) -> None:
+    def confirmed(self, done: EvacuationDone, now: Instant) -> None:
         """Take a leader's confirmation, and report the evacuation when it is the last."""
         evacuation = self._by_peer.get(done.peer)
-        if evacuation is not None and evacuation.request == done.request and evacuation.remaining:
+        if evacuation is None or evacuation.request != done.request:
+            return
+        if evacuation.remaining and now < evacuation.until:
             evacuation.remaining.difference_update(done.partitions)
             if not evacuation.remaining:
                 member = self._surroundings.members.up.get(done.peer)
                 evacuation.boot = None if member is None else member.boot
                 self._surroundings.outbox.emit(Evacuated(done.peer))
+
+    def _new_request(self, partitions: int, now: Instant) -> Evacuation:
+        surroundings = self._surroundings
+        request, until = surroundings.rng.getrandbits(62), now + surroundings.parameters.election_ns
+        return Evacuation(partitions, request, set(range(partitions)), until)

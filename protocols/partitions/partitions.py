@@ -160,7 +160,7 @@ class Partitions:
             case messages.EvacuationWanted():
                 self._on_evacuation_wanted(link, message, at)
             case messages.EvacuationDone():
-                self._evacuations.confirmed(message)
+                self._evacuations.confirmed(message, at)
             case _:
                 self._on_follower(link, message, at)
         return self._end_step(at)
@@ -174,7 +174,7 @@ class Partitions:
         if self._tick_at <= at:
             self._tick_at = at + self._parameters.heartbeat_ns
             self._members.expire(at)
-            self._evacuations.tick()
+            self._evacuations.tick(at)
             replicas.tick(at, self._is_stopping)
             if self._announce_at <= at:
                 self._announce_at = at + self._parameters.announce_ns
@@ -207,7 +207,7 @@ class Partitions:
                     if replica.leadership is not None:
                         replica.leadership.hand_over(now)
             case commands.Evacuate():
-                self._evacuations.start(command.peer, self._known().founding.partitions)
+                self._evacuations.start(command.peer, self._known().founding.partitions, now)
             case commands.RetireReplicas():
                 if self._replicas is not None:
                     for stored in list(self._replicas.stored.values()):
