@@ -15,6 +15,7 @@ from protocols.partitions.events import Committed
 from protocols.partitions.layout import RowChanges, entry_decoder
 from protocols.partitions.leader_rows import LeaderRows
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
+from protocols.partitions.routes import peer_of
 from protocols.partitions.store import KEY_LIMIT, Change
 from protocols.partitions.surroundings import Surroundings
 from protocols.raft.events import Refusal
@@ -122,9 +123,12 @@ class Commits:
             last = waiting.popleft()
             self._unapplied.append(last)
         if last is not None:
-            stored = [raft.synced_index, *[each.match_index for each in raft.followers.values()]]
-            copies = sum([index >= last.index for index in stored])
-            self._surroundings.outbox.emit(Committed(self._partition, last.number, copies))
+            # A peer has two replicas in the configuration while its lost one is being replaced.
+            followers = raft.followers.items()
+            peers = {peer_of(each) for each, at in followers if at.match_index >= last.index}
+            if raft.synced_index >= last.index:
+                peers.add(peer_of(raft.id))
+            self._surroundings.outbox.emit(Committed(self._partition, last.number, len(peers)))
         while self._unapplied and self._unapplied[0].index <= raft.applied_index:
             applied = self._unapplied.popleft()
             self.rows.release(applied.number, applied.changes)

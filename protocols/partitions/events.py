@@ -29,7 +29,7 @@ class Committed(msgspec.Struct, frozen=True, tag="partitions.committed", gc=Fals
     """A majority of the voters has synced all commits up to `number`.
 
     Attributes:
-        copies: How many replicas have told the leader that they have synced them.
+        copies: How many peers have told the leader that they have synced them.
     """
 
     partition: int

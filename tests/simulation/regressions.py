@@ -16,6 +16,8 @@ LOADS_THEN: dict[str, dict[str, Any]] = {
 SEEDS: tuple[tuple[str, int], ...] = (
     # An evacuated peer restarts before gossip has noticed, and never gets replicas again.
     ("partitions-three", 6),
+    # A lost replica and its successor at the same peer are counted as two copies.
+    ("partitions-recovery", 100),
     # A peer wins slots, takes tasks and says nothing more: others' slots idle beside the line.
     ("byzantine-defaulter", 1),
     # A paused custodian gives an attempt up, and finds its result in the queue.

@@ -12,6 +12,7 @@ from protocols.partitions.messages import RaftMessages
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
 from protocols.partitions.store import KEY_LIMIT, LAST_KEY, Change, ChangeRows, Row, Write
 from protocols.raft.messages import Append
+from simulations.store import StoreImage
 from tests.protocols.partitions.cluster import Cluster, name_of
 
 
@@ -207,3 +208,17 @@ def test_a_scan_does_not_read_deleted_rows_one_at_a_time():
     store.scan = lambda *arguments: calls.append(1) or scan(*arguments)
     assert len(cluster["a"].machine.rows(0).scan(b"", b"\xff", 1)) == 1
     assert len(calls) < 50, len(calls)
+
+
+def test_a_wiped_disk_and_its_new_replica_are_one_copy():
+    cluster = Cluster("abc")
+    cluster.fill(1)
+    cluster.run(1)
+    wiped = cluster.followers()[0]
+    cluster.kill(wiped)
+    cluster[wiped].store.restore(StoreImage())
+    cluster.start(wiped)
+    cluster.until(lambda: cluster.learners() == wiped)
+    while cluster.learners():
+        assert cluster.commit({}).copies <= 3
+        cluster.run(0.1)
