@@ -118,6 +118,8 @@ def _drawn(scenario: Scenario, seed: int, names: list[str]) -> Iterator[Fault]:
             yield Slow(at_ms=0, peer=name, factor=rng.randint(4, 20))
     for kind, (rate_of, make) in _MAKERS.items():
         rng = random.Random(f"{scenario.name} {seed} {kind}")
+        if rates.skipped and rng.random() < rates.skipped:
+            continue
         expected = rate_of(rates) * scenario.duration_s
         for _ in range(int(expected + rng.random())):
             yield make(round(rng.uniform(0, duration_ms), 3), rates, rng)

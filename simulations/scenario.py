@@ -120,6 +120,8 @@ class Rates(
     """Failures of a majority of a partition's disks. Only scenarios with partitions have them."""
     slow: Share = 0.0
     """The share of peers that are slow, four to twenty times."""
+    skipped: Share = 0.0
+    """The chance of each kind of fault to be left out of a seed, so that seeds differ more."""
     down_most_ms: Milliseconds = 6_000
     """No peer is down, stopped or cut off for longer; at least a second."""
 

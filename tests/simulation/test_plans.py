@@ -28,6 +28,12 @@ def test_rates_draw_every_kind_of_fault_and_a_seed_always_the_same(run_seed: int
     assert all(fault.draw is not None for fault in plan.faults)
 
 
+def test_a_seed_leaves_some_kinds_of_faults_out_if_the_scenario_says_so() -> None:
+    scenario = Scenario(name="busy", rates=Rates(crashes=1, pauses=1, skipped=0.5))
+    kinds = {frozenset(map(kind_of, draw(scenario, seed).faults)) for seed in range(30)}
+    assert len(kinds) == 4
+
+
 def test_a_plan_is_the_same_after_it_was_saved(tmp_path: Path, run_seed: int) -> None:
     plan = draw(Scenario(name="busy", rates=BUSY), run_seed)
     save(plan, tmp_path / "plan.json")
