@@ -21,6 +21,8 @@ SIZE = 5
 COPIES = 3
 PROCESS_S = 180.0
 """How long a process may take to start or end on a busy machine."""
+LEAST_TRIES = 10
+"""On a busy machine, a few slow commands must not use up the operator's patience."""
 ISSUER_FILES = ("issuer.key", "issuer.credential")
 SAFE = SCRATCH / "safe"
 """Where the operator keeps the root key and a copy of the issuer's."""
@@ -155,10 +157,11 @@ class Cluster:
         return output
 
     def _wait(self, complaint: Callable[[], str], host: Host) -> None:
-        deadline = time.monotonic() + self.patience_s
+        deadline, tries = time.monotonic() + self.patience_s, 0
         while why := complaint():
-            if time.monotonic() > deadline:
-                self.note("stuck", [host], f"after {self.patience_s:g} s, {why}")
+            tries += 1
+            if time.monotonic() > deadline and tries >= LEAST_TRIES:
+                self.note("stuck", [host], f"after {tries} tries, {why}")
                 raise Stuck(why)
             time.sleep(2)
 
