@@ -130,6 +130,11 @@ class Workload:
             return self.open + len(times)
 
         self._wait_while_shrinking(left)
+        still_open = {thread.name for thread in self._threads if thread.is_alive()}
+        for user in self.users:
+            if not user.task and (name := user.operation.name) in still_open:
+                why = "its submission was never acknowledged"
+                self._cluster.note("no service", detail=why, operation=name)
 
     def audit(self) -> None:
         """Reads every task that has ended at every peer."""
@@ -202,7 +207,7 @@ class Workload:
                 detail = traceback.format_exc(-3)
                 self._cluster.note("client crashed", detail=detail, operation=operation)
 
-        thread = threading.Thread(target=guarded, daemon=True)
+        thread = threading.Thread(target=guarded, name=operation, daemon=True)
         thread.start()
         return thread
 
