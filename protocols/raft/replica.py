@@ -3,10 +3,11 @@
 It follows the paper (Ongaro and Ousterhout 2014, extended version) and the thesis (Ongaro
 2014), and takes flow control and asynchronous writes from etcd-io/raft. It adds no safety
 rule. Membership changes use joint consensus, and a configuration takes effect as soon as
-it is in the log (paper 6). A learner is a follower that never campaigns.
+it is in the log (paper 6). A learner is a follower without an election timer.
 
     role            event                                      next role       source
     follower        election timeout, or `campaign`            pre-candidate   thesis 9.6
+    learner         a candidate with an older log asks it      pre-candidate   see below
     pre-candidate   a quorum would vote for it                 candidate       thesis 9.6
     candidate       a quorum has voted for it                  leader          paper 5.2
     (pre-)candidate election timeout                           pre-candidate   thesis 9.6
@@ -20,6 +21,10 @@ it is in the log (paper 6). A learner is a follower that never campaigns.
 The last row has two exceptions. A pre-vote and its grant name a term that has not begun.
 And a leader, or a follower that has heard from one within the election timeout, ignores
 requests for votes unless the leader asked for the election (thesis 4.2.3).
+
+A learner that is asked for its vote is a voter in the candidate's log. If its own log is
+more up to date, it may be the only replica that can win, so it campaigns. Like a replica
+that is being removed (thesis 4.2.2), it does not count itself, and hands over once it leads.
 
 Requests for votes, votes and responses to appends leave only when the state that they
 were made in is durable. Everything else leaves at once, so a leader replicates entries
@@ -542,6 +547,9 @@ class Replica:
             log.set_hard_state(HardState(self.term, sender))
             self._deadline_ns = now + self._timeout_ns
         self._answer_vote_request(sender, request, granted=granted)
+        is_learner = self.id in log.configuration.learners and not self._may_campaign()
+        if is_learner and not is_up_to_date and not self._in_lease(now):
+            self._become_pre_candidate(now)
 
     def _answer_vote_request(
         self, sender: ReplicaId, request: VoteRequest, *, granted: bool

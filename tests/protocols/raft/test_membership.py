@@ -58,7 +58,7 @@ def test_voters_change_by_a_joint_entry_and_a_final_one(old, new, learners):
     assert sorted([leader.id, *leader.followers]) == list(final.members)
 
 
-def test_a_learner_is_added_by_one_entry_and_never_campaigns():
+def test_a_learner_is_added_by_one_entry_and_has_no_election_timer():
     cluster = Cluster()
     cluster.add(D)
     cluster.elect(A).change_configuration([A, B, C], [D])
@@ -67,6 +67,25 @@ def test_a_learner_is_added_by_one_entry_and_never_campaigns():
     cluster.campaign(D)
     cluster[D].receive(cluster.now, A, TimeoutNow(2))
     assert (cluster[D].role, cluster[D].deadline(), cluster.flush(D)) == (Role.FOLLOWER, None, [])
+
+
+def test_a_learner_whose_log_blocks_every_voter_wins_and_hands_over():
+    cluster = Cluster("abc", "d")
+    cluster.elect(A)
+    cluster.isolate("a")
+    cluster[A].change_configuration(ids("abd"))
+    cluster.settle()
+    cluster.restart(A)
+    cluster.campaign(B)
+    cluster.settle(hold=(Append,))
+    cluster.deliver(B, D)
+    cluster.isolate("b")
+    # Now `c` needs the vote of `a`, and `a` needs that of `d`. Each has the older log.
+    cluster.run(10 * TIMEOUT)
+    assert cluster.leaders[4] == D
+    assert Role.LEADER in (cluster[A].role, cluster[C].role)
+    assert cluster[D].role is Role.FOLLOWER
+    assert cluster[D].configuration == configuration("abc", "d")
 
 
 def test_a_learner_that_has_not_heard_of_its_promotion_votes():
