@@ -5,6 +5,7 @@ from collections import Counter
 
 from msgspec import Struct
 
+from tests.exhaustive.recovery import RULE, Recovery
 from tests.exhaustive.search import Search
 from tests.exhaustive.space import Space
 from tests.exhaustive.traces import find_run, tell
@@ -26,7 +27,7 @@ class Report(Struct, kw_only=True):
         replica_states: the different states of one replica with its disk.
         replica_steps: the steps that were run on real replicas.
         broken: the property that does not hold, if any. The search stops at the first.
-        trace: the run that breaks it.
+        trace: the run that breaks it, or the disks from which no leader is elected.
         missed: the situations that were required and that no run was found to reach.
     """
 
@@ -49,7 +50,7 @@ class Report(Struct, kw_only=True):
             f"{self.replica_steps:,} steps, {self.cpu_seconds:.1f} s"
         ]
         if self.broken is not None:
-            lines += [f"This run breaks {self.broken}:", *self.trace]
+            lines += [f"This breaks {self.broken}:", *self.trace]
         lines += [f"No run was found in which {situation}." for situation in self.missed]
         return "\n".join(lines)
 
@@ -58,7 +59,7 @@ def check(bounds, *, only=None, on_progress=None):
     """Search within the bounds for a violation of any property, or of the one named `only`."""
     started = time.process_time()
     space = Space(bounds)
-    search = Search(space)
+    search, recovery = Search(space), Recovery(space)
     unreached = {situation: space.bit(situation) for situation in bounds.reaches}
     broken, trace, attempts = None, [], Counter()
     for visits, group in enumerate(search, 1):
@@ -70,6 +71,9 @@ def check(bounds, *, only=None, on_progress=None):
             attempts[broken] += 1
             if run is not None or attempts[broken] == GROUPS_TRIED:
                 break
+        if only in (None, RULE) and (deadlock := recovery.find_deadlock(group.disks)):
+            broken, trace = RULE, deadlock
+            break
         for situation, bit in list(unreached.items()):
             if group.history & bit and attempts[situation] < GROUPS_TRIED:
                 attempts[situation] += 1

@@ -70,3 +70,13 @@ def vote_for_any_log(patch):
 def ignore_the_previous_term(patch):
     """Take any entry at the right index for the one that the leader has there."""
     patch.setattr(Log, "holds", lambda self, index, term: index <= self.last_index)
+
+
+def never_campaign_as_a_learner(patch):
+    correct = Replica._become_pre_candidate
+
+    def become_pre_candidate(self, now):
+        if self._may_campaign():
+            correct(self, now)
+
+    patch.setattr(Replica, "_become_pre_candidate", become_pre_candidate)

@@ -4,7 +4,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from protocols.raft.events import SnapshotNeeded
-from protocols.raft.messages import InstallSnapshot, TimeoutNow, VoteResponse
+from protocols.raft.messages import InstallSnapshot, TimeoutNow, VoteRequest, VoteResponse
 from protocols.raft.replica import Replica, Role
 from protocols.raft.storage import Entry, HardState, Snapshot
 from tests.exhaustive.bounds import Act
@@ -77,7 +77,7 @@ class Store:
 def boot(bounds, replica_id, disk, has_rejoined=False):
     """Return a host that has just started from a disk."""
     rows = disk.log[: disk.applied]
-    applied = Snapshot(len(rows), rows[-1].term, _configurations(rows)[-1]) if rows else Snapshot()
+    applied = Snapshot(len(rows), rows[-1].term, configurations(rows)[-1]) if rows else Snapshot()
     store = Store(disk)
     replica = Replica(replica_id, store, disk.hard_state, applied, bounds.settings, NoChance(), NOW)
     image = freeze(replica, Act.COMPACT in bounds.extras)
@@ -92,7 +92,12 @@ def step(bounds, host, cause):
         return host, [Failed("no step raises", f"{host.id.decode()} raises {error!r}")]
 
 
-def _configurations(log):
+def is_vote(item):
+    """Whether this is a packet that asks for a vote or answers such a request."""
+    return isinstance(item, Packet) and isinstance(item.message, (VoteRequest, VoteResponse))
+
+
+def configurations(log):
     return [entry.configuration for entry in log if entry.configuration is not None]
 
 
@@ -163,7 +168,7 @@ class _Step:
             case Act.PROPOSE if sum(bool(entry.data) for entry in own) < limits.proposals:
                 replica.propose(replica.id)
             case Act.CHANGE if replica.configuration in bounds.configurations[:-1]:
-                if sum(not each.is_joint for each in _configurations(own)) < limits.changes:
+                if sum(not each.is_joint for each in configurations(own)) < limits.changes:
                     position = bounds.configurations.index(replica.configuration)
                     target = bounds.configurations[position + 1]
                     replica.change_configuration(target.voters, target.learners)
@@ -225,7 +230,7 @@ class _Step:
             by_leader = was_leader and term == before.latest.hard_state.term
             lengths = range(1, after.commit_index + 1)
             seen += [Committed(term, log[:length], by_leader) for length in lengths]
-            history = _configurations(log[: after.commit_index])
+            history = configurations(log[: after.commit_index])
             for name, _ in self.bounds.rejoins:
                 listed = [name.encode() in each.members for each in history]
                 if any(listed) and not listed[-1]:
@@ -244,7 +249,7 @@ class _Step:
         if log != old:
             lost = [entry for entry in old if entry not in log]
             yield Situation.OVERWRITTEN, lost
-            yield Situation.CHANGE_UNDONE, _configurations(lost)
+            yield Situation.CHANGE_UNDONE, configurations(lost)
         if after.disk.compacted > before.disk.compacted:
             yield Situation.SNAPSHOT_INSTALLED, cause.act is Act.SYNC
         if before.role is Role.LEADER:
@@ -254,7 +259,7 @@ class _Step:
                 yield Situation.PROPOSAL_COMMITTED, any(entry.data for entry in committed)
                 yield Situation.INHERITED_COMMIT, committed[0].term < replica.term
                 last = bounds.configurations[-1]
-                yield Situation.CHANGE_COMMITTED, last in _configurations(committed)
+                yield Situation.CHANGE_COMMITTED, last in configurations(committed)
                 yield Situation.LEADER_REMOVED, after.role is Role.FOLLOWER
         elif after.role is Role.LEADER:
             yield Situation.JOINT_ELECTION, replica.configuration.is_joint

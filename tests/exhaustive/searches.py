@@ -55,6 +55,19 @@ SHRINK = Bounds(
         Situation.DELETED,
     ),
 )
+STRANDED_LEARNER = Bounds(
+    name="stranded-learner",
+    configurations=(members("abc", learners="d"), members("abd")),
+    terms=(Term("a", changes=1), Term("b"), Term("ad")),
+    # Only `a` holds the promotion of `d`, and then `b` is elected without it.
+    opening=(
+        *elect("a", "abcd"),
+        Move("a", Act.CHANGE, "a"),
+        Move("a", Act.CRASH, "a"),
+        *elect("b", "abcd", votes_only=True),
+    ),
+    reaches=(Situation.OUTSIDER_ELECTED, Situation.JOINT_ELECTION, Situation.LEADER_REMOVED),
+)
 
 QUICK = (
     ONE_ELECTION,
@@ -84,19 +97,10 @@ QUICK = (
         extras=(Act.APPLY, Act.COMPACT, Act.FAIL_SNAPSHOT),
         reaches=(Situation.SNAPSHOT_INSTALLED, Situation.DEPOSED),
     ),
-    Bounds(
-        name="transfer",
-        configurations=(members("ab"),),
-        terms=(Term("a", proposals=1), Term("b")),
-        opening=elect("a", "ab"),
-        extras=(Act.HEARTBEAT, Act.APPLY, Act.UNREACHABLE, Act.TRANSFER),
-        writes=2,
-        settings=ANNOUNCING,
-        reaches=(Situation.TRANSFERRED, Situation.TWO_WRITES, Situation.PROPOSAL_COMMITTED),
-    ),
 )
 
 DEEP = (
+    STRANDED_LEARNER,
     Bounds(
         name="two-elections",
         configurations=THREE,
@@ -161,6 +165,16 @@ DEEP = (
         extras=(Act.APPLY, Act.COMPACT, Act.FAIL_SNAPSHOT),
         writes=2,
         reaches=(Situation.SNAPSHOT_INSTALLED, Situation.OVERWRITTEN, Situation.TWO_WRITES),
+    ),
+    Bounds(
+        name="transfer",
+        configurations=(members("ab"),),
+        terms=(Term("a", proposals=1), Term("b")),
+        opening=elect("a", "ab"),
+        extras=(Act.HEARTBEAT, Act.APPLY, Act.UNREACHABLE, Act.TRANSFER),
+        writes=2,
+        settings=ANNOUNCING,
+        reaches=(Situation.TRANSFERRED, Situation.TWO_WRITES, Situation.PROPOSAL_COMMITTED),
     ),
     Bounds(
         name="heartbeats",

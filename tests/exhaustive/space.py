@@ -11,12 +11,12 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from protocols.raft.messages import AppendAccepted, VoteRequest, VoteResponse
+from protocols.raft.messages import AppendAccepted, VoteResponse
 from protocols.raft.replica import Role
 from protocols.raft.storage import Entry, HardState
 from tests.exhaustive.bounds import Act
 from tests.exhaustive.facts import Committed, Failed, Held, Led, find_clash
-from tests.exhaustive.host import Action, Disk, Packet, boot, step
+from tests.exhaustive.host import Action, Disk, Packet, boot, is_vote, step
 
 ALWAYS = (Act.TIME_OUT, Act.SYNC, Act.CRASH, Act.PROPOSE, Act.CHANGE, Act.REPORT_SNAPSHOT)
 
@@ -192,10 +192,9 @@ class Space:
             if self.hosts[hosts[peer]].writes:
                 queue.appendleft(Action(cause.receiver, Act.SYNC))
             for item in map(self.item, each_bit(produced)):
-                if isinstance(item, Packet) and item.receiver in among:
-                    is_vote = isinstance(item.message, (VoteRequest, VoteResponse))
-                    if is_vote or not move.votes_only:
-                        queue.append(item)
+                is_wanted = is_vote(item) if move.votes_only else isinstance(item, Packet)
+                if is_wanted and item.receiver in among:
+                    queue.append(item)
         return tuple(hosts), history
 
 

@@ -4,13 +4,20 @@ from itertools import islice
 import pytest
 from msgspec.structs import replace
 
-from tests.exhaustive import faults
+from tests.exhaustive import faults, recovery
 from tests.exhaustive.__main__ import main
 from tests.exhaustive.bounds import Term
 from tests.exhaustive.check import NO_RUN, check
 from tests.exhaustive.facts import Situation
 from tests.exhaustive.search import Search
-from tests.exhaustive.searches import FAILOVER, FIGURE_8, ONE_ELECTION, QUICK, SHRINK
+from tests.exhaustive.searches import (
+    FAILOVER,
+    FIGURE_8,
+    ONE_ELECTION,
+    QUICK,
+    SHRINK,
+    STRANDED_LEARNER,
+)
 from tests.exhaustive.space import Space
 from tests.exhaustive.traces import single_states
 
@@ -48,6 +55,13 @@ def test_a_classic_fault_is_found_with_a_real_run(fault, bounds, rule, monkeypat
     report = check(replace(bounds, reaches=()), only=rule)
     assert report.broken == rule
     assert NO_RUN not in report.trace
+
+
+def test_a_quorum_that_cannot_elect_a_leader_is_found(monkeypatch):
+    faults.never_campaign_as_a_learner(monkeypatch)
+    report = check(replace(STRANDED_LEARNER, reaches=()))
+    assert report.broken == recovery.RULE
+    assert [line[0] for line in report.trace[:-1]] == ["a", "c", "d"]
 
 
 def test_a_search_that_misses_a_required_situation_fails():
