@@ -117,13 +117,18 @@ class Replacement:
         )
         # A learner that is not wanted any more may hold the only second copy, or be wanted again.
         others = [each for each in configuration.learners if each not in newcomers]
-        kept = [] if has_successors else [each for each in others if self._may_hold(peer_of(each))]
+        kept = [] if has_successors else others
+        if len(wanted) == 1:
+            kept = [each for each in kept if self._may_hold(peer_of(each))]
         learners = [*newcomers, *offered, *kept][: REPLICAS_LIMIT - len(configuration.voters)]
         if set(learners) != set(configuration.learners):
             self._raft.change_configuration(configuration.voters, set(learners))
         elif all(peer in held for peer in voting):
             voters = sorted(held[peer] for peer in voting)
             is_ready = all(self.is_caught_up(each, now) for each in voters if each in newcomers)
+            if len(voters) == 1 < len(wanted):
+                # The voters that leave must not take the only other copies with them.
+                is_ready = has_successors
             is_change = voters != list(configuration.voters)
             if is_change and is_ready and self._has_majority(voters, now):
                 standby = [each for each in (*needed, *kept) if each not in voters]

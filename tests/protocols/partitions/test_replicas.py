@@ -438,3 +438,21 @@ def test_an_installed_snapshot_is_a_state_that_the_partition_has_had():
     cluster.submit("b", Recover(0))
     cluster.until(lambda: cluster["b"].leads)
     assert cluster["b"].rows() == rows | changes
+
+
+@pytest.mark.parametrize(("founders", "other"), [("ab", "d"), ("abc", "b")])
+def test_an_evacuation_waits_until_a_second_disk_has_the_rows(founders, other):
+    cluster = Cluster(founders)
+    rows, leaving = cluster.fill(3), founders[-1]
+    cluster.drops = lambda _, __, message: isinstance(message, SnapshotChunk)
+    if other in founders:
+        cluster.kill(other)
+        cluster[other].store.restore(StoreImage())
+    cluster.start(other)
+    cluster.submit("a", Evacuate(id_of(leaving)))
+    cluster.run(10)
+    assert cluster[leaving].rows() == rows
+    assert not cluster["a"].saw(Evacuated)
+    cluster.heal()
+    cluster.until(lambda: cluster["a"].saw(Evacuated))
+    assert cluster[other].rows() == rows
