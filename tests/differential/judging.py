@@ -16,11 +16,14 @@ def judge(run, reference, conditions):
     assert reference.ending[0] in ("done", "failed", "dead")
     assert len(reference.ending) <= 3, "an error that the program did not ask for"
     is_cancelled = run.is_cancelled and run.ending[0] == "cancelled"
-    assert is_cancelled or run.ending == reference.ending
+    # The mesh cannot tell two kills under one task from a task that kills its peers, and says so.
+    is_poisoned = conditions.kills >= 2 and run.ending[:2] == ("dead", "PoisonTask")
+    is_stopped = is_cancelled or is_poisoned
+    assert is_stopped or run.ending == reference.ending
     if run.refusal:
         assert any(map(_may_undo, operations_of(run.program))), run.refusal
     _replays_show_the_same(run)
-    _effects_agree(run, reference, is_cancelled)
+    _effects_agree(run, reference, is_stopped)
     _repeats_are_allowed(run, conditions)
     _undo_steps_are_in_order(run)
     _undo_steps_are_in_order(reference)
@@ -53,7 +56,7 @@ def _has_lost(address, choices):
     )
 
 
-def _effects_agree(run, reference, is_cancelled):
+def _effects_agree(run, reference, is_stopped):
     def certain(outside):
         return {
             (effect.address, effect.argument)
@@ -61,9 +64,9 @@ def _effects_agree(run, reference, is_cancelled):
             if effect.kind != "undo" and not _has_lost(effect.address, run.choices)
         }
 
-    if not (is_cancelled and run.redrives):  # Its choices may be those from before the redrive.
+    if not (is_stopped and run.redrives):  # Its choices may be those from before the redrive.
         assert certain(run) <= certain(reference)
-    if not is_cancelled:
+    if not is_stopped:
         assert {address for address, _ in certain(reference) - certain(run)} <= run.unknown
     for one, other in combinations(run.effects, 2):
         assert one.address != other.address or one.argument == other.argument
