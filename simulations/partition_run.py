@@ -19,7 +19,11 @@ from protocols.partitions.placement import Site
 from protocols.signals import host_of
 from simulations.checkers.blame import NobodyHonestIsBlamed
 from simulations.checkers.nothing_left import CoresHoldTheirInvariants
-from simulations.checkers.partition_replicas import MembershipChanges, find_fault
+from simulations.checkers.partition_replicas import (
+    MembershipChanges,
+    StoredRowsAreWhole,
+    find_fault,
+)
 from simulations.clients.partitions import PartitionClients
 from simulations.keyrings import keyrings_of
 from simulations.models.partition_history import History
@@ -63,6 +67,7 @@ class PartitionRun:
             checkers=(
                 NobodyHonestIsBlamed(),
                 CoresHoldTheirInvariants(),
+                StoredRowsAreWhole(history),
                 self.clients,
                 self._changes,
                 self.operator,

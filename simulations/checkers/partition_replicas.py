@@ -1,4 +1,4 @@
-"""Where the replicas of the partitions are, and what they hold, once faults have ended.
+"""Where the replicas of the partitions are, and what their disks hold.
 
 Invariants:
     replicas-are-placed: each partition comes to rest with its full number of voters, on as many
@@ -6,21 +6,28 @@ Invariants:
     replicas-are-equal: all replicas come to hold exactly the rows of the last confirmed commit.
     stores-hold-no-leftovers: no store keeps a removed or retired replica, an unused space, or log
         entries that its replica does not count.
+    stored-rows-are-whole: at any time, a replica's stored rows are those that one commit has left.
     restarts-move-no-replica: peers that only stop and start again change no membership.
 """
 
+from functools import partial
+
 import msgspec
 
+from protocols.machine import MILLISECOND_NS
 from protocols.partitions.events import ReplicaRetired, RouteChanged
 from protocols.partitions.layout import PEER_SPACE
 from protocols.partitions.messages import SnapshotChunk
 from protocols.partitions.routes import Route, peer_of
 from protocols.raft.configuration import Configuration
-from simulations.models.partition_history import History
+from simulations.models.partition_history import HEAD_KEY, History
 from simulations.observations import PeerStarted, Sent
 from simulations.peer import SimulatedPeer
 from simulations.replica_disks import PartitionOnDisks, image_of, replicas_in
 from simulations.world import Violation, World
+
+INSTALLED_NS = (5 * MILLISECOND_NS, 150 * MILLISECOND_NS)
+"""A disk is looked at this long after the last chunk of a snapshot was sent to it."""
 
 
 def find_fault(
@@ -81,6 +88,36 @@ def _zone_of(peer: SimulatedPeer) -> str:
 
 def _host_of(peer: SimulatedPeer) -> str:
     return peer.machine
+
+
+class StoredRowsAreWhole:
+    """Looks at a disk after snapshots and restarts, before later commits overwrite any damage."""
+
+    hears = (SnapshotChunk, PeerStarted)
+
+    def __init__(self, history: History) -> None:
+        self._history = history
+
+    def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
+        """Look at the disk of a peer that starts, or that is about to install a snapshot."""
+        match event:
+            case PeerStarted():
+                self._look(peer)
+            case Sent(to, SnapshotChunk() as chunk) if chunk.snapshot is not None:
+                for delay_ns in INSTALLED_NS:
+                    world.after(delay_ns, partial(self._look, world.by_id[to]))
+
+    def finish(self, world: World) -> None:
+        """Do nothing, because `find_fault` compares the rows at the end."""
+
+    def _look(self, peer: SimulatedPeer) -> None:
+        for replica in replicas_in(image_of(peer)):
+            named = self._history.named_in(replica.rows.get(HEAD_KEY, b""))
+            if replica.rows != (named[0].rows if named else {}):
+                raise Violation(
+                    f"stored-rows-are-whole: {peer.name} has rows of partition "
+                    f"{replica.record.partition} that no commit has left"
+                )
 
 
 class MembershipChanges:

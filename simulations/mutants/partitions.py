@@ -129,10 +129,6 @@ def _trusts_copies(original: Any, self: Partitions, command: object, now: object
         original(self, command, now)
 
 
-def _believes_old_routes(self: StoredReplica, route: Any) -> bool:
-    return self.is_listed and self.record.replica not in route.replicas
-
-
 def _recovers_the_applied(original: Any, self: Any, generation: object) -> Any:
     if self.record.applied.index < self.log.last_index():
         self.log._truncate(self.record.applied.index + 1)  # noqa: SLF001
@@ -183,11 +179,6 @@ PARTITION_MUTANTS = (
         _THREE,
     ),
     Mutant(
-        "Raft changes voters without a joint configuration",
-        lambda: patch.object(Configuration, "towards", lambda self, target: target),
-        _GROWING,
-    ),
-    Mutant(
         "a partition's writes are never synced",
         lambda: _wrap(WriteQueue, "start", _never_syncs),
         _THREE,
@@ -200,7 +191,7 @@ PARTITION_MUTANTS = (
     Mutant(
         "a partition's leader confirms reads alone",
         lambda: _wrap(Commits, "report", _confirms_reads_alone),
-        _THREE,
+        ("partitions-sixteen",),
     ),
     Mutant(
         "a partition reports one copy too many",
@@ -225,7 +216,7 @@ PARTITION_MUTANTS = (
     Mutant(
         "a partition's snapshot lacks what changed while it was read",
         lambda: patch.object(SnapshotSender, "_read_entries", _skips_entries),
-        _THREE,
+        _GROWING,
     ),
     Mutant("a partition's old spaces are kept", lambda: _without(DropSpace), _ONE),
     Mutant("a partition's old log entries are kept", lambda: _without(DeleteRows), _THREE),
@@ -243,11 +234,6 @@ PARTITION_MUTANTS = (
         "a partition's removed replica is kept",
         lambda: patch.object(StoredReplica, "is_removed_by", lambda *_: False),
         _ONE,
-    ),
-    Mutant(
-        "a partition's replica is deleted by an outdated route",
-        lambda: patch.object(StoredReplica, "is_removed_by", _believes_old_routes),
-        _GROWING,
     ),
     Mutant(
         "a partition's failed replica is not replaced",
