@@ -30,6 +30,7 @@ from protocols.tasks.records import (
     TasksRedrivenRecorded,
 )
 from protocols.tasks.steps import MAIL, Steps, call_of, ended_call, steps_of
+from protocols.tasks.stopping import UNCLAIMED
 from protocols.tasks.submission import replace
 from protocols.tasks.task import (
     ACCEPTED,
@@ -105,6 +106,8 @@ class Recovery:
             case StepsRecorded():
                 task = self._undecided(record.task)
                 if task is not None:
+                    if _is_unclaimed(task, record):
+                        self._unname(task)
                     self._put_steps(task, record)
             case AccountsRecorded():
                 for task_id, account in record.accounts:
@@ -480,3 +483,14 @@ def own(step: KeptStep) -> KeptStep:
         return step
     value, body = msgspec.Raw(step.value).copy(), msgspec.Raw(step.body).copy()
     return msgspec.structs.replace(step, value=value, body=body)
+
+
+def _is_unclaimed(task: Task, record: StepsRecorded) -> bool:
+    """Whether a workflow starts its undo steps here because its parent did not call it again.
+
+    The parent's step was dropped at that moment, and no other record says so.
+    """
+    ending = None if record.status is None else record.status.ending
+    if ending is None or task.ending is not None:
+        return False
+    return ending.is_unasked and ending.error_message == UNCLAIMED

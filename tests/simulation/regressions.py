@@ -165,6 +165,7 @@ SEEDS: tuple[tuple[str, int], ...] = (
     # A child that a late result of its parent stops has an undo step that fails.
     ("unclaimed", 1004),
     # A child is stopped for an attempt, or for an end of its parent, that nobody was told of.
+    # In 1011 the leader also restores its tasks while an unclaimed child runs its undo steps.
     ("unclaimed", 1011),
     ("nested-crashes", 1003),
     # A peer is still paused long after all other faults have ended.

@@ -7,6 +7,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, consequences, events
 from protocols.tasks.messages import (
     BEGIN,
+    UNDO,
     FollowTasks,
     Outcome,
     Results,
@@ -161,6 +162,21 @@ def test_children_that_the_next_attempt_does_not_ask_for_are_stopped(is_restarte
     states = [made["a"].view(step.task).state for step in mine.steps]
     assert states == ["running", "running"]
     assert handler.keep(call("2", 2)).steps[0].task != child_of(answer, 1)
+
+
+def test_an_unclaimed_child_that_runs_its_undo_steps_is_not_joined_after_a_restart() -> None:
+    made, handler = begin(skill("plain"), workflow())
+    child = child_of(handler.keep(call("1", name="flow")))
+    made.run(20 * MILLISECOND_NS)
+    Handler(made, made["a"], child).keep(Step(UNDO, BEGIN, UNDO, raw(None)))
+    handler.end("cancelled")
+    handler.again()
+    made.run(33 * SECOND_NS)
+    assert made["a"].view(child).state == "running", "its undo steps have not ended"
+    made.crash("a")
+    made.start("a")
+    made.run(SECOND_NS)
+    assert child_of(handler.keep(call("1", name="flow"))) != child
 
 
 def test_of_a_workflow_only_fresh_children_are_stopped_for_not_being_asked_for() -> None:
