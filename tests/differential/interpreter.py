@@ -344,6 +344,8 @@ class Interpreter:
                 try:
                     decision = (await ctx.decide(judge, {"digest": digest})).outcome
                 except Refused as refused:
+                    if refused.kind == "Superseded":
+                        raise  # That is the end of this attempt, and no outcome of the decision.
                     decision = refused.kind
                 return self.choose(address, decision)
 

@@ -17,7 +17,15 @@ from tests.differential.outside import Outside
 PATIENCE_S = 900
 REPLICAS_S = 3
 """A younger mesh keeps a task on one disk, and runs it anew if that peer dies."""
-PASSING = ("Unreachable", "UnknownTask", "UnknownQuestion", "Ended", "QuestionEnded", "Busy")
+PASSING = (
+    "Unreachable",
+    "UnknownTask",
+    "UnknownQuestion",
+    "Ended",
+    "QuestionEnded",
+    "AnsweredAlready",
+    "Busy",
+)
 """Refusals that people meet while a peer is away, or when they come too late."""
 
 
@@ -149,13 +157,16 @@ class Driver:
         run = self.runs[number]
         if number in self.cancels and len(run.shown) >= self.cancels[number]:
             run.is_cancelled = True
-            if self.mesh.client.cancel(self.handles[number].id):
-                del self.cancels[number]
+            with suppress(TimeoutError):  # Its peer is paused, so it is asked again later.
+                if self.mesh.client.cancel(self.handles[number].id):
+                    del self.cancels[number]
 
     def ended(self, number):
         run, handle = self.runs[number], self.handles[number]
         try:
             run.ending = ("done", handle.result())
+        except Refused as refused:
+            raise AssertionError(f"the handle of an acknowledged run says: {refused}") from None
         except TaskFailed as failure:
             run.ending = (failure.state, *described(failure)[1:])
             if not (FAILURE.search(str(failure)) or "Unanswered" in str(failure)):
