@@ -324,7 +324,7 @@ def outcome_lines(outcome: "Outcome", file: Path | None) -> list[str]:
     )
     if failure is None:
         lines = [f"{head}: every invariant held", spent]
-        if report is not None:
+        if report is not None and report.tasks:
             states = ", ".join(f"{count} {state}" for state, count in report.states.items())
             lines.append(f"  {report.tasks} tasks: {states}")
         lines.append(f"  digest {outcome.digest}")
