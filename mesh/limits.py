@@ -26,6 +26,12 @@ LATEST_MS = 4_102_444_800_000
 """The year 2100: the latest time for which a task may wait."""
 BUDGETS_PREFIX, SCHEDULES_PREFIX = "mesh/budgets/", "mesh/schedules/"
 """Where the strong board has what principals have spent, and the names of schedules."""
+DRAWN_MARK = "/~p~"
+"""Marks an idempotency key that a client drew itself: such a key ends with this and a hint.
+
+The hint is 3 or 5 characters of a-z and 2-7 that a peer gave to the client. The task's id
+ends with it, and so it chooses the task's partition.
+"""
 VALUE_LIMIT = 8 * 1024 * 1024
 """Bytes of one task's encoded input or result."""
 DEPTH_LIMIT = 128
