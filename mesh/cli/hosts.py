@@ -12,9 +12,9 @@ import typer
 
 from mesh.cli.inputs import STDIN, text_from_stdin
 from mesh.cli.local_peers import ask_peer, open_folder, some_peer
-from mesh.cli.options import DirOption, JsonOption, RoleOption
+from mesh.cli.options import DirOption, JsonOption, PartitionsOption, ReplicasOption, RoleOption
 from mesh.cli.output import FAILED, NO_PEER, dir_words, fail, print_json, say
-from mesh.cli.settings import checked_secrets, checked_target
+from mesh.cli.settings import checked_secrets, checked_target, founding_settings
 
 NameOption = Annotated[
     str | None,
@@ -36,6 +36,8 @@ def init(
         list[str] | None,
         typer.Option("--agents", metavar="FILE", help="An agent file of this peer; may repeat."),
     ] = None,
+    partitions: PartitionsOption = None,
+    replicas: ReplicasOption = None,
     at: NewDirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -43,15 +45,18 @@ def init(
     from mesh.runtime.process.launcher import PROBE, discard, place_agents
     from mesh.storage.authority import create_mesh, enrol
     from mesh.storage.electorate import found_electorate
+    from mesh.storage.founding import found_partitions
     from protocols.errors import ConfigurationError
 
     path, peer = _new_folder(at), _host_name() if name is None else name
+    founding = founding_settings(partitions, replicas)
     was_there = path.exists()
     placed = place_agents(agents or [], [peer])[peer]
-    folder = create_mesh(path, mesh_name or path.absolute().parent.name)
+    folder = create_mesh(path, mesh_name or path.absolute().parent.name, founding)
     try:
         enrol(folder, peer, agents=placed or [PROBE])
         found_electorate(folder)
+        found_partitions(folder)
     except ConfigurationError:
         if not was_there:
             discard(path)

@@ -18,8 +18,10 @@ from mesh.cli.options import (
     MemoryOption,
     MetricsOption,
     NotifyOption,
+    PartitionsOption,
     PythonOption,
     RecordingOption,
+    ReplicasOption,
     SecretsOption,
 )
 from mesh.cli.output import (
@@ -32,7 +34,7 @@ from mesh.cli.output import (
     print_table,
     say,
 )
-from mesh.cli.settings import peer_settings, settle
+from mesh.cli.settings import founding_settings, peer_settings, settle
 from mesh.cli.suspects import show_suspects
 from mesh.telemetry.shards import AWAY, kept, learn_shards
 
@@ -64,6 +66,8 @@ def up(
     secrets: SecretsOption = None,
     notify: NotifyOption = None,
     metrics: MetricsOption = None,
+    partitions: PartitionsOption = None,
+    replicas: ReplicasOption = None,
     detach: Annotated[
         bool, typer.Option("--detach", help="Return when all is up; else stay, and stop on Ctrl-C.")
     ] = False,
@@ -76,10 +80,13 @@ def up(
 
     begin = time.monotonic()
     workers = peer_settings(memory, blobs, python, secrets, notify)
+    founding = founding_settings(partitions, replicas)
     path = at or Path(os.environ.get("MESH_DIR") or ".mesh")
     # It imports while keys are made, and ends with this process at the latest.
     prefork = launcher.Prefork()
-    folder = launcher.prepare(path, count, agents or [], recording_mb=recording)
+    folder = launcher.prepare(path, count, agents or [], recording_mb=recording, founding=founding)
+    if (partitions or replicas) and not folder.founding.exists():
+        say("--partitions and --replicas have no effect: they were fixed when the mesh was founded")
     settle(folder, workers, labels or [])
     runs = launcher.running(folder)
     missing = _missing(folder, runs)

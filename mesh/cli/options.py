@@ -73,6 +73,20 @@ RecordingOption = Annotated[
         help="How much disk each peer's flight recording may take; 0 records nothing.",
     ),
 ]
+PartitionsOption = Annotated[
+    int | None,
+    typer.Option(
+        "--partitions", metavar="N", help="How many partitions a new mesh has: 1 to 256; else 16."
+    ),
+]
+ReplicasOption = Annotated[
+    int | None,
+    typer.Option(
+        "--replicas",
+        metavar="N",
+        help="How many replicas each partition of a new mesh has: 3 or 5.",
+    ),
+]
 MemoryOption = Annotated[
     str | None,
     typer.Option(

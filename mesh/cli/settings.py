@@ -3,9 +3,12 @@
 import os
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from mesh.cli.output import USAGE, fail
+
+if TYPE_CHECKING:
+    from mesh.storage.founding import FoundingSettings
 
 
 def peer_settings(
@@ -23,6 +26,18 @@ def peer_settings(
         "secrets": secrets and checked_secrets(secrets),
         "notify": notify and checked_target(notify),
     }
+
+
+def founding_settings(partitions: int | None, replicas: int | None) -> "FoundingSettings":
+    """Return the settings for a new mesh's partitions, or end the command if they are invalid."""
+    from mesh.storage.founding import FoundingSettings
+    from protocols.errors import ConfigurationError
+
+    given = {"partitions": partitions, "replicas": replicas}
+    try:
+        return FoundingSettings(**{name: n for name, n in given.items() if n is not None})
+    except ConfigurationError as error:
+        fail(str(error), USAGE)
 
 
 def _amount(memory: str | None) -> int | None:

@@ -105,8 +105,6 @@ class Leaderships:
 
     async def hand_over(self) -> None:
         """Ask other voters to take over, and wait briefly until they have."""
-        if self._partitions is None:
-            return
         self._driver.submit(TransferLeaderships())
         self._driver.flush()
         with trio.move_on_after(HAND_OVER_S):
@@ -115,7 +113,6 @@ class Leaderships:
                 await self._has_ended.wait()
 
     def _leads_other_voters(self) -> bool:
-        assert self._partitions is not None
         led = [each.partition for each in self._partitions.status() if each.role == "leader"]
         routes = [self._partitions.route(partition) for partition in led]
         return any(route is not None and len(route.voters) > 1 for route in routes)

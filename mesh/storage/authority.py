@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from mesh.storage.files import make_private_folder, write_atomically
 from mesh.storage.folder import PEERS, MeshFolder
+from mesh.storage.founding import DEFAULT_FOUNDING, FoundingSettings, plan_founding
 from mesh.storage.keys import (
     PeerKeys,
     create_key,
@@ -69,8 +70,10 @@ class NotAdmitted(ConfigurationError):
         self.remedy = remedy
 
 
-def create_mesh(path: Path, name: str) -> MeshFolder:
+def create_mesh(path: Path, name: str, founding: FoundingSettings = DEFAULT_FOUNDING) -> MeshFolder:
     """Founds a mesh in a folder: root key, issuer and its credential, `mesh.json`.
+
+    Its partitions are founded later, by `found_partitions`, when their founders are known.
 
     Raises:
         ConfigurationError: a mesh is there already, or the folder cannot be used.
@@ -103,6 +106,7 @@ def create_mesh(path: Path, name: str) -> MeshFolder:
             )
             signed = issue(Ed25519Keyring(root_seed, root), credential)
             write_atomically(folder.issuer_credential, encode(signed))
+            plan_founding(folder, founding)
     return MeshFolder.create(folder.path, text_id(root), name, now_s)
 
 

@@ -67,6 +67,17 @@ def create_atomically(path: Path, data: bytes) -> None:
         sync_folder(path.parent)
 
 
+def remove_durably(path: Path) -> None:
+    """Delete a file, so that a power cut does not bring it back.
+
+    Raises:
+        ConfigurationError: The folder cannot be written to.
+    """
+    with refusing_unwritable(path):
+        path.unlink()
+        sync_folder(path.parent)
+
+
 @contextlib.contextmanager
 def refusing_unwritable(path: Path) -> Iterator[None]:
     """Turns the system's refusals into a `ConfigurationError`; an existing file's aside."""

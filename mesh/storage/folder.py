@@ -8,6 +8,7 @@
     root.key             the operator's; may be kept elsewhere
     roots                how the present root became one, where the first has a successor
     issuer.key           signs the peers' credentials, with issuer.credential by the root
+    founding             until the partitions are founded: their number, and that of replicas
     lock                 held while mesh.json changes
     peers/<name>/        peer.key credential journal.db lock pid peer.log events.jsonl recording/
                          blobs/ revoked partitions.db
@@ -69,7 +70,7 @@ class PeerFolder:
         self.credential = path / "credential"
         self.journal = path / "journal.db"
         self.store = path / "partitions.db"
-        """The replicas of partitions. A peer without this file holds none."""
+        """The peer's replicas of partitions."""
         self.set_aside = path / "set-aside"
         """What the journal held and nobody could take back."""
         self.lock = path / LOCK_FILE
@@ -101,6 +102,7 @@ class MeshFolder:
         self.root_key = self.path / "root.key"
         self.root_public = self.path / "root.pub"
         self.electorate = self.path / "electorate"
+        self.founding = self.path / "founding"
         self.roots = self.path / "roots"
         self.issuer_key = self.path / "issuer.key"
         self.issuer_credential = self.path / "issuer.credential"

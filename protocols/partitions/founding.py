@@ -29,6 +29,14 @@ from protocols.raft.storage import HardState, Snapshot
 from protocols.wire import encode
 
 
+def check_numbers(partitions: int, replication: int) -> None:
+    """Raise `ConfigurationError` unless a mesh can be founded with these numbers."""
+    if not 1 <= partitions <= PARTITIONS_LIMIT:
+        raise ConfigurationError(f"a mesh has 1 to {PARTITIONS_LIMIT} partitions, not {partitions}")
+    if replication not in REPLICATION_FACTORS:
+        raise ConfigurationError(f"a partition has 3 or 5 replicas, not {replication}")
+
+
 def found(
     me: bytes,
     founders: Sequence[Site],
@@ -44,10 +52,7 @@ def found(
         ConfigurationError: A number is out of range, or the founders are not distinct peers that
             include this one.
     """
-    if not 1 <= partitions <= PARTITIONS_LIMIT:
-        raise ConfigurationError(f"a mesh has 1 to {PARTITIONS_LIMIT} partitions, not {partitions}")
-    if replication not in REPLICATION_FACTORS:
-        raise ConfigurationError(f"a partition has 3 or 5 replicas, not {replication}")
+    check_numbers(partitions, replication)
     peers = sorted(site.peer for site in founders)
     if me not in peers or len(set(peers)) < len(peers):
         raise ConfigurationError("the founders must be distinct peers, and include this one")

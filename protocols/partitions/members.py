@@ -3,7 +3,7 @@
 Nothing here decides who leads or what is committed. It only guides where replicas are placed.
 """
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 
 import msgspec
 
@@ -13,6 +13,12 @@ from protocols.signals import MemberUp, host_of
 
 ZONE_LABEL = "zone="
 EVACUATIONS_LIMIT = 256
+
+
+def site_at(peer: bytes, door: str, labels: Iterable[str]) -> Site:
+    """Return where a peer runs, according to its address and its labels."""
+    zones = [label for label in labels if label.startswith(ZONE_LABEL)]
+    return Site(peer, host_of(door), min(zones, default="")[len(ZONE_LABEL) :])
 
 
 class Member(msgspec.Struct):
@@ -39,8 +45,7 @@ class Members:
 
     def note_up(self, member: MemberUp, now: Instant) -> bool:
         """Note that a peer is up. Return whether it has restarted without being seen down."""
-        zones = [label for label in member.labels if label.startswith(ZONE_LABEL)]
-        site = Site(member.peer, host_of(member.door), min(zones, default="")[len(ZONE_LABEL) :])
+        site = site_at(member.peer, member.door, member.labels)
         known = self.up.get(member.peer)
         if known is not None and known.boot == member.boot:
             known.site = site

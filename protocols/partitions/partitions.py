@@ -71,6 +71,11 @@ class Partitions:
         """How many partitions the mesh has, or 0 if this peer has not heard of them yet."""
         return 0 if self._replicas is None else self._replicas.founding.partitions
 
+    @property
+    def replication(self) -> int:
+        """How many voters a partition has if there are enough peers, or 0 if that is unknown."""
+        return 0 if self._replicas is None else self._replicas.founding.replication
+
     def route(self, partition: int) -> Route | None:
         """Return the latest route of a partition that this peer has heard."""
         return self._routes.get(partition)

@@ -15,6 +15,8 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
         lag: At a leader, by how many committed entries each follower is behind.
         last_term: With `generation` and `last_index`, this says which replica a partition should
             be recovered from: the complete one for which they are highest.
+        voters: The voters of its latest configuration.
+        leader: The replica that it follows or is, or None if it knows of no leader.
     """
 
     partition: int
@@ -29,6 +31,13 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
     is_complete: bool
     last_term: int
     last_index: int
+    voters: tuple[bytes, ...] = ()
+    leader: bytes | None = None
+
+    @property
+    def progress(self) -> tuple[Generation, int, int]:
+        """How up to date its log is. A higher value is better."""
+        return self.generation, self.last_term, self.last_index
 
 
 def status_of(stored: StoredReplica, raft: Replica | None) -> ReplicaStatus:
@@ -60,4 +69,12 @@ def status_of(stored: StoredReplica, raft: Replica | None) -> ReplicaStatus:
         stored.is_complete,
         last_term,
         last_index,
+        _voters_of(stored, raft),
+        None if raft is None else raft.leader,
     )
+
+
+def _voters_of(stored: StoredReplica, raft: Replica | None) -> tuple[bytes, ...]:
+    if raft is not None:
+        return raft.configuration.voters
+    return stored.record.applied.configuration.voters

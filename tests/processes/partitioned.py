@@ -11,11 +11,7 @@ from typing import Any
 
 from mesh.local.ask import NoAnswer, QuestionRefused, ask
 from mesh.runtime.process import launcher
-from mesh.storage.authority import load_peer
-from mesh.storage.store.writer import StoreWriter
-from protocols.identity import peer_of_text
-from protocols.partitions.founding import found
-from protocols.partitions.placement import Site
+from mesh.storage.founding import FoundingSettings
 from tests.processes.rig import PATIENCE_S, POLL_S, ROOT, RUNNING, LocalMesh, until
 
 ANSWER_S = 5.0
@@ -32,17 +28,11 @@ class PartitionedMesh(LocalMesh):
     program = "tests.processes.partition_peers"
 
     def found(self, peers: int, partitions: int) -> None:
-        self.create(peers)
+        launcher.prepare(self.path, peers, [], founding=FoundingSettings(partitions))
         self.partitions = range(partitions)
         self.paused: set[str] = set()
         self._voters = min(3, peers if peers % 2 else peers - 1)
         self._leaders: dict[int, str] = {}
-        ids = {entry.name: peer_of_text(entry.id) for entry in self.folder.peers()}
-        founders = [Site(peer, launcher.LOOPBACK) for peer in ids.values()]
-        for name, peer in ids.items():
-            root = load_peer(self.folder, name).root
-            with contextlib.closing(StoreWriter(self.store(name), root, peer)) as store:
-                store.apply(found(peer, founders, partitions))
 
     def store(self, name: str) -> Path:
         return self.folder.peer_folder(name).store

@@ -1,4 +1,4 @@
-"""Waiting until the peers of a mesh folder see each other, and what they say of themselves."""
+"""Waiting until the peers of a mesh folder see each other and their partitions are ready."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -9,8 +9,10 @@ import msgspec
 
 from mesh.local.ask import NoAnswer, QuestionRefused, ask
 from mesh.local.discovery import PeerEntry
-from mesh.runtime.process.launcher import POLL_S, running
+from mesh.runtime.process.launcher import ANSWER_S, POLL_S, running
+from mesh.runtime.process.readiness import awaited_of_partitions
 from mesh.runtime.process_table import is_paused
+from mesh.runtime.replication import ask_replication
 from mesh.storage.folder import MeshFolder
 from protocols.errors import ConfigurationError
 from protocols.quorum import tolerated
@@ -37,6 +39,8 @@ def wait_converged(
     expected: Sequence[str] = (),
 ) -> Convergence:
     """Waits until every running peer sees all of them alive, with all their skills.
+
+    It also waits until the partitions of which they hold a majority have leaders and replicas.
 
     Paused peers can see nothing, and those that left are seen by nobody: neither are
     waited for. `expected` names peers that were started just now: one of them that does
@@ -93,7 +97,21 @@ def _look(
                 asked.insert(0, asked.pop(index))
                 return status, waiting_for
     statuses = _statuses(entries)
-    return statuses, _not_yet(statuses, started, len(started))
+    return statuses, _not_yet(statuses, started, len(started)) or _partitions(entries, statuses)
+
+
+def _partitions(entries: Sequence[PeerEntry], statuses: dict[str, Status]) -> str:
+    """Say what the partitions still lack. Peers that drain are not expected to hold replicas."""
+    peers = []
+    for entry in entries:
+        if entry.name in statuses and statuses[entry.name]["state"] == "alive":
+            try:
+                peers.append(ask_replication(Path(entry.socket), ANSWER_S))
+            except NoAnswer:
+                return f"{entry.name} to answer"
+            except QuestionRefused:
+                continue  # It is of an older release.
+    return awaited_of_partitions(peers)
 
 
 def log_tail(folder: MeshFolder, name: str) -> str:

@@ -25,6 +25,7 @@ from mesh.storage.authority import create_mesh, enrol
 from mesh.storage.electorate import found_electorate
 from mesh.storage.files import make_private_folder, refusing_unwritable
 from mesh.storage.folder import MeshFolder
+from mesh.storage.founding import DEFAULT_FOUNDING, FoundingSettings, found_partitions
 from protocols.errors import ConfigurationError
 
 PROBE = "probe"
@@ -49,6 +50,7 @@ def prepare(
     agents: Sequence[str],
     name: str = "",
     recording_mb: int | None = None,
+    founding: FoundingSettings = DEFAULT_FOUNDING,
 ) -> MeshFolder:
     """Makes a mesh folder, or opens it, and enrols peers until there are `count`.
 
@@ -60,6 +62,7 @@ def prepare(
         name: the mesh's name, for people.
         recording_mb: MiB for each peer's flight recording from its next start on, 0 for
             none; None leaves what is set.
+        founding: the partitions of a new mesh, which are founded when its peers first start.
 
     Raises:
         ConfigurationError: with what to try.
@@ -69,7 +72,7 @@ def prepare(
         # Somebody else may have made it while this one waited.
         is_new = was_absent and not MeshFolder(path).exists()
         try:
-            folder = _prepare(path, count, agents, name)
+            folder = _prepare(path, count, agents, name, founding)
         except ConfigurationError:
             if is_new:
                 discard(path)
@@ -106,9 +109,12 @@ def _one_at_a_time(path: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def _prepare(path: Path, count: int | None, agents: Sequence[str], name: str) -> MeshFolder:
+def _prepare(
+    path: Path, count: int | None, agents: Sequence[str], name: str, founding: FoundingSettings
+) -> MeshFolder:
     exists = MeshFolder(path).exists()
-    folder = MeshFolder.open(path) if exists else create_mesh(path, name or path.parent.name)
+    name = name or path.parent.name
+    folder = MeshFolder.open(path) if exists else create_mesh(path, name, founding)
     present = folder.peers()
     wanted = count if count is not None else len(present) or 3
     if not 1 <= wanted <= PEERS_LIMIT:
@@ -206,6 +212,7 @@ class Prefork:
             ConfigurationError: they could not even be forked.
         """
         _reserve_doors(folder, names)
+        prepare_stores(folder)
         order = json.dumps({"folder": str(folder.path), "names": list(names)})
         told, wrong = self._process.communicate(order + "\n")
         if self._process.returncode != 0:
@@ -217,6 +224,15 @@ class Prefork:
         """Ends the process: nobody is to be started."""
         self._process.kill()
         self._process.communicate()
+
+
+def prepare_stores(folder: MeshFolder) -> None:
+    """Do what must be done to a folder's partition stores before any of its peers starts.
+
+    Raises:
+        MeshError: The folder or a store cannot be used.
+    """
+    found_partitions(folder)
 
 
 def _reserve_doors(folder: MeshFolder, names: Sequence[str]) -> None:

@@ -1,7 +1,7 @@
 """One peer as an operating-system process: everything put together.
 
-Start: fork the first workers, lock the folder, load keys and credential, open the journal and
-any partition store, restore the core, bind the sockets, serve. Stop (SIGTERM, SIGINT): refuse
+Start: fork the first workers, lock the folder, load keys and credential, open the partition
+store and the journal, restore the core, bind the sockets, serve. Stop (SIGTERM, SIGINT): refuse
 new work, let what runs finish for a while, hand over the leadership of partitions, say
 goodbye, close. A second signal has it wait for nothing
 that runs; everything is closed all the same. kill -9 at any moment is a start from
@@ -46,7 +46,7 @@ from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
 from mesh.local.discovery import PeerEntry, SeedEntry
 from mesh.local.messages import Welcome
-from mesh.runtime import probe
+from mesh.runtime import probe, replication
 from mesh.runtime.driver import Core, Driver, SystemClock, end_hung_process
 from mesh.runtime.event_log import Accusations, EventLog
 from mesh.runtime.installed import installed_version
@@ -66,7 +66,7 @@ from mesh.runtime.membership.issuer import Issuer
 from mesh.runtime.membership.membership import Membership
 from mesh.runtime.membership.renewal import Renewal
 from mesh.runtime.partitions import Leaderships, PeerStore
-from mesh.runtime.process.launcher import LOOPBACK, PROBE
+from mesh.runtime.process.launcher import LOOPBACK, PROBE, prepare_stores
 from mesh.runtime.process.serve_file import AS_UP, Serving
 from mesh.runtime.telling import Teller, teller_of
 from mesh.runtime.transport.member_keys import MemberKeys
@@ -200,6 +200,10 @@ class PeerProcess:
         self._clock = SystemClock()
         self._watchdog = Watchdog("the disk", end_hung_process)
         self._watchdog.start()
+        prepare_stores(folder)
+        self._store = PeerStore(
+            self._place.store, self._material.root, self._keyring.peer, self._watchdog
+        )
         self._journal = Journal(
             self._place.journal,
             self._material.root,
@@ -207,11 +211,6 @@ class PeerProcess:
             serving.durability,
             self._watchdog,
         )
-        self._store: PeerStore | None = None
-        if self._place.store.exists():
-            self._store = PeerStore(
-                self._place.store, self._material.root, self._keyring.peer, self._watchdog
-            )
         self._is_to_stop = trio.Event()
         self._waits_for_others = False
         self._accusations = Accusations(lambda: self._clock.now().monotonic_ns)
@@ -238,7 +237,7 @@ class PeerProcess:
                 rng,
                 RecordedEntropy(os.urandom, tape),
                 compile_schema,
-                None if self._store is None else RecordedStore(self._store.reader, tape),
+                RecordedStore(self._store.reader, tape),
             )
 
         with reading_back():
@@ -259,11 +258,9 @@ class PeerProcess:
         self._set_aside(aside)
         with self._recorded(tape) as core:
             self._driver = Driver(core, self._journal, self._clock)
-            if self._store is not None:
-                self._store.begin(self._driver)
+            self._store.begin(self._driver)
             await self._serve(boot, rng)
-        if self._store is not None:
-            self._store.close()
+        self._store.close()
         self._journal.close()
         self._watchdog.stop()
         self._events.close()
@@ -280,7 +277,7 @@ class PeerProcess:
             self._events.write({**event, "reason": each.why, "file": file})
         if aside or self._journal.may_have_forgotten:
             self._journal.checkpoint(self._core.snapshot())
-        with contextlib.nullcontext() if self._store is None else self._store.following_stamp():
+        with self._store.following_stamp():
             self._journal.remember_machine()
 
     @contextlib.contextmanager
@@ -383,8 +380,7 @@ class PeerProcess:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._transport.run)
                 nursery.start_soon(self._blobs.run)
-                if self._store is not None:
-                    nursery.start_soon(self._store.run, self._driver)
+                nursery.start_soon(self._store.run, self._driver)
                 await nursery.start(self._server.serve, socket)
                 await nursery.start(self._workers.run)
                 self._driver.submit(Announce(self._name, door, self._transport.data_port))
@@ -488,7 +484,7 @@ class PeerProcess:
 
     def execute(self, job: msgspec.Struct) -> None:
         """Takes work for this peer's disk or its workers."""
-        if self._store is not None and isinstance(job, Write):
+        if isinstance(job, Write):
             self._store.write(job)
             return
         if not (self._ballots.execute(job) or self._blobs.execute(job)):
@@ -568,6 +564,9 @@ class PeerProcess:
                 **self._queries.verbs(),
                 **self._blobs.verbs(),
                 "renew": lambda arguments: self._renewal.renew(arguments),
+                replication.VERB: lambda _: replication.describe_replication(
+                    self._core.peer, self._core.partitions
+                ),
                 "drain": lambda _: self._draining.order(),
                 "stop": lambda _: self._stop_with_others(),
                 "reach": self._addresses.reach,

@@ -1,0 +1,51 @@
+"""What a peer says of its partitions to the commands that start, remove and recover peers."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from mesh.local.ask import ask
+from protocols.partitions.routes import Route
+from protocols.partitions.status import ReplicaStatus
+
+if TYPE_CHECKING:
+    from protocols.partitions.partitions import Partitions
+
+VERB = "replication"
+
+
+class Replication(msgspec.Struct, frozen=True):
+    """One peer's replicas, and the routes that it has heard.
+
+    Attributes:
+        partitions: How many the mesh has, or 0 if the peer has not heard of them yet.
+        replication: How many voters each has if there are enough peers, or 0 likewise.
+    """
+
+    peer: bytes
+    partitions: int
+    replication: int
+    replicas: list[ReplicaStatus]
+    routes: list[Route]
+
+    def route(self, partition: int) -> Route | None:
+        """Return the route of a partition, if the peer has heard one."""
+        return next((each for each in self.routes if each.partition == partition), None)
+
+
+def describe_replication(peer: bytes, partitions: "Partitions") -> object:
+    """Answer the local verb."""
+    routes = [route for each in range(partitions.count) if (route := partitions.route(each))]
+    state = Replication(peer, partitions.count, partitions.replication, partitions.status(), routes)
+    return msgspec.to_builtins(state, builtin_types=[bytes])
+
+
+def ask_replication(socket: Path, timeout_s: float) -> Replication:
+    """Ask a local peer.
+
+    Raises:
+        NoAnswer: It does not answer.
+        QuestionRefused: It is of an older release.
+    """
+    return msgspec.convert(ask(socket, VERB, timeout_s=timeout_s), Replication)
