@@ -36,7 +36,6 @@ from mesh.cli.output import (
 )
 from mesh.cli.settings import founding_settings, peer_settings, settle
 from mesh.cli.suspects import show_suspects
-from mesh.telemetry.shards import AWAY, kept, learn_shards
 
 PeerArgument = Annotated[str, typer.Argument(metavar="PEER", help="A peer's name.")]
 CONVERGE_S = 60.0
@@ -283,8 +282,13 @@ def peers(
         ),
     ] = False,
 ) -> None:
-    """Show each peer: address, process, state, how many it sees alive, skills, and what ails."""
+    """Show each peer: address, process, state, partitions, skills, and failing health checks.
+
+    ALIVE is how many members it sees alive. LEADS and REPLICAS count partitions, and LAG is how
+    many committed entries its slowest replica lacks. COPIES is that of the worst partition.
+    """
     from mesh.local.ask import NoAnswer, QuestionRefused, ask
+    from mesh.local.replication import AWAY, ask_partitions, kept, share_of
     from mesh.runtime.process_table import is_paused
 
     folder = open_folder(at, guess=True)
@@ -292,9 +296,8 @@ def peers(
         show_suspects(folder, as_json)
         return
     rows: list[dict[str, Any]] = []
-    answered = False
+    answering: list[Path] = []
     others: dict[str, dict[str, Any]] = {}
-    shards: dict[str, dict[str, Any]] = {}
     for entry in folder.peers():
         pid = folder.peer_folder(entry.name).running_pid()
         row = _row(folder, entry, pid)
@@ -304,10 +307,10 @@ def peers(
             except (NoAnswer, QuestionRefused):
                 row["state"] = "paused" if pid and is_paused(pid) else "silent"
             else:
-                answered = True
+                is_member = status["state"] != "left"
+                answering.insert(0 if is_member else len(answering), Path(entry.socket))
                 row.update((key, status[key]) for key in row if key in status)
                 others.update((member["id"], member) for member in status["members"])
-                learn_shards(shards, status)
         rows.append(row)
     local = {row["id"] for row in rows}
     rows += [
@@ -315,15 +318,15 @@ def peers(
         for peer_id, m in sorted(others.items())
         if peer_id not in local
     ]
-    away = {row["name"] for row in rows if row["state"] in AWAY}
+    partitions = ask_partitions(answering, SILENT_S)
     for row in rows:
-        row.update(kept(shards.get(row["id"]), away))
+        row.update(kept(partitions, row["state"] in AWAY) | share_of(row["name"], partitions))
     if as_json:
         for row in rows:
             print_json(row)
     else:
         _print_peers(rows)
-    if not answered:
+    if not answering:
         fail(f"no peer answers: {_why_silent({row['state'] for row in rows})}", NO_PEER)
 
 
@@ -357,10 +360,11 @@ def _row(folder: Any, entry: Any, pid: int | None) -> dict[str, Any]:
 
 def _print_peers(rows: list[dict[str, Any]]) -> None:
     shown = [_for_people(row) for row in rows]
-    print_table(shown, ["name", "id", "address", "pid", "state", "alive", "copies", "skills"])
+    columns = ["name", "id", "address", "pid", "state", "alive", "leads", "replicas", "lag"]
+    print_table(shown, [*columns, "copies", "skills"])
+    if why := rows[0]["copies_why"]:
+        print(f"a partition has too few copies: {why}; see `mesh partitions`")
     for row in rows:
-        if row["copies_why"] and len(rows) > 2:  # smaller meshes have no copies to miss
-            print(f"{row['name']}: too few copies of its tasks: {row['copies_why']}")
         if row["labels"]:
             print(f"{row['name']}: labels {' '.join(row['labels'])}")
         if row["standing"] and row["standing"]["state"] in STANDINGS:
@@ -379,12 +383,7 @@ def _without_process(folder: Any, name: str) -> str:
 def _for_people(row: dict[str, Any]) -> dict[str, Any]:
     sick = row["sick"] or []
     skills = [f"{name} (sick)" if name in sick else name for name in row["skills"] or []]
-    copies = f"{row['copies']} by {row['kept_by']}" if row["kept_by"] else row["copies"]
-    if row["copies"] == 0:
-        copies = "they wait"
-    return {
-        **row, "id": str(row["id"])[:ID_SHOWN], "skills": " ".join(skills), "copies": copies
-    }  # fmt: skip
+    return {**row, "id": str(row["id"])[:ID_SHOWN], "skills": " ".join(skills)}
 
 
 def kill(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False) -> None:

@@ -101,7 +101,7 @@ def tasks_of_all(folder: Path | None, arguments: dict[str, Any]) -> list[dict[st
     for answer in told:
         for row in answer["tasks"] if isinstance(answer, dict) else answer:
             rows.setdefault(row["task"], row)
-    say_silent(told, "its tasks are not listed")
+    say_silent(told, "tasks that are kept there are not listed")
     return sorted(rows.values(), key=lambda row: row["accepted"] or 0, reverse=True)
 
 
@@ -154,10 +154,11 @@ def told_everywhere(folder: Path | None, verb: str, arguments: dict[str, Any]) -
 
 
 def say_silent(answers: list[Any], so: str) -> None:
-    """Names the peers that did not answer, and what follows."""
+    """Names the peers and partitions that did not answer, and what follows."""
+    from mesh.local.replication import unheard
+
     for answer in answers:
-        silent = answer.get("silent") if isinstance(answer, dict) else None
-        for name in silent or ():
+        for name in unheard(answer) if isinstance(answer, dict) else ():
             say(f"mesh: {name} did not answer: {so}")
 
 

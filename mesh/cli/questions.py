@@ -35,6 +35,7 @@ def questions(
 ) -> None:
     """Show what agents ask people, anywhere in the mesh, the oldest question first."""
     from mesh.client import Client, Refused
+    from mesh.local.replication import unheard
 
     with Client(dir=folder) as client:
         try:
@@ -54,8 +55,8 @@ def questions(
         say("nobody is asked anything")
     if found["left"]:
         say(f"{found['left']} more are open: answer some of these first")
-    if found["silent"]:
-        say(f"there may be others: {', '.join(found['silent'])} did not answer")
+    if missing := unheard(found):
+        say(f"there may be others: {', '.join(missing)} did not answer")
 
 
 def _short(row: dict[str, Any]) -> dict[str, Any]:

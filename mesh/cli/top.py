@@ -7,7 +7,7 @@ import shutil
 import sys
 import time
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -24,12 +24,15 @@ WIDE = 1000
 NAME_COLUMNS = 8
 TABLE_COLUMNS = 78
 """Of a table with names of that width; where there is room for more, names have it."""
+Columns = tuple[tuple[str, str, int], ...]
 COLUMNS = (
     ("name", "PEER", NAME_COLUMNS), ("state", "STATE", 7), ("load_ms", "LOAD", 7),
     ("busy", "SLOTS", 7), ("waiting", "QUEUE", 6), ("open", "OPEN", 6),
     ("done_per_s", "TASKS/S", 7), ("p50_ms", "P50", 8), ("cpu_percent", "CPU", 5),
     ("memory_mb", "MEMORY", 8),
 )  # fmt: skip
+PARTITION_COLUMNS = (("leads", "LEADS", 5), ("replicas", "REPLICAS", 8), ("lag", "LAG", 6))
+"""They are shown where the terminal has room for them."""
 HELP = "q or Ctrl-C ends"
 
 
@@ -47,7 +50,8 @@ def top(
     LOAD is how long a peer's queue takes, SLOTS how many of its slots are at
     work, QUEUE the jobs that wait there, OPEN the undecided tasks that it keeps.
     TASKS/S and P50, from acceptance to end, are of these. CPU and MEMORY are of
-    the peer and its workers.
+    the peer and its workers. A wide terminal also has the partitions that a peer
+    LEADS, its REPLICAS, and their greatest LAG in log entries.
     """
     from mesh.local.discovery import find_folder
 
@@ -81,6 +85,7 @@ class Watch:
         self._at = time.monotonic()
         self._ended: dict[str, int] = {}
         self._processes = processes()
+        self.partitions: list[dict[str, Any]] = []
         self.warnings: deque[str] = deque(maxlen=WARNINGS_KEPT)
 
     def close(self) -> None:
@@ -91,6 +96,7 @@ class Watch:
         """A row for each peer: those of this folder, then members elsewhere."""
         from mesh.local.discovery import read_mesh
         from mesh.runtime.process_table import processes
+        from mesh.local.replication import ask_partitions, share_of
 
         self._read()
         before, self._processes = self._processes, processes()
@@ -98,8 +104,11 @@ class Watch:
         elapsed, self._at = max(1e-6, now - self._at), now
         rows: list[dict[str, Any]] = []
         members: dict[str, dict[str, Any]] = {}
+        sockets: list[Path] = []
         for entry in read_mesh(self._folder).peers:
             row, seen = self._row(entry, before, elapsed)
+            if row["state"] in ("alive", "draining"):
+                sockets.append(Path(entry.socket))
             rows.append(row)
             members.update((member["id"], member) for member in seen)
         known = {row["id"]: row for row in rows}
@@ -108,7 +117,8 @@ class Watch:
             row["load_ms"] = member["load_ms"]
             if member["id"] not in known:
                 rows.append(row)
-        return rows
+        self.partitions = ask_partitions(sockets[:1], ASK_S) or []
+        return [row | share_of(row["name"], self.partitions) for row in rows]
 
     def _read(self) -> None:
         from mesh.telemetry.event_text import clock, told
@@ -176,13 +186,17 @@ def table(rows: list[dict[str, Any]], columns: int = TABLE_COLUMNS) -> list[str]
     """The rows as columns of fixed width, 78 characters in all where names are short."""
     longest = max((len(str(row["name"])) for row in rows), default=0)
     more = max(0, min(longest - NAME_COLUMNS, columns - TABLE_COLUMNS))
-    heading = _line({key: title for key, title, _ in COLUMNS}, more)
-    return [heading, *(_line({key: _cell(key, row) for key, *_ in COLUMNS}, more) for row in rows)]
+    shown: Columns = COLUMNS
+    if columns - TABLE_COLUMNS - more >= sum(width + 1 for *_, width in PARTITION_COLUMNS):
+        shown += PARTITION_COLUMNS
+    lines = [{key: title for key, title, _ in shown}]
+    lines += [{key: _cell(key, row) for key, *_ in shown} for row in rows]
+    return [_line(cells, shown, more) for cells in lines]
 
 
-def _line(cells: dict[str, str], more: int) -> str:
+def _line(cells: dict[str, str], columns: Columns, more: int) -> str:
     shown = []
-    for key, _, least in COLUMNS:
+    for key, _, least in columns:
         width = least + more if key == "name" else least
         text = cells[key][:width]
         shown.append(f"{text:<{width}}" if key in ("name", "state") else f"{text:>{width}}")
@@ -192,7 +206,7 @@ def _line(cells: dict[str, str], more: int) -> str:
 def _cell(key: str, row: dict[str, Any]) -> str:
     if key == "busy":
         return f"{row['running']}/{row['slots']}" if row["slots"] is not None else ""
-    value = row[key]
+    value = row.get(key)
     if value is None:
         return ""
     match key:
@@ -214,11 +228,14 @@ def _duration(ms: float) -> str:
     return f"{ms:.0f} ms" if ms < 10_000 else f"{ms / 1000:.0f} s"
 
 
-def drawn(rows: list[dict[str, Any]], warnings: list[str], columns: int, height: int) -> list[str]:
+def drawn(rows: list[dict[str, Any]], warnings: list[str], columns: int, height: int, partitions: Sequence[dict[str, Any]] = ()) -> list[str]:
     """One screen: the table, a sum, and as many of the last warnings as there is room for."""
     alive = sum(row["state"] == "alive" for row in rows)
     rate = sum(row["done_per_s"] or 0 for row in rows)
     head = f"{alive} of {len(rows)} alive, {rate:.1f} tasks/s"
+    if partitions:
+        healthy = sum(row["healthy"] for row in partitions)
+        head += f", {healthy} of {len(partitions)} partitions healthy"
     room = columns - len(head)
     lines = [f"{head}{HELP:>{room}}" if room > len(HELP) else head, "", *table(rows, columns)]
     room = height - len(lines) - 2
@@ -231,7 +248,8 @@ def _live(watch: Watch, interval: float) -> None:
     with _screen() as is_ended:
         while True:
             columns, height = shutil.get_terminal_size()
-            lines = drawn(watch.look(), list(watch.warnings), columns, height)
+            rows = watch.look()
+            lines = drawn(rows, list(watch.warnings), columns, height, watch.partitions)
             text = "\x1b[H" + "\n".join(f"{line}\x1b[K" for line in lines) + "\x1b[J"
             sys.stdout.write(text)
             sys.stdout.flush()

@@ -199,6 +199,7 @@ MESH = Group(
         },
         "Seeing": {
             "ui": Verb("ui:ui"),
+            "partitions": Verb("partitions:partitions"),
             "top": Verb("top:top"),
             "logs": Verb("logs:logs"),
             "trace": Verb("trace:trace"),

@@ -29,7 +29,8 @@ from protocols.blobs.events import (
 from protocols.credentials import decode_chain
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import SECOND_NS, Instant
-from protocols.partitions.events import Committed
+from protocols.partitions.events import Committed, LeaderReported, ReplicasCompared, RouteChanged
+from protocols.partitions.routes import peer_of
 from protocols.signals import CredentialRenewed
 from protocols.tasks.events import (
     AttemptsFailed,
@@ -75,7 +76,7 @@ ANSWERS = frozenset(
     {
         CancelAnswered, ChildrenAccepted, ChildrenSettled, GivenAnswered, PutInOrderDone,
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
-        PartsRead, RunAnswered, Committed,
+        PartsRead, RunAnswered, Committed, LeaderReported,
     }
 )  # fmt: skip
 """What only answers one client or handler: whoever looks shall not fill the log with it."""
@@ -215,6 +216,23 @@ def _blob(event: Any) -> Event:
     return shown | {"blob": event.blob.hex()}
 
 
+def _route(event: RouteChanged) -> Event:
+    route = event.route
+    return {
+        "partition": route.partition,
+        "generation": route.generation.number,
+        "term": route.term,
+        "leader": text_id(peer_of(route.leader)),
+        "voters": [text_id(peer_of(replica)) for replica in route.voters],
+        "learners": [text_id(peer_of(replica)) for replica in route.learners],
+    }
+
+
+def _compared(event: ReplicasCompared) -> Event:
+    checksums = {text_id(peer_of(replica)): digest.hex() for replica, digest in event.checksums}
+    return {"partition": event.partition, "index": event.index, "checksums": checksums}
+
+
 _SHAPES: dict[type[msgspec.Struct], Callable[[Any], Event]] = {
     BallotDecided: _decided,
     **dict.fromkeys((BlobCollected, BlobDamaged, BlobFetched, BlobKept, BlobNotFetched), _blob),
@@ -225,6 +243,8 @@ _SHAPES: dict[type[msgspec.Struct], Callable[[Any], Event]] = {
     TasksSettled: _settled,
     TaskProgressed: _progressed,
     CredentialRenewed: _renewed,
+    RouteChanged: _route,
+    ReplicasCompared: _compared,
 }
 
 

@@ -8,7 +8,7 @@ from mesh.telemetry.reading import Event, LoggedEvent
 ID_SHOWN = 8
 TASKS_SHOWN = 3
 TEXT_SHOWN = 160
-PEER_KEYS = ("peer", "bidder", "issuer", "accused", "shard", "custodian")
+PEER_KEYS = ("peer", "bidder", "issuer", "accused", "custodian", "leader")
 LEFT_OUT = frozenset({"time", "event", "level"})
 
 
@@ -142,10 +142,20 @@ def _member(event: Event, names: Names) -> str:
     return _plain({"member": event["name"], **_without(event, "peer", "name", "skills")}, names)
 
 
-def _kept(event: Event, names: Names) -> str:
-    on = "1 disk" if event["copies"] == 1 else f"{event['copies']} disks"
-    whose, keeper = names.of(event["shard"]), names.of(event["custodian"])
-    return f"the tasks of {whose} by {keeper}, on {on}, term {event['term']}"
+def _routed(event: Event, names: Names) -> str:
+    voters = ", ".join(sorted(map(names.of, event["voters"])))
+    learners = "".join(f", learner {names.of(peer)}" for peer in event["learners"])
+    return (
+        f"partition {event['partition']} is led by {names.of(event['leader'])} in term "
+        f"{event['term']}; voters {voters}{learners}"
+    )
+
+
+def _compared(event: Event, names: Names) -> str:
+    checksums = event["checksums"]
+    verdict = "differ" if len(set(checksums.values())) > 1 else "agree"
+    peers = ", ".join(sorted(map(names.of, checksums)))
+    return f"partition {event['partition']} at index {event['index']}: {peers} {verdict}"
 
 
 def _without(event: Event, *keys: str) -> Event:
@@ -161,7 +171,8 @@ _TOLD = {
     "tasks.timed": _timed,
     "auction.lot-cleared": _cleared,
     "agent.log": _logged,
-    "custody.known": _kept,
+    "partitions.route-changed": _routed,
+    "partitions.replicas-compared": _compared,
     "gossip.member-up": _member,
     "gossip.member-suspected": _member,
     "gossip.member-down": _member,

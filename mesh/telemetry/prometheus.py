@@ -24,6 +24,7 @@ from mesh.local.discovery import NoMesh, PeerEntry, read_mesh, running_pid
 from mesh.runtime.process_table import of_tree, processes
 from mesh.telemetry import reading
 from mesh.telemetry.measures import BOUNDS_S, Gauge, Measures
+from mesh.local.replication import ask_partitions
 
 GATHER_S = 1.0
 ASK_S = 1.0
@@ -32,6 +33,11 @@ WORK = (
     ("running", "mesh_jobs_running", "Jobs with a peer's agents."),
     ("waiting", "mesh_jobs_waiting", "Jobs that wait at a peer for a slot."),
     ("open", "mesh_tasks_open", "Tasks that a peer keeps and that have not ended."),
+)
+PARTITIONS = (
+    ("healthy", "mesh_partition_healthy", "Whether a partition has a leader and all its copies."),
+    ("copies", "mesh_partition_copies", "Up-to-date replicas of a partition; 0 without a leader."),
+    ("term", "mesh_partition_term", "A partition's Raft term, which grows with each election."),
 )
 COUNTERS = (
     ("accepted", "mesh_tasks_accepted", "Tasks that a peer accepted.", ""),
@@ -162,10 +168,13 @@ def _states(folder: Path, peers: list[PeerEntry], spent: dict[str, Spent]) -> It
     )
     work = {key: GaugeMetricFamily(name, text, labels=["peer"]) for key, name, text in WORK}
     seen = processes()
+    sockets: list[Path] = []
     for entry in peers:
         pid = running_pid((folder / entry.pid_file).parent)
         status = _status(entry) if pid is not None else {}
         up.add_metric([entry.name], bool(status))
+        if status and status["state"] != "left":
+            sockets.append(Path(entry.socket))
         if pid:
             usage = of_tree(pid, seen)
             memory.add_metric([entry.name], usage.memory)
@@ -181,6 +190,29 @@ def _states(folder: Path, peers: list[PeerEntry], spent: dict[str, Spent]) -> It
             if key in work:
                 work[key].add_metric([entry.name], value)
     yield from (up, members, memory, cpu, *work.values())
+    yield from _partitions(ask_partitions(sockets[:1], ASK_S) or [])
+
+
+def _partitions(rows: list[dict[str, Any]]) -> Iterator[Metric]:
+    plain = {
+        key: GaugeMetricFamily(name, text, labels=["partition"]) for key, name, text in PARTITIONS
+    }
+    labels = ["partition", "replica"]
+    leader = GaugeMetricFamily(
+        "mesh_replica_leader", "Whether a replica leads its partition.", labels=labels
+    )
+    lag = GaugeMetricFamily(
+        "mesh_replica_lag_entries", "Committed entries that a replica lacks.", labels=labels
+    )
+    for row in rows:
+        partition = str(row["partition"])
+        for key, family in plain.items():
+            family.add_metric([partition], int(row[key]))
+        for name in row["replicas"]:
+            leader.add_metric([partition, name], int(name == row["leader"]))
+        for name, entries in row["lag"].items():
+            lag.add_metric([partition, name], entries)
+    yield from (*plain.values(), leader, lag)
 
 
 def _status(entry: PeerEntry) -> dict[str, Any]:

@@ -25,7 +25,7 @@ STEP_KINDS = {
     "ask": WAITING,
     "receive": WAITING,
 }
-"""Those that have a lane. Of a note its custodian knows only when it ended: it is a moment."""
+"""Those that have a lane. Of a note its leader knows only when it ended: it is a moment."""
 FOLDED_FROM_S = 1.0
 """A gap in which nobody works is folded where it is longer than this, and than half of all work."""
 FOLD_SHARE = 0.12

@@ -22,6 +22,7 @@ from mesh.local.errors import MeshError, Refused
 from mesh.runtime.local_server.views import masked
 from mesh.storage.folder import MeshFolder
 from mesh.telemetry.reading import sources
+from mesh.local.replication import unheard
 from mesh.web.widgets import box, text
 from protocols.errors import ConfigurationError
 
@@ -144,8 +145,9 @@ class Viewer:
         self.refresh()
         return True
 
-    def tell_silent(self, names: list[str]) -> None:
-        """Says whose part of a list is missing."""
+    def tell_silent(self, told: dict[str, Any]) -> None:
+        """Says which peers and partitions are missing from a list."""
+        names = unheard(told)
         said = f"No answer from {', '.join(names)}: what is kept there is missing here."
         self._silent.text = said if names else ""
 

@@ -2,6 +2,7 @@
 
 import msgspec
 
+from protocols.partitions.reports import ComparisonWanted
 from protocols.partitions.store import Change, ChecksumComputed, Written
 
 
@@ -32,6 +33,16 @@ class CompareReplicas(msgspec.Struct, frozen=True, tag="partitions.compare-repli
     """
 
     partition: int
+
+
+class RequestReports(msgspec.Struct, frozen=True, tag="partitions.request-reports"):
+    """Asks all leaders, wherever they are, for reports. Each answer is a `LeaderReported`.
+
+    Nothing is sent again, so a caller that misses a partition repeats the command.
+    """
+
+    request: int
+    comparisons: tuple[ComparisonWanted, ...] = ()
 
 
 class TransferLeaderships(msgspec.Struct, frozen=True, tag="partitions.transfer-leaderships"):
@@ -71,6 +82,7 @@ class Recover(msgspec.Struct, frozen=True, tag="partitions.recover"):
 COMMANDS = (
     Commit,
     CompareReplicas,
+    RequestReports,
     TransferLeaderships,
     Evacuate,
     RetireReplicas,

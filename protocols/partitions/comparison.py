@@ -21,6 +21,8 @@ class Comparison:
         self._until = 0
         self._awaited: list[bytes] = []
         self._checksums: list[tuple[bytes, bytes]] = []
+        self.last = ReplicasCompared(partition, 0, ())
+        """The last comparison that has ended. Its index is 0 if there was none."""
 
     def start(self, replicas: list[bytes], now: Instant) -> None:
         """Have all replicas compute their checksums, and wait for the given ones.
@@ -57,7 +59,6 @@ class Comparison:
         """Report the checksums that have come, if a comparison is under way."""
         if self._index is not None:
             checksums = tuple(sorted(self._checksums))
-            self._surroundings.outbox.emit(
-                ReplicasCompared(self._partition, self._index, checksums)
-            )
+            self.last = ReplicasCompared(self._partition, self._index, checksums)
+            self._surroundings.outbox.emit(self.last)
             self._index = None

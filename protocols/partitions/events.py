@@ -2,6 +2,7 @@
 
 import msgspec
 
+from protocols.partitions.reports import Report
 from protocols.partitions.routes import Generation, Route
 
 
@@ -52,6 +53,13 @@ class ReplicasCompared(msgspec.Struct, frozen=True, tag="partitions.replicas-com
     partition: int
     index: int
     checksums: tuple[tuple[bytes, bytes], ...]
+
+
+class LeaderReported(msgspec.Struct, frozen=True, tag="partitions.leader-reported"):
+    """One peer has answered `RequestReports` for the partitions that it leads."""
+
+    request: int
+    reports: tuple[Report, ...]
 
 
 class Evacuated(msgspec.Struct, frozen=True, tag="partitions.evacuated"):

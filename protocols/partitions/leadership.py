@@ -7,6 +7,7 @@ from protocols.partitions.events import LeadershipEnded, LeadershipStarted
 from protocols.partitions.layout import Founding
 from protocols.partitions.placement import leader_order
 from protocols.partitions.replacement import Replacement
+from protocols.partitions.reports import ReplicaReport, Report
 from protocols.partitions.routes import Route, peer_of
 from protocols.partitions.snapshots import SnapshotSender
 from protocols.partitions.stored_replica import StoredReplica
@@ -98,6 +99,24 @@ class Leadership:
         """Return this replica and the followers that answer."""
         replicas = (self._raft.id, *self._raft.followers)
         return [each for each in replicas if self.replacement.is_healthy(each, now)]
+
+    def report(self, now: Instant) -> Report:
+        """Describe the partition for an operator. The leader must be serving."""
+        assert self.route is not None
+        raft, compared = self._raft, self.comparison.last
+        checksums = dict(compared.checksums)
+        matched = {replica: progress.match_index for replica, progress in raft.followers.items()}
+        matched[raft.id] = raft.commit_index
+        replicas = [
+            ReplicaReport(
+                replica,
+                max(0, raft.commit_index - matched.get(replica, 0)),
+                replica in matched and self.replacement.is_healthy(replica, now),
+                checksums.get(replica, b""),
+            )
+            for replica in self.route.replicas
+        ]
+        return Report(self.route, raft.commit_index, compared.index, tuple(replicas))
 
     def needed_index(self, now: Instant) -> int:
         """Return the index after which a follower that is catching up needs the log."""

@@ -11,6 +11,7 @@ import msgspec
 from protocols.partitions.checksum import CHECKSUM_BYTES
 from protocols.partitions.layout import Founding
 from protocols.partitions.parameters import PARTITIONS_LIMIT
+from protocols.partitions.reports import ComparisonWanted, Report
 from protocols.partitions.routes import NONCE_BYTES, PartitionField, Route
 from protocols.partitions.store import Change
 from protocols.raft.messages import RaftMessage
@@ -147,6 +148,20 @@ class EvacuationDone(Message, frozen=True, array_like=True, tag="partitions.evac
     partitions: Annotated[tuple[PartitionField, ...], msgspec.Meta(max_length=PARTITIONS_LIMIT)]
 
 
+class ReportsWanted(Message, frozen=True, array_like=True, tag="partitions.reports-wanted"):
+    """Asks a peer about the partitions that it leads. One that leads none does not answer."""
+
+    request: CountField
+    comparisons: Annotated[tuple[ComparisonWanted, ...], msgspec.Meta(max_length=PARTITIONS_LIMIT)]
+
+
+class Reports(Message, frozen=True, array_like=True, tag="partitions.reports"):
+    """Answers `ReportsWanted`."""
+
+    request: CountField
+    reports: Annotated[tuple[Report, ...], msgspec.Meta(max_length=PARTITIONS_LIMIT)]
+
+
 FOR_LEADERS = (ReplicaOffered, ReplicaMissing, ChunkAnswered, ChecksumReport)
 KINDS = (
     RaftMessages,
@@ -161,4 +176,6 @@ KINDS = (
     ChecksumReport,
     EvacuationWanted,
     EvacuationDone,
+    ReportsWanted,
+    Reports,
 )

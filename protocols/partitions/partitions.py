@@ -4,6 +4,7 @@ The machine takes commands and messages to the replica that they concern, keeps 
 gives all replicas one heartbeat. It persists no journal records: all its state is in the store.
 """
 
+import contextlib
 import random
 from collections.abc import Container, Iterable
 
@@ -15,7 +16,7 @@ from protocols.machine import NEVER, SECOND_NS, Instant, Now
 from protocols.partitions import commands, messages
 from protocols.partitions.commits import Commits
 from protocols.partitions.evacuation import Evacuations
-from protocols.partitions.events import RouteChanged
+from protocols.partitions.events import LeaderReported, RouteChanged
 from protocols.partitions.layout import FOUNDING_KEY, PEER_SPACE, Founding, read_founding
 from protocols.partitions.leader_rows import LeaderRows
 from protocols.partitions.leadership import Leadership
@@ -23,6 +24,7 @@ from protocols.partitions.local_replicas import LocalReplicas
 from protocols.partitions.members import Members
 from protocols.partitions.parameters import PartitionParameters
 from protocols.partitions.raft_outbox import RaftOutbox
+from protocols.partitions.reports import Report
 from protocols.partitions.routes import Generation, Route, nonce_of, peer_of
 from protocols.partitions.running_replica import RunningReplica
 from protocols.partitions.status import ReplicaStatus, status_of
@@ -74,6 +76,11 @@ class Partitions:
     @property
     def replication(self) -> int:
         """How many voters a partition has if there are enough peers, or 0 if that is unknown."""
+        return 0 if self._replicas is None else self._replicas.founding.replication
+
+    @property
+    def replication(self) -> int:
+        """How many voters a partition has if there are enough peers, or 0 like `count`."""
         return 0 if self._replicas is None else self._replicas.founding.replication
 
     def route(self, partition: int) -> Route | None:
@@ -166,6 +173,11 @@ class Partitions:
                 self._on_evacuation_wanted(link, message, at)
             case messages.EvacuationDone():
                 self._evacuations.confirmed(message, at)
+            case messages.ReportsWanted():
+                if reports := self._reports(message, at):
+                    self._outbox.send(link, messages.Reports(message.request, reports))
+            case messages.Reports():
+                self._on_reports(link, message)
             case _:
                 self._on_follower(link, message, at)
         return self._end_step(at)
@@ -206,6 +218,10 @@ class Partitions:
                 leadership = self._serving(command.partition)[0]
                 leadership.comparison.start(leadership.healthy_replicas(now), now)
                 self._known().touch(command.partition)
+            case commands.RequestReports():
+                wanted = messages.ReportsWanted(command.request, command.comparisons)
+                self._outbox.broadcast(wanted)
+                self._outbox.emit(LeaderReported(command.request, self._reports(wanted, now)))
             case commands.TransferLeaderships():
                 self._is_stopping = True
                 for replica in self._touch_all():
@@ -332,6 +348,28 @@ class Partitions:
             self._outbox.send(
                 link, messages.EvacuationDone(wanted.peer, wanted.request, tuple(done))
             )
+
+    # Reports.
+
+    def _reports(self, wanted: messages.ReportsWanted, now: Instant) -> tuple[Report, ...]:
+        """Describe the partitions that this peer leads, and start the comparisons that are due."""
+        after = {each.partition: each.after for each in wanted.comparisons}
+        reports = []
+        for route in self._own_routes():
+            leadership = self._serving(route.partition)[0]
+            if leadership.comparison.last.index <= after.get(route.partition, -1):
+                with contextlib.suppress(Refused):  # The request will be repeated.
+                    leadership.comparison.start(leadership.healthy_replicas(now), now)
+                    self._known().touch(route.partition)
+            reports.append(leadership.report(now))
+        return tuple(reports)
+
+    def _on_reports(self, link: bytes, message: messages.Reports) -> None:
+        if any(peer_of(report.route.leader) != link for report in message.reports):
+            self._outbox.blame(link, "it reported on a partition that it cannot be leading")
+            return
+        known = [report for report in message.reports if report.route.partition < self.count]
+        self._outbox.emit(LeaderReported(message.request, tuple(known)))
 
     # Routes.
 

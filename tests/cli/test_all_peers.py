@@ -49,7 +49,9 @@ def test_one_peer_is_asked_and_those_that_did_not_answer_it(
     folder = Folder(monkeypatch, paused=None, a=told, b=None, c=[row("z", 2)], d=[])
     assert folder.tasks() == ["y", "z", "x"]
     assert folder.asked == [("a", True), ("c", False)]
-    assert capsys.readouterr().err == ("mesh: elsewhere did not answer: its tasks are not listed\n")
+    assert capsys.readouterr().err == (
+        "mesh: elsewhere did not answer: tasks that are kept there are not listed\n"
+    )
 
 
 def test_peers_of_an_earlier_release_are_asked_one_by_one(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -96,36 +96,6 @@ def test_a_peer_that_keeps_failing_is_told_with_those_who_found_it(folder: MeshF
     assert found.found == "work@1 fails there, as one, two found"
 
 
-def shard(name: str, custodian: str | None, copies: int, term: int = 1) -> dict[str, Any]:
-    return {
-        "id": name, "name": name, "custodian": custodian, "copies": copies, "term": term,
-        "holders": ["one", "two", "three"], "why": "a holder is away" if copies < 3 else None,
-    }  # fmt: skip
-
-
-@pytest.mark.parametrize(
-    ("shards", "there", "found"),
-    [
-        ([shard("one", "one", 3)], 3, [("mesh", "ok")]),
-        ([shard("one", "one", 1)], 2, []),
-        ([shard("one", "one", 2), shard("two", "one", 2)], 3, [("one, two", "warning")]),
-        ([shard("two", None, 1), shard("one", "one", 3)], 3, [("two", "problem")]),
-        ([shard("two", "three", 2), shard("one", "one", 3)], 3, [("two", "problem")]),
-        ([shard("one", "two", 1, 1), shard("one", "one", 3, 2)], 3, [("mesh", "ok")]),
-    ],
-)
-def test_tasks_on_too_few_disks_are_told_where_there_could_be_more(
-    folder: MeshFolder, shards: list[dict[str, Any]], there: int, found: list[tuple[str, str]]
-) -> None:
-    names = ("two", "three")[: there - 1]
-    members = [{"id": name, "name": name, "state": "dead"} for name in names]
-    status = {"members": members, "shards": shards}
-    told = peer_checks.look(MeshOfNobody(folder), [seen("one", status=status)])
-    copies = [each for each in told if each.check == "copies"]
-    assert [(each.subject, each.level) for each in copies] == found
-    assert all("three" in each.remedy for each in copies if each.level != "ok")
-
-
 def test_runs_with_warnings_are_counted_by_workflow_and_the_newest_is_named() -> None:
     def run(task: str, skill: str, *warnings: str) -> dict[str, Any]:
         return {"task": task, "skill": skill, "state": "done", "warnings": warnings}

@@ -5,6 +5,7 @@ import pytest
 
 from protocols.partitions import layout, messages
 from protocols.partitions.checksum import checksum_of
+from protocols.partitions.reports import ComparisonWanted, ReplicaReport, Report
 from protocols.partitions.routes import Generation, Route
 from protocols.partitions.store import Change, Row
 from protocols.raft import messages as raft
@@ -149,6 +150,25 @@ FROZEN = [
     (
         messages.EvacuationDone(peer=PEER, request=1, partitions=(2, 3)),
         "94ba706172746974696f6e732e65766163756174696f6e2d646f6e65c420 {P} 01920203",
+    ),
+    (
+        messages.ReportsWanted(request=1, comparisons=(ComparisonWanted(partition=2, after=3),)),
+        "93b9706172746974696f6e732e7265706f7274732d77616e746564 01 91920203",
+    ),
+    (
+        messages.Reports(
+            request=1,
+            reports=(
+                Report(
+                    route=ROUTE,
+                    commit_index=9,
+                    compared_index=8,
+                    replicas=(ReplicaReport(REPLICA, lag=7, answers=True, checksum=b"d" * 16),),
+                ),
+            ),
+        ),
+        "93b2706172746974696f6e732e7265706f727473 01 9194"
+        "970192020304c428 {P}{N} 0591c428 {P}{N} 90 0908 9194c428 {P}{N} 07c3c410 {D}",
     ),
 ]
 

@@ -1,6 +1,6 @@
 """The hosts of a run, what can happen to them, and the operator who looks after them.
 
-The operator reads `mesh peers` to know when it is safe to lose the next disk, as a person would.
+The operator reads `mesh partitions` to know when it is safe to lose the next disk, as a person would.
 That only paces the faults. If the mesh claims copies that it lacks, the checker finds lost tasks.
 """
 
@@ -110,15 +110,15 @@ class Cluster:
         self.note("replicated")
 
     def _missing_copies(self, host: Host) -> str:
-        ran = host.run("peers", timeout_s=PROCESS_S)
+        ran = host.run("partitions", timeout_s=PROCESS_S)
         if ran.returncode != 0:
-            return f"`mesh peers` failed: {ran.stderr.strip()}"
+            return f"`mesh partitions` failed: {ran.stderr.strip()}"
         running = {each.name for each in self.having("up")}
         for row in map(json.loads, ran.stdout.splitlines()):
-            holders = row["holders"] or []
-            is_short = (row["copies"] or 0) < COPIES or not running.issuperset(holders)
-            if is_short and (holders or row["name"] == host.name):
-                return f"the tasks of {row['name']} have {row['copies']} copies, on {holders}"
+            if not row["healthy"]:
+                return f"partition {row['partition']} is not healthy: {row['why']}"
+            if row["copies"] < COPIES or not running.issuperset(row["voters"]):
+                return f"partition {row['partition']} has {row['copies']} copies on {row['voters']}"
         return ""
 
     def _add_host(self) -> Host:

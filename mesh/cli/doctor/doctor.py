@@ -22,12 +22,13 @@ INDENT = " " * (MARK_WIDTH + 2)
 def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
     """Look for what is wrong, or soon will be; says why, and what to try.
 
-    Works without a running mesh, and without any. Status 1 where there is a problem.
+    It also compares the replicas of each partition by checksum. It works without a running mesh,
+    and without any. Status 1 where there is a problem.
     """
     import msgspec
 
     counts = dict.fromkeys(MARKS, 0)
-    for finding in examine(at):
+    for finding in examine(at, compare=True):
         counts[finding.level] += 1
         if as_json:
             print_json(msgspec.to_builtins(finding))
@@ -40,14 +41,17 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
         raise SystemExit(FAILED)
 
 
-def examine(at: Path | None) -> Iterator["Finding"]:
+def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     """Everything that is looked at, in the order in which it is told.
+
+    With `compare`, every replica reads all its rows to compute a checksum.
 
     Raises:
         NoMesh: a folder was named, and holds no mesh.
     """
     from mesh.cli.doctor import folder as folder_checks
     from mesh.cli.doctor import machine as machine_checks
+    from mesh.cli.doctor import partitions as partition_checks
     from mesh.cli.doctor import peers as peer_checks
     from mesh.cli.doctor import targets as target_checks
     from mesh.cli.doctor import workflows as workflow_checks
@@ -72,10 +76,11 @@ def examine(at: Path | None) -> Iterator["Finding"]:
     yield from machine_checks.look(path, _size_of(peers), not peer_checks.elsewhere(peers))
     yield from folder_checks.look(folder)
     yield from peer_checks.look(folder, peers)
-    answering = {peer.name for peer in peers if peer.status}
-    yield from workflow_checks.look(
-        Path(entry.socket) for entry in folder.peers() if entry.name in answering
-    )
+    # A peer that has left hears of no other, so it is asked last.
+    answering = sorted((it for it in peers if it.status), key=lambda it: it.status["state"] == "left")
+    sockets = [Path(folder.peer(peer.name).socket) for peer in answering]
+    yield from partition_checks.look(sockets, compare)
+    yield from workflow_checks.look(sockets)
     yield from target_checks.look(path)
 
 

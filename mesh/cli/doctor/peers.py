@@ -10,10 +10,9 @@ import msgspec
 
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.folder import door
-from mesh.cli.stories import disks
 from mesh.cli.suspects import suspects
 from mesh.local.errors import counted
-from mesh.telemetry.shards import learn_shards
+from mesh.local.replication import named
 
 ASK_S = 2.0
 SLOW_S = 0.25
@@ -28,8 +27,6 @@ DEAD_LISTED = 10_000
 REACH_S = 10.0
 NAMED = 5
 ID_SHOWN = 8
-HOLDERS = 3
-"""Disks that a peer's tasks are on, where there are three peers or more."""
 
 
 class Seen(msgspec.Struct):
@@ -108,7 +105,6 @@ def look(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
         yield from _suspects(answered)
         yield from _standings(answered)
         yield from _breakers(answered)
-        yield from _copies(answered)
         yield from _electorate(answered, missing)
         yield from _dead_letters(folder, answered)
     yield from _lately(folder)
@@ -134,7 +130,7 @@ def _state(peer: Seen, others_run: bool) -> Finding:
             return Finding("peer", peer.name, "ok", "does not run, as none does")
         return Finding(
             "peer", peer.name, "warning", "does not run",
-            "of three peers or more others keep its tasks; else they wait until it is back",
+            "its partitions go on without it only while they have a majority of their voters",
             "`mesh up` starts it again",
         )  # fmt: skip
     if peer.is_paused:
@@ -254,48 +250,6 @@ def _breakers(peers: list[Seen]) -> Iterator[Finding]:
             "it is given one task at a time to show that it works again",
             f"`mesh logs --kind tasks.attempts-failed --peer {by[0]}`",
         )  # fmt: skip
-
-
-def _copies(peers: list[Seen]) -> Iterator[Finding]:
-    """Whose tasks the next loss of a peer would stop, or has stopped."""
-    shards: dict[str, dict[str, Any]] = {}
-    members: dict[str, bool] = {}
-    there: set[str] = set()
-    for peer in peers:
-        learn_shards(shards, peer.status)
-        members[peer.status["id"]] = True
-        there.add(peer.name)
-        for member in peer.status["members"]:
-            if member["state"] != "left":
-                is_there = member["state"] in ("alive", "suspect")
-                members[member["id"]] = members.get(member["id"], False) or is_there
-                there.update([member["name"]] if is_there else [])
-    if not shards or len(members) < HOLDERS:
-        return  # one or two peers keep their tasks alone
-    found: dict[tuple[int, str, str], list[str]] = {}
-    for shard in sorted(shards.values(), key=lambda shard: str(shard["name"])):
-        is_kept = shard["custodian"] in there
-        if is_kept and shard["copies"] >= HOLDERS:
-            continue
-        why = shard["why"] or "another peer may be taking over"
-        away = ", ".join(sorted(name for name in shard["holders"] if name not in there))
-        copies = shard["copies"] if is_kept else 0
-        found.setdefault((copies, why, away), []).append(shard["name"])
-    for (copies, why, away), names in found.items():
-        if copies:
-            yield Finding(
-                "copies", ", ".join(names), "warning",
-                f"tasks are on {disks(copies)}, not on {HOLDERS}", why,
-                f"start {away} again, or another peer: `mesh up -n`" if away else
-                "it passes by itself where three peers run; `mesh peers` shows it",
-            )  # fmt: skip
-        else:
-            yield Finding(
-                "copies", ", ".join(names), "problem", "nobody keeps their tasks now: they wait",
-                why, f"start {away or 'their holders'} again: it takes two of three",
-            )  # fmt: skip
-    if not found:
-        yield Finding("copies", "mesh", "ok", f"each peer's tasks are on {HOLDERS} disks")
 
 
 class Missing(msgspec.Struct):
@@ -458,27 +412,32 @@ def electorate(electors: int, alive: int, may_run: bool = False) -> Finding:
 
 
 def _dead_letters(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
+    """One finding for each peer that leads dead letters. Any peer lists those of the whole mesh."""
     from mesh.local.ask import NoAnswer, QuestionRefused, ask
 
     sockets = {entry.name: Path(entry.socket) for entry in folder.peers()}
-    none = True
+    wanted = {"states": ["dead"], "limit": DEAD_LISTED, "everywhere": True}
+    by_leader: dict[str, list[dict[str, Any]]] = {}
+    found = "none"
     for peer in peers:
         try:
-            rows = ask(
-                sockets[peer.name], "tasks", {"states": ["dead"], "limit": DEAD_LISTED}, ASK_S
-            )
+            told = ask(sockets[peer.name], "tasks", wanted, REACH_S)
         except (NoAnswer, QuestionRefused):
             continue
-        if rows:
-            none = False
-            skills = ", ".join(sorted({str(row["skill"]) for row in rows})[:3])
-            yield Finding(
-                "dead-letters", peer.name, "warning", f"{counted(len(rows), 'task')}, of {skills}",
-                "their retries are used up, and nobody has looked at them",
-                f"`mesh tasks --state dead`, then `mesh why {rows[0]['task']}`",
-            )  # fmt: skip
-    if none:
-        yield Finding("dead-letters", "mesh", "ok", "none")
+        for row in told["tasks"] if isinstance(told, dict) else told:
+            by_leader.setdefault(row["custodian"], []).append(row)
+        if isinstance(told, dict) and told.get("unavailable"):
+            found = f"none, but {named(told['unavailable'])} did not answer"
+        break
+    for leader, rows in sorted(by_leader.items()):
+        skills = ", ".join(sorted({str(row["skill"]) for row in rows})[:3])
+        yield Finding(
+            "dead-letters", leader, "warning", f"{counted(len(rows), 'task')}, of {skills}",
+            "their retries are used up, and nobody has looked at them",
+            f"`mesh tasks --state dead`, then `mesh why {rows[0]['task']}`",
+        )  # fmt: skip
+    if not by_leader:
+        yield Finding("dead-letters", "mesh", "ok", found)
 
 
 def _lately(folder: Any) -> Iterator[Finding]:

@@ -6,6 +6,7 @@ from typing import Any
 
 from mesh.cli.doctor.finding import Finding
 from mesh.local.errors import counted
+from mesh.local.replication import unheard
 
 CHECK = "workflows"
 ASK_S = 10.0
@@ -24,7 +25,7 @@ def look(sockets: Iterable[Path]) -> Iterator[Finding]:
         except (NoAnswer, QuestionRefused):
             continue
         if isinstance(told, dict):  # The first release answers with a list of its own tasks.
-            yield from findings(told["tasks"], told["silent"])
+            yield from findings(told["tasks"], unheard(told))
             return
 
 
@@ -33,7 +34,7 @@ def findings(tasks: Iterable[dict[str, Any]], silent: Sequence[str]) -> Iterator
 
     Args:
         tasks: newest first. A peer of an earlier release also sends those without warnings.
-        silent: the peers that did not answer.
+        silent: the peers and partitions that did not answer.
     """
     by_skill: dict[str, list[dict[str, Any]]] = {}
     for task in tasks:
@@ -50,5 +51,5 @@ def findings(tasks: Iterable[dict[str, Any]], silent: Sequence[str]) -> Iterator
             "`@agent.workflow(strict=True)` a replay that differs stops with an error",
         )  # fmt: skip
     if not by_skill:
-        unheard = f", but {', '.join(silent)} did not answer" if silent else ""
-        yield Finding(CHECK, "mesh", "ok", f"no run has a warning{unheard}")
+        but = f", but {', '.join(silent)} did not answer" if silent else ""
+        yield Finding(CHECK, "mesh", "ok", f"no run has a warning{but}")

@@ -16,6 +16,8 @@ from mesh.core.peer import PeerCore
 from mesh.local.amounts import by_unit
 from mesh.local.sensitive import MASK, Marks, is_marked
 from mesh.runtime.installed import installed_version
+from mesh.runtime.local_server.partition_rows import rough_row
+from mesh.local.replication import kept
 from protocols.auction.events import LotCleared
 from protocols.credentials import decode_chain
 from protocols.errors import Malformed
@@ -157,22 +159,34 @@ class Views:
             return None
         return {"epoch": roll.epoch, "electors": [text_id(each) for each in roll.electors]}
 
-    def shards(self) -> list[dict[str, Any]]:
-        """Who keeps the tasks of which peer, and on how many disks; this peer's own first.
+    def alive_peers(self) -> set[bytes]:
+        """This peer, and the members that it takes to be alive."""
+        members = self._core.gossip.members()
+        return {self._core.peer, *(it.peer for it in members if it.state in ("alive", "suspect"))}
 
-        With term 0 a peer keeps them alone.
+    def shards(self) -> list[dict[str, Any]]:
+        """How well the tasks of each member are replicated, this peer's own first.
+
+        Earlier releases kept one shard for each peer, and programs still read these rows. They are
+        derived from the routes, without asking the leaders.
         """
+        partitions, alive = self._core.partitions, self.alive_peers()
+        routes = [partitions.route(partition) for partition in range(partitions.count)]
+        rows = [rough_row(route, alive, self.name_of) for route in routes]
+        term = max((route.term for route in routes if route is not None), default=0)
+        told = kept(rows, is_away=True)
+        members = [each.peer for each in self._core.gossip.members() if each.state != "left"]
         return [
             {
-                "id": text_id(shard.shard),
-                "name": self.name_of(shard.shard),
-                "custodian": self.name_of(shard.custodian) or None,
-                "holders": [self.name_of(peer) for peer in shard.holders],
-                "copies": shard.copies,
-                "term": shard.term,
-                "why": shard.why or None,
+                "id": text_id(peer),
+                "name": self.name_of(peer),
+                "custodian": self.name_of(peer) if peer in alive else told["kept_by"],
+                "holders": told["holders"],
+                "copies": told["copies"] or 0,
+                "term": term,
+                "why": told["copies_why"],
             }
-            for shard in self._core.custody.listed()
+            for peer in (self._core.peer, *members)
         ]
 
     def _work(self) -> dict[str, Any]:

@@ -53,6 +53,7 @@ from mesh.runtime.installed import installed_version
 from mesh.runtime.local_server.ballots import BallotService
 from mesh.runtime.local_server.blobs import BlobService
 from mesh.runtime.local_server.board import BoardService
+from mesh.runtime.local_server.partitions import PartitionService
 from mesh.runtime.local_server.queries import QueryService
 from mesh.runtime.local_server.questions import QuestionService
 from mesh.runtime.local_server.server import LocalServer
@@ -347,6 +348,7 @@ class PeerProcess:
             self._core, self._views, self._events, self._place.events, self._clock.now,
             self._driver,
         )  # fmt: skip
+        self._reports = PartitionService(self._core, self._driver, self._views)
         self._questions = QuestionService(
             self._driver, self._views, lambda: self._membership.credential
         )
@@ -361,7 +363,7 @@ class PeerProcess:
         self._listeners = _listeners(
             self._draining, self._membership, self._invitations, self._ballots, self._board,
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
-            self._teller, self._leaderships,
+            self._teller, self._leaderships, self._reports,
         )  # fmt: skip
         self._driver.attach(self)
         self._driver.answer_in(self._server.flusher)
@@ -563,6 +565,7 @@ class PeerProcess:
                 **self._membership.verbs(),
                 **self._queries.verbs(),
                 **self._blobs.verbs(),
+                **self._reports.verbs(),
                 "renew": lambda arguments: self._renewal.renew(arguments),
                 replication.VERB: lambda _: replication.describe_replication(
                     self._core.peer, self._core.partitions

@@ -1,4 +1,4 @@
-"""The mesh: its peers, who keeps whose tasks, who hears whom, and what `mesh doctor` finds.
+"""The mesh: its peers, its partitions, who hears whom, and what `mesh doctor` finds.
 
 Peers of this machine are asked in turns; of the others there is what gossip tells.
 """
@@ -14,7 +14,7 @@ from typing import Any
 from mesh.local.ask import NoAnswer, QuestionRefused, ask
 from mesh.runtime.process import launcher
 from mesh.runtime.process_table import is_paused
-from mesh.telemetry.shards import AWAY, kept, learn_shards
+from mesh.local.replication import AWAY, ask_partitions
 from mesh.web.forms import confirm
 from mesh.web.viewer import PAUSE_S, Viewer
 from mesh.web.widgets import Cell, Facts, Row, Table, badge, box, button, card, text
@@ -59,9 +59,9 @@ class PeersView:
                 columns = ("Peer", "State", "Load", "Skills", "Version", "Links", "Actions")
                 self._peers = Table("List of peers", columns, self._acted)
             with box("halves"):
-                with card("Shards"):
-                    self._shards = Table(
-                        "List of shards", ("Tasks of", "Kept by", "Copies", "Holders")
+                with card("Partitions"):
+                    self._partitions = Table(
+                        "List of partitions", ("Partition", "Leader", "Replicas", "Lag", "Health")
                     )
                 with card("Skills"):
                     self._skills = Table("List of skills", ("Skill", "Version", "Hosted by"))
@@ -88,15 +88,17 @@ class PeersView:
             )
         return peers
 
+    def _ask_partitions(self, names: list[str]) -> list[dict[str, Any]]:
+        sockets = [Path(self._viewer.folder.peer(name).socket) for name in names]
+        return ask_partitions(sockets, ASK_S) or []
+
     async def read(self) -> float:
         """See `viewer.Read`."""
         local = await asyncio.to_thread(self._local)
         others: dict[str, Peer] = {}
-        shards: dict[str, dict[str, Any]] = {}
         for status in sorted(local, key=lambda peer: peer.get("time", 0)):
             if status["state"] not in AWAY:
                 others.update((member["id"], member) for member in status.get("members", ()))
-                learn_shards(shards, status)
         ids = {peer["id"] for peer in local}
         peers = [*local, *(peer for key, peer in sorted(others.items()) if key not in ids)]
         states = [peer["state"] for peer in peers]
@@ -104,15 +106,18 @@ class PeersView:
             self._states, self._examine_at = states, 0
         away = {peer["name"] for peer in peers if peer["state"] in AWAY}
         self._peers.show(map(_peer, peers))
-        rows = [_shard(shards[peer["id"]], away) for peer in peers if peer["id"] in shards]
-        self._shards.show(rows, "No peer tells of any.")
+        answering = [peer["name"] for peer in local if peer["state"] in ("alive", "draining")]
+        partitions = await asyncio.to_thread(self._ask_partitions, answering[:1])
+        self._partitions.show(map(_partition, partitions), "No peer has heard of any.")
         skills = _skills([peer for peer in peers if peer["name"] not in away])
         self._skills.show(skills, "No skill is hosted.")
         work = [peer["work"] for peer in local if "work" in peer]
+        healthy = sum(row["healthy"] for row in partitions)
         here = " on this host" if len(local) < len(peers) else ""
         self._facts.show(
             {
                 "Peers alive": f"{states.count('alive')} of {len(peers)}",
+                "Partitions healthy": f"{healthy} of {len(partitions)}",
                 "Skills": str(len(skills)),
                 f"Running{here}": f"{sum(each['running'] for each in work):,}",
                 f"Open tasks{here}": f"{sum(each['open'] for each in work):,}",
@@ -193,13 +198,18 @@ def _links(peer: Peer) -> Cell:
     return {"text": heard, "note": line(", ".join(lost + broken))}
 
 
-def _shard(shard: dict[str, Any], away: set[str]) -> Row:
-    told = kept(shard, away)
-    return shard["id"], (
-        shard["name"],
-        shard["custodian"] if told["copies"] else {"text": "nobody", "tone": "bad"},
-        {"text": str(told["copies"]), "note": told["copies_why"]},
-        ", ".join(sorted(told["holders"])),
+def _partition(row: dict[str, Any]) -> Row:
+    learners = [name for name in row["replicas"] if name not in row["voters"]]
+    leader = {"text": row["leader"], "note": f"term {row['term']}"}
+    return str(row["partition"]), (
+        str(row["partition"]),
+        leader if row["leader"] else {"text": "none", "tone": "bad"},
+        {
+            "text": ", ".join(row["voters"]),
+            "note": f"learning: {', '.join(learners)}" if learners else "",
+        },
+        str(max(row["lag"].values(), default="")),
+        badge("ok" if row["healthy"] else "warning" if row["leader"] else "problem", row["why"] or ""),
     )
 
 

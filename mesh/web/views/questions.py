@@ -5,6 +5,7 @@ from typing import Any
 
 from nicegui import ui
 
+from mesh.local.replication import unheard
 from mesh.web.fields import fields_of
 from mesh.web.forms import choice_label, form
 from mesh.web.viewer import Viewer
@@ -44,10 +45,10 @@ class QuestionsView:
             "questions", limit=QUESTIONS_LIMIT if self._run else self._most
         )
         self._viewer.count_questions(told)
-        self._viewer.tell_silent(told["silent"])
+        self._viewer.tell_silent(told)
         fitting = [each for each in told["questions"] if self._run in ("", each["run"])]
         shown = {each["id"]: each for each in fitting[: self._most]}
-        if not told["silent"]:  # else it may only be on its way to another custodian
+        if not unheard(told):  # Otherwise its partition may only be between two leaders.
             for gone in self._cards.keys() - shown.keys():
                 self._cards.pop(gone).delete()
         for key, question in shown.items():

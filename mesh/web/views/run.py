@@ -90,7 +90,7 @@ class RunView:
         if self._top not in tasks:
             tasks[self._top] = await ask("why", task=self._top)
         await self.task.show(picked, is_top=picked["task"] == self._top)
-        self._viewer.tell_silent(told["silent"])
+        self._viewer.tell_silent(told)
         self._tasks, self._listed_at = tasks, now
         self._picked = (picked["task"], picked["state"])
         self._show(tasks[self._top], told["left"])

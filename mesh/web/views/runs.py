@@ -1,4 +1,4 @@
-"""The runs of the whole mesh, newest first. Custodians select them: only a page travels."""
+"""The runs of the whole mesh, newest first. The leaders select them: only a page travels."""
 
 import time
 from collections.abc import Mapping
@@ -111,7 +111,7 @@ class RunsView:
         """See `viewer.Read`."""
         given, cursor, now = self._given(), self._pager.cursor or self._held, time.time()
         since = int((now - int(given["age"])) * SECOND_NS) if given["age"] else 0
-        # Each custodian would send a whole page, most of it older than what is shown.
+        # Each leader would send a whole page, most of it older than what is shown.
         floor = self._floor[1] if self._floor[0] == (given, cursor) else 0
         tasks = await self._tasks(given, cursor, max(since, floor))
         if floor and len(tasks) <= PAGE:
@@ -132,7 +132,7 @@ class RunsView:
         told = await self._viewer.ask(
             "tasks", states=STATES[given["state"]], limit=PAGE + 1, everywhere=True, only=only
         )
-        self._viewer.tell_silent(told["silent"])
+        self._viewer.tell_silent(told)
         return list(told["tasks"])
 
     def _offer_skills(self, seen: set[str]) -> None:

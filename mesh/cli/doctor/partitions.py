@@ -1,0 +1,119 @@
+"""What `mesh doctor` finds out about the partitions: leaders, copies and checksums."""
+
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+
+from mesh.cli.doctor.finding import Finding
+from mesh.cli.stories import disks
+from mesh.local.errors import counted
+from mesh.local.replication import Row, ask_partitions, named
+
+WAIT_S = 5.0
+"""Long enough for an election, so that a failover is not reported as a lost majority."""
+COMPARE_S = 20.0
+
+
+def look(sockets: list[Path], compare: bool) -> Iterator[Finding]:
+    """Ask one of these peers. Without `compare`, the checksums are those of the last comparison."""
+    rows = ask_partitions(sockets, WAIT_S, COMPARE_S if compare else 0.0)
+    if rows is not None:
+        yield from findings(rows, compare)
+
+
+def findings(rows: list[Row], were_compared: bool) -> Iterator[Finding]:
+    """Judge the rows of the verb ``partitions``."""
+    if not rows:
+        yield Finding(
+            "partitions", "mesh", "problem", "no local peer has heard from a partition's leader",
+            "tasks cannot be replicated or looked up, and keyed work is refused as Unavailable",
+            "start the peers that hold the replicas: `mesh up`, or `mesh serve` on their hosts",
+        )  # fmt: skip
+        return
+    yield from _leaders(rows)
+    yield from _copies(rows)
+    yield from _checksums([row for row in rows if row["leader"]], were_compared)
+
+
+def _leaders(rows: list[Row]) -> Iterator[Finding]:
+    leaderless = [row for row in rows if not row["leader"]]
+    if not leaderless:
+        counts = Counter(row["leader"] for row in rows)
+        leaders = ", ".join(f"{name} leads {count}" for name, count in sorted(counts.items()))
+        yield Finding("partitions", "mesh", "ok", f"{counted(len(rows), 'partition')}: {leaders}")
+        return
+    away = sorted({name for row in leaderless for name in row["silent"]})
+    yield Finding(
+        "partitions", _named(leaderless), "problem",
+        "no leader with a majority" + (f"; no answer from {', '.join(away)}" if away else ""),
+        "their tasks wait, and requests for them are refused as Unavailable",
+        f"start or reconnect {', '.join(away) or 'the peers that hold their replicas'} (`mesh up`, "
+        "or `mesh serve` on another host). Only if those disks are lost for good: `mesh recover`",
+    )  # fmt: skip
+
+
+def _copies(rows: list[Row]) -> Iterator[Finding]:
+    groups: dict[tuple[int, str], list[Row]] = {}
+    for row in rows:
+        if row["leader"] and not row["healthy"]:
+            groups.setdefault((row["copies"], row["why"]), []).append(row)
+    for (copies, why), group in groups.items():
+        away = ", ".join(sorted({name for row in group for name in row["silent"]}))
+        lag = max(lag for row in group for lag in row["lag"].values())
+        yield Finding(
+            "copies", _named(group), "warning",
+            f"on {disks(copies)}, with a lag of up to {lag}: {why}",
+            "the loss of another peer could stop them",
+            f"start {away} again (`mesh up`), or add a peer (`mesh up -n`, `mesh invite`), which "
+            "takes over the replicas after a minute" if away else
+            "wait for the replicas to catch up: `mesh partitions` shows their lag",
+        )  # fmt: skip
+    if all(row["healthy"] for row in rows):
+        copies = min(row["copies"] for row in rows)
+        lag = max(lag for row in rows for lag in row["lag"].values())
+        found = f"each partition is on {disks(copies)}, with a lag of up to {lag}"
+        yield Finding("copies", "mesh", "ok", found)
+
+
+def _checksums(rows: list[Row], were_compared: bool) -> Iterator[Finding]:
+    differing: dict[tuple[str, ...], list[Row]] = {}
+    undecided: list[Row] = []
+    unfinished: list[Row] = []
+    for row in rows:
+        checksums = row["checksums"] or {}
+        counts = Counter(checksums.values())
+        if len(counts) > 1:
+            usual, count = counts.most_common(1)[0]
+            odd = tuple(name for name, checksum in checksums.items() if checksum != usual)
+            is_clear = 2 * count > len(checksums)
+            (differing.setdefault(odd, []) if is_clear else undecided).append(row)
+        elif len(checksums) < row["copies"]:
+            unfinished.append(row)
+    why = "a disk or the code is at fault, and a failover could change what tasks have recorded"
+    for odd, group in differing.items():
+        yield Finding(
+            "checksums", _named(group), "problem",
+            f"the rows at {', '.join(odd)} differ from those of the majority", why,
+            f"`mesh down {odd[0]}`, move the files partitions.db* out of its folder, and start it again "
+            "(`mesh up`): it then gets new replicas from the others",
+        )  # fmt: skip
+    if undecided:
+        names = ", ".join(sorted({name for row in undecided for name in row["checksums"]}))
+        yield Finding(
+            "checksums", _named(undecided), "problem",
+            f"the rows at {names} differ, and no majority agrees", why,
+            "copy these peers' folders, start all replicas (`mesh up`), and run `mesh doctor` "
+            "again. If there is still no majority, `mesh remove` the peer whose disk you distrust",
+        )  # fmt: skip
+    if unfinished and were_compared:
+        yield Finding(
+            "checksums", _named(unfinished), "warning", "not all replicas gave a checksum in time",
+            "they are busy or catching up, so they could not be compared", "`mesh doctor` again",
+        )  # fmt: skip
+    if rows and not (differing or undecided or unfinished):
+        found = f"the replicas of {counted(len(rows), 'partition')} have equal rows"
+        yield Finding("checksums", "mesh", "ok", found)
+
+
+def _named(rows: list[Row]) -> str:
+    return named(row["partition"] for row in rows)

@@ -1,0 +1,116 @@
+"""Partitions as plain values for clients, and the rule for what counts as healthy."""
+
+from collections.abc import Callable, Collection
+from typing import Any
+
+from protocols.partitions.reports import ReplicaReport, Report
+from protocols.partitions.routes import Route, peer_of
+
+LAG_LIMIT = 1_000
+"""A replica that lacks more committed entries than this does not count as a copy."""
+
+NameOf = Callable[[bytes], str]
+
+
+def wanted_voters(replication: int, peers: int) -> int:
+    """Return how many voters a partition should have in a mesh with so many live peers."""
+    return replication if peers >= replication else 3 if peers >= 3 else 1
+
+
+def partition_row(
+    partition: int,
+    route: Route | None,
+    report: Report | None,
+    voters_wanted: int,
+    alive: Collection[bytes],
+    name_of: NameOf,
+) -> dict[str, Any]:
+    """Describe a partition as `mesh partitions` prints it.
+
+    Args:
+        partition: Its number.
+        route: The last route that this peer has heard, if any.
+        report: What its leader has just said, or None if no leader answered.
+        voters_wanted: See `wanted_voters`.
+        alive: The peers that this peer takes to be alive, itself included.
+        name_of: Gives a peer's name.
+    """
+
+    def names(replicas: Collection[bytes]) -> list[str]:
+        return sorted(name_of(peer) for peer in set(map(peer_of, replicas)))
+
+    route = route if report is None else report.route
+    row: dict[str, Any] = {
+        "partition": partition,
+        "leader": None,
+        "term": 0 if route is None else route.term,
+        "replicas": [] if route is None else names(route.replicas),
+        "healthy": False,
+        "voters": [] if route is None else names(route.voters),
+        "generation": 0 if route is None else route.generation.number,
+        "commit_index": None,
+        "copies": 0,
+        "lag": {},
+        "silent": [],
+        "behind": [],
+        "checksums": None,
+        "why": "no leader answers",
+    }
+    if route is None:
+        return row
+    if report is None:
+        return row | {"silent": names([it for it in route.replicas if peer_of(it) not in alive])}
+    # A peer that lost its store has two replicas for a while. The voter is listed first.
+    by_peer = {peer_of(each.replica): each for each in reversed(report.replicas)}
+    by_name = dict(sorted(((name_of(k), v) for k, v in by_peer.items()), key=lambda it: it[0]))
+    silent = [name for name, each in by_name.items() if not each.answers]
+    behind = [name for name, each in by_name.items() if each.answers and _is_behind(each, report)]
+    row |= {
+        "commit_index": report.commit_index,
+        "lag": {name: each.lag for name, each in by_name.items()},
+        "silent": silent,
+        "behind": behind,
+    }
+    if report.compared_index:
+        row["checksums"] = {name: it.checksum.hex() for name, it in by_name.items() if it.checksum}
+    if 2 * len([name for name in row["voters"] if name not in silent]) <= len(row["voters"]):
+        return row | {"why": "its leader has no majority"}
+    # Beside a sole voter, the learner has the only other copy.
+    needed = row["voters"] if len(route.voters) > 1 else row["replicas"]
+    why = _trouble(needed, silent, behind)
+    if not why and (len(route.voters) < voters_wanted or len(by_peer) < min(2, len(alive))):
+        why = "it has fewer replicas than the mesh could give it"
+    return row | {
+        "leader": name_of(peer_of(route.leader)),
+        "healthy": not why,
+        "copies": len([name for name in needed if name not in silent and name not in behind]),
+        "why": why or None,
+    }
+
+
+def _is_behind(replica: ReplicaReport, report: Report) -> bool:
+    return replica.lag > LAG_LIMIT or replica.lag >= report.commit_index
+
+
+def _trouble(needed: list[str], silent: list[str], behind: list[str]) -> str:
+    if names := [name for name in needed if name in silent]:
+        return f"no answer from {', '.join(names)}"
+    if names := [name for name in needed if name in behind]:
+        return f"waiting for {', '.join(names)} to catch up"
+    return ""
+
+
+def rough_row(route: Route | None, alive: Collection[bytes], name_of: NameOf) -> dict[str, Any]:
+    """Describe a partition by its route and gossip alone, with the keys that `kept` reads."""
+    if route is None:
+        return {"leader": None, "replicas": [], "copies": 0, "why": "no leader is known"}
+    needed = set(map(peer_of, route.voters if len(route.voters) > 1 else route.replicas))
+    away = sorted(name_of(peer) for peer in needed if peer not in alive)
+    voting = [each for each in route.voters if peer_of(each) in alive]
+    is_led = route.leader in voting and 2 * len(voting) > len(route.voters)
+    return {
+        "leader": name_of(peer_of(route.leader)) if is_led else None,
+        "replicas": [name_of(peer_of(each)) for each in route.replicas],
+        "copies": len(needed) - len(away) if is_led else 0,
+        "why": _trouble(away, away, []) or None,
+    }

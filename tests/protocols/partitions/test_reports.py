@@ -1,0 +1,116 @@
+"""What leaders report to a peer that asks, and how `mesh partitions` and `doctor` judge that."""
+
+from mesh.cli.doctor.partitions import findings
+from mesh.runtime.local_server.partition_rows import LAG_LIMIT, partition_row, wanted_voters
+from protocols.partitions.commands import RequestReports
+from protocols.partitions.events import LeaderReported, ReplicasCompared
+from protocols.partitions.layout import read_replicas
+from protocols.partitions.reports import ComparisonWanted
+from protocols.partitions.store import Change, ChangeRows, Write
+from tests.protocols.partitions.cluster import Cluster, id_of, name_of
+
+
+def report_at(cluster, name, *comparisons):
+    request = len(cluster[name].saw(LeaderReported)) + 1
+    cluster.submit(name, RequestReports(request, comparisons))
+    cluster.run(0.3)
+    answers = [each for each in cluster[name].saw(LeaderReported) if each.request == request]
+    return next((report for answer in answers for report in answer.reports), None)
+
+
+def row_at(cluster, name, route, alive):
+    peers = {id_of(each) for each in alive}
+    voters = wanted_voters(3, len(peers))
+    return partition_row(0, route, report_at(cluster, name), voters, peers, name_of)
+
+
+def levels(row, were_compared=False):
+    return {each.check: each.level for each in findings([row], were_compared)}
+
+
+def filled(founders):
+    cluster = Cluster(founders)
+    cluster.fill(3)
+    cluster.run(1)
+    return cluster
+
+
+def test_a_follower_learns_the_lag_of_all_replicas():
+    cluster = filled("abc")
+    row = row_at(cluster, cluster.followers()[0], cluster.route(), "abc")
+    assert (row["leader"], row["replicas"]) == (cluster.leader(), ["a", "b", "c"])
+    assert (row["healthy"], row["copies"], row["lag"]) == (True, 3, {"a": 0, "b": 0, "c": 0})
+    assert levels(row) == {"partitions": "ok", "copies": "ok"}
+
+
+def test_a_replica_that_is_cut_off_lags_and_is_named():
+    cluster = filled("abc")
+    lost, asking = cluster.followers()
+    cluster.isolate(lost)
+    cluster.fill(5)
+    cluster.run(3)
+    row = row_at(cluster, asking, cluster.route(), "abc")
+    assert (row["healthy"], row["copies"], row["silent"]) == (False, 2, [lost])
+    assert row["lag"][lost] >= 5
+    (finding,) = [each for each in findings([row], False) if each.level != "ok"]
+    assert (finding.check, finding.level) == ("copies", "warning")
+    assert f"start {lost} again" in finding.remedy
+
+
+def test_a_replica_that_answers_and_is_far_behind_is_no_copy():
+    cluster = filled("abc")
+    slow, asking = cluster.followers()
+    report = report_at(cluster, asking)
+    replicas = tuple(
+        type(each)(each.replica, LAG_LIMIT + 1, True, b"") if name_of(each.replica) == slow else each
+        for each in report.replicas
+    )
+    report = type(report)(report.route, 10 * LAG_LIMIT, 0, replicas)
+    row = partition_row(0, None, report, 3, {id_of(name) for name in "abc"}, name_of)
+    assert (row["healthy"], row["copies"], row["behind"]) == (False, 2, [slow])
+
+
+def test_without_a_majority_there_is_no_leader_and_doctor_names_recover():
+    cluster = filled("abc")
+    route, (left, lost) = cluster.route(), cluster.followers()
+    cluster.kill(cluster.leader())
+    cluster.kill(lost)
+    row = row_at(cluster, left, route, [left])
+    assert (row["leader"], row["healthy"], row["copies"]) == (None, False, 0)
+    assert row["silent"] == sorted(set("abc") - {left})
+    (finding,) = findings([row], True)
+    assert (finding.level, finding.subject) == ("problem", "partition 0")
+    assert "`mesh recover`" in finding.remedy
+
+
+def test_a_mesh_of_one_is_healthy_until_there_are_peers_for_more_copies():
+    cluster = filled("a")
+    assert row_at(cluster, "a", cluster.route(), "a")["healthy"]
+    assert not row_at(cluster, "a", cluster.route(), "ab")["healthy"]
+    assert not row_at(cluster, "a", cluster.route(), "abc")["healthy"]
+
+
+def test_a_repeated_request_compares_once_and_doctor_names_the_odd_replica():
+    cluster = filled("abc")
+    odd, asking = cluster.followers()
+
+    def compare():
+        wanted = ComparisonWanted(0, report_at(cluster, asking).commit_index)
+        for _ in range(4):
+            report_at(cluster, asking, wanted)
+        return row_at(cluster, asking, cluster.route(), "abc")
+
+    assert levels(compare(), True)["checksums"] == "ok"
+    assert len(cluster[cluster.leader()].saw(ReplicasCompared)) == 1
+    (record,) = read_replicas(cluster[odd].store)
+    cluster[odd].store.apply(Write((ChangeRows(record.rows_space, (Change(b"x", b""),)),), True))
+    (finding,) = [each for each in findings([compare()], True) if each.level != "ok"]
+    assert (finding.check, finding.level) == ("checksums", "problem")
+    assert f"`mesh down {odd}`" in finding.remedy
+
+
+def test_doctor_says_when_the_replicas_could_not_be_compared():
+    cluster = filled("abc")
+    row = row_at(cluster, "a", cluster.route(), "abc")
+    assert levels(row, True)["checksums"] == "warning"
+    assert levels(row | {"checksums": {"a": "1", "b": "2"}}, True)["checksums"] == "problem"
