@@ -1,7 +1,7 @@
 """The command line: one file per group of verbs, and what errors become for people.
 
 Exit status: 0 done; 1 the task or check failed; 2 usage; 3 no peer reachable;
-4 timed out.
+4 timed out, or a partition is unavailable.
 """
 
 import atexit
@@ -21,7 +21,7 @@ def main() -> None:
     import typer
 
     from mesh.cli.commands import command_line
-    from mesh.cli.output import FAILED, NO_PEER, TIMED_OUT, USAGE, fail
+    from mesh.cli.output import FAILED, NO_PEER, TIMED_OUT, USAGE, fail, fail_refused
 
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
@@ -51,7 +51,7 @@ def main() -> None:
             case Refused():
                 _show_refusal(error)
                 status = TIMED_OUT if error.kind == "Busy" else FAILED
-                fail(str(error) + mistaken_texts(str(error), sys.argv), status)
+                fail_refused(error.kind, str(error) + mistaken_texts(str(error), sys.argv), status)
             case ConfigurationError():
                 fail(str(error), USAGE)
             case TimeoutError():

@@ -76,6 +76,14 @@ def fail(text: str, status: int = FAILED) -> NoReturn:
     raise SystemExit(status)
 
 
+def fail_refused(kind: str, text: str, status: int = FAILED) -> NoReturn:
+    """Ends the process for a refusal. One that passes with time has the status of a timeout."""
+    if kind == "Unavailable":
+        advice = "`mesh partitions` shows which have no leader, and `mesh doctor` what to do"
+        fail(f"{text}\n{advice}", TIMED_OUT)
+    fail(text, status)
+
+
 def print_table(rows: list[dict[str, Any]], columns: list[str]) -> None:
     """Rows in columns as wide as they need."""
     cells = [[_cell(row.get(column)) for column in columns] for row in rows]

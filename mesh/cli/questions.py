@@ -10,7 +10,7 @@ from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import (
     FAILED,
     USAGE,
-    fail,
+    fail_refused,
     json_text,
     line_of,
     print_json,
@@ -41,7 +41,7 @@ def questions(
         try:
             found = client.ask("questions", {"id": question})
         except Refused as error:
-            fail(error.message)
+            fail_refused(error.kind, error.message)
     rows = found["questions"]
     if as_json:
         for row in rows:
@@ -115,7 +115,7 @@ def answer(
             )
             hint = "; --parse takes the answer as JSON" if is_typed and not parse else ""
             status = USAGE if error.kind in MISTAKES else FAILED
-            fail(f"question {question}: {error.message}{hint}", status)
+            fail_refused(error.kind, f"question {question}: {error.message}{hint}", status)
     if as_json:
         print_json(taken)
     else:

@@ -170,8 +170,8 @@ def spent(folder: Path, story: dict[str, Any]) -> dict[str, Any]:
     """What `mesh why --json` has beside the story.
 
     Args:
-        folder: the mesh folder, whose events tell what the custodian does not know.
-        story: as the custodian tells it.
+        folder: the mesh folder, whose events tell what the leader does not know.
+        story: as the leader tells it.
     """
     from mesh.local.discovery import read_mesh
     from mesh.telemetry import costs, finding, stories
@@ -331,10 +331,10 @@ def _stories(folder: Path, ballot: str) -> dict[str, dict[str, Any]]:
         return {}
     stories = {}
     for task in found.roots:
-        custodian = found.tasks[task].custodian
-        if custodian in addresses:
+        leader = found.tasks[task].leader
+        if leader in addresses:
             try:
-                stories[custodian] = ask(addresses[custodian], "why", {"task": task})
+                stories[leader] = ask(addresses[leader], "why", {"task": task})
             except (NoAnswer, QuestionRefused):
                 continue
     return dict(sorted(stories.items()))

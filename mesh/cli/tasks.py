@@ -62,7 +62,7 @@ def tasks(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """List the tasks of the mesh, newest first, whichever peer keeps them."""
+    """List the tasks of the mesh, newest first, from all partitions."""
     for word in state or []:
         if word not in STATES:
             raise typer.BadParameter(f"{word!r} is no state; there are {', '.join(STATES)}")
@@ -127,15 +127,22 @@ def task(
 
 
 def _ended(client: "Client", task_id: str, timeout: float | None) -> dict[str, Any]:
-    """A task once it has ended, or as it is when the time is up."""
+    """A task once it has ended, or as it is when the time is up. It waits through a failover."""
+    from mesh.client import Refused
+
     until = None if timeout is None else time.monotonic() + timeout
     pause = FIRST_PAUSE_S
     while True:
-        row = client.task(task_id)
+        try:
+            row = client.task(task_id)
+        except Refused as error:
+            if error.kind != "Unavailable" or (until is not None and until <= time.monotonic()):
+                raise
+            row = None
         left = LONGEST_PAUSE_S if until is None else until - time.monotonic()
-        if row["state"] in ("done", *FAILURES) or left <= 0:
+        if row is not None and (row["state"] in ("done", *FAILURES) or left <= 0):
             return row
-        time.sleep(min(pause, left))
+        time.sleep(max(0, min(pause, left)))
         pause = min(1.5 * pause, LONGEST_PAUSE_S)
 
 
@@ -211,7 +218,7 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
     with Client(dir=home) as client:
         story = client.why(task_id)
         if story["custodian"] != client.home:
-            story = _from_custodian(home, story)
+            story = _from_leader(home, story)
         name, _, version = story["skill"].partition("@")
         skill = client.ask("skill", {"skill": name, "version": version})
     story["target_ms"] = target_of(skill["input_schema"]) or None
@@ -241,7 +248,7 @@ def _why_ballot(folder: Path, ballot: str, as_json: bool) -> None:
 
 
 def _claims(folder: Path, story: dict[str, Any]) -> list[dict[str, Any]]:
-    """Who claimed its work; of before its custodian was started again, by the events."""
+    """Who claimed its work; of before its leader was started again, by the events."""
     from mesh.telemetry.finding import claims
 
     known = {each["lot"]: each for each in story["claims"]}
@@ -252,8 +259,8 @@ def _claims(folder: Path, story: dict[str, Any]) -> list[dict[str, Any]]:
     return [known[lot] for lot in dict.fromkeys(lots) if lot in known]
 
 
-def _from_custodian(folder: Path, story: dict[str, Any]) -> dict[str, Any]:
-    """The story as its custodian tells it, where that is a local peer: it alone knows the lots."""
+def _from_leader(folder: Path, story: dict[str, Any]) -> dict[str, Any]:
+    """The story as its leader tells it, where that is a local peer: it alone knows the lots."""
     from mesh.local.ask import NoAnswer, QuestionRefused, ask
     from mesh.local.discovery import sockets
 
@@ -323,10 +330,10 @@ def redrive(
         say(f"{len(redriven)} redriven")
     for task, reason in refused.items():
         say(f"mesh: task {task} is not redriven: {reason}")
-    say_silent(answers, "its dead letters stay")
+    say_silent(answers, "dead letters that are kept there stay")
     if refused:
         raise SystemExit(FAILED)
 
 
 UNKNOWN = "not known here"
-"""What a peer says of a task that it is not the custodian of."""
+"""What a peer says of a task that it does not have."""

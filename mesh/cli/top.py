@@ -95,8 +95,8 @@ class Watch:
     def look(self) -> list[dict[str, Any]]:
         """A row for each peer: those of this folder, then members elsewhere."""
         from mesh.local.discovery import read_mesh
-        from mesh.runtime.process_table import processes
         from mesh.local.replication import ask_partitions, share_of
+        from mesh.runtime.process_table import processes
 
         self._read()
         before, self._processes = self._processes, processes()
@@ -228,7 +228,13 @@ def _duration(ms: float) -> str:
     return f"{ms:.0f} ms" if ms < 10_000 else f"{ms / 1000:.0f} s"
 
 
-def drawn(rows: list[dict[str, Any]], warnings: list[str], columns: int, height: int, partitions: Sequence[dict[str, Any]] = ()) -> list[str]:
+def drawn(
+    rows: list[dict[str, Any]],
+    warnings: list[str],
+    columns: int,
+    height: int,
+    partitions: Sequence[dict[str, Any]] = (),
+) -> list[str]:
     """One screen: the table, a sum, and as many of the last warnings as there is room for."""
     alive = sum(row["state"] == "alive" for row in rows)
     rate = sum(row["done_per_s"] or 0 for row in rows)

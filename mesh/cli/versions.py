@@ -9,7 +9,7 @@ import typer
 
 from mesh.cli.interrupts import on_interrupt
 from mesh.cli.options import DirOption, JsonOption
-from mesh.cli.output import FAILED, USAGE, fail, line_of, print_json, say
+from mesh.cli.output import FAILED, USAGE, fail, fail_refused, line_of, print_json, say
 from mesh.cli.tasks import TaskArgument
 
 PROGRESS_S = 1.0
@@ -38,7 +38,7 @@ def export(
         try:
             history = client.export(task_id, sensitive=sensitive)
         except Refused as error:
-            fail(f"task {task_id} is not exported: {error.message}")
+            fail_refused(error.kind, f"task {task_id} is not exported: {error.message}")
     if str(file) == "-":
         sys.stdout.buffer.write(history.to_json())
         return
@@ -121,4 +121,4 @@ def _moved(
         try:
             return client.move(workflow, version, tasks=tasks, dry_run=dry_run, progress=progress)
         except Refused as error:
-            fail(error.message)
+            fail_refused(error.kind, error.message)

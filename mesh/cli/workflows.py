@@ -7,7 +7,7 @@ import typer
 from mesh.cli.inputs import value_given
 from mesh.cli.local_peers import LISTED_LIMIT, tasks_of_all
 from mesh.cli.options import DirOption, JsonOption
-from mesh.cli.output import fail, print_json, print_table
+from mesh.cli.output import fail_refused, print_json, print_table
 from mesh.cli.stories import size
 from mesh.cli.tasks import STATES, TaskArgument, age
 
@@ -67,7 +67,7 @@ def send(
         try:
             client.options(key=key).send(task_id, name, given)
         except Refused as error:
-            fail(error.message)
+            fail_refused(error.kind, error.message)
     if as_json:
         print_json({"task": task_id, "name": name})
     else:

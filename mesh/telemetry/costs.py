@@ -1,6 +1,6 @@
 """What each step of a task cost, along the path that decided how long it took.
 
-Every stretch of a task is between two moments that one peer, its custodian,
+Every stretch of a task is between two moments that one peer, its leader,
 noted; so they add up to the whole. What happened at another peer divides such a
 stretch by durations that this other peer measured. Only on which side of them
 the rest lies, going there or coming back, is taken from the peers' wall clocks
@@ -116,7 +116,7 @@ class _Path:
     def task(self, story: TaskStory, at: int, depth: int) -> None:
         """All steps of one task, which begins `at` microseconds into the path."""
         self._clock = at
-        home = story.custodian
+        home = story.leader
         here = story.begin_us
         end = _end_of(story)
         holds = [(here, story.not_before_us, DELAYED)]
@@ -170,7 +170,7 @@ class _Path:
         measured = ran.elapsed_us or (ran.held_us if ran.status in WITHOUT_MEASURE else 0)
         elapsed = min(measured, ran.held_us, there)
         waited = min(ran.waited_us, there - elapsed)
-        self._add(SENDING, travelled - back, story, story.custodian, number, depth)
+        self._add(SENDING, travelled - back, story, story.leader, number, depth)
         self._add(WAITING, waited, story, ran.writer, number, depth)
         self._add(HANDING, there - waited - elapsed, story, ran.writer, number, depth)
         ended = ran.told_us - self._lag(story, ran, elapsed)

@@ -21,10 +21,10 @@ from prometheus_client.registry import Collector
 
 from mesh.local.ask import NoAnswer, QuestionRefused, ask
 from mesh.local.discovery import NoMesh, PeerEntry, read_mesh, running_pid
+from mesh.local.replication import ask_partitions
 from mesh.runtime.process_table import of_tree, processes
 from mesh.telemetry import reading
 from mesh.telemetry.measures import BOUNDS_S, Gauge, Measures
-from mesh.local.replication import ask_partitions
 
 GATHER_S = 1.0
 ASK_S = 1.0

@@ -1,10 +1,10 @@
 """Spans of one trace across peers, from what each peer wrote alone.
 
 A span's id is a hash of what it is of: the peer that runs an attempt and the
-custodian that sent it name the same ids without a word between them, so that
+leader that sent it name the same ids without a word between them, so that
 each host may export its own half. The spans of a task::
 
-    <skill>              by its custodian, from acceptance to its end; below the caller's
+    <skill>              by its leader, from acceptance to its end; below the caller's
       auction            of the lot that its first attempt came from
       attempt <n>        from sending to result
         run <skill>      by the peer that ran it
@@ -77,7 +77,7 @@ class Spans:
         failed = "" if story.state == "done" else story.error or story.state
         spans = [
             Span(
-                story.trace, own, _above(story), story.skill, "server", story.custodian,
+                story.trace, own, _above(story), story.skill, "server", story.leader,
                 story.accepted_us, story.settled_us, attributes, failed, story.tracestate,
             )
         ]  # fmt: skip
@@ -102,7 +102,7 @@ class Spans:
             "mesh.bids": lot.bids,
         }
         return Span(
-            story.trace, span_id("lot", lot.lot), parent, "auction", "internal", story.custodian,
+            story.trace, span_id("lot", lot.lot), parent, "auction", "internal", story.leader,
             max(lot.opened_us, story.accepted_us), lot.cleared_us, attributes, "",
             story.tracestate,
         )  # fmt: skip
@@ -127,7 +127,7 @@ def _of_attempt(story: TaskStory, attempt: AttemptStory, parent: str) -> Span:
     failed = "" if attempt.status == "ok" else attempt.message.partition("\n")[0] or attempt.status
     return Span(
         story.trace, span_id("attempt", story.task, attempt.number), parent,
-        f"attempt {attempt.number}", "client", story.custodian, attempt.sent_us,
+        f"attempt {attempt.number}", "client", story.leader, attempt.sent_us,
         max(attempt.sent_us, attempt.ended_us or story.settled_us), attributes, failed,
         story.tracestate,
     )  # fmt: skip

@@ -1,6 +1,6 @@
 """The stories of tasks, joined from what several peers wrote of them.
 
-Invariants: a story is told in microseconds of its custodian's wall clock; what
+Invariants: a story is told in microseconds of its leader's wall clock; what
 another peer measured enters as a duration, never as a time. The first
 acceptance counts: a key used again names a task that is there already.
 """
@@ -44,7 +44,7 @@ class AttemptStory(msgspec.Struct):
     sent_us: int
     ended_us: int = 0
     taken_us: int = 0
-    """When the custodian took its end, before that was on disk; 0 where not known."""
+    """When the leader took its end, before that was on disk; 0 where not known."""
     status: str = ""
     message: str = ""
     ran: Ran | None = None
@@ -58,10 +58,10 @@ class TaskStory(msgspec.Struct):
     trace: str
     span: str
     parent: str
-    custodian: str
+    leader: str
     accepted_us: int
     asked_us: int = 0
-    """When the custodian took it, before it was on disk; 0 where not known."""
+    """When the leader took it, before it was on disk; 0 where not known."""
     settled_us: int = 0
     state: str = "accepted"
     error: str = ""
@@ -75,7 +75,7 @@ class TaskStory(msgspec.Struct):
     """From when to when it waited for rate limits."""
     target_ms: int = 0
     took_us: int = 0
-    """What its custodian held against that target."""
+    """What its leader held against that target."""
 
     @property
     def begin_us(self) -> int:
@@ -297,9 +297,9 @@ class Family:
 
 
 def from_view(view: Mapping[str, Any], logged: TaskStory | None) -> TaskStory:
-    """A story as its custodian tells it (`mesh why`), with what the events add.
+    """A story as its leader tells it (`mesh why`), with what the events add.
 
-    The custodian tells when it took a task or a result, the events when that was on
+    The leader tells when it took a task or a result, the events when that was on
     disk. Without events (they have rotated away) what lies between them is not seen.
     """
     asked = _micros(view["accepted"])
@@ -341,7 +341,7 @@ def from_view(view: Mapping[str, Any], logged: TaskStory | None) -> TaskStory:
 
 
 def lots_from_view(view: Mapping[str, Any]) -> dict[str, LotStory]:
-    """The auctions of a task, as its custodian tells them."""
+    """The auctions of a task, as its leader tells them."""
     return {
         row["lot"]: LotStory(
             row["lot"],

@@ -1,4 +1,4 @@
-"""How the tasks of skills with a latency target fared, by what their custodians tell.
+"""How the tasks of skills with a latency target fared, by what their leaders tell.
 
 A task's latency is from its acceptance, or the end of its delay, to its end, whatever that is.
 All that its caller waits for counts: queues, rate limits, retries, children, people.

@@ -19,10 +19,10 @@ from nicegui import background_tasks, ui
 from mesh.client import AsyncClient
 from mesh.local.ask import NoAnswer, QuestionRefused
 from mesh.local.errors import MeshError, Refused
+from mesh.local.replication import unheard
 from mesh.runtime.local_server.views import masked
 from mesh.storage.folder import MeshFolder
 from mesh.telemetry.reading import sources
-from mesh.local.replication import unheard
 from mesh.web.widgets import box, text
 from protocols.errors import ConfigurationError
 

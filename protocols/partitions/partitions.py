@@ -78,11 +78,6 @@ class Partitions:
         """How many voters a partition has if there are enough peers, or 0 if that is unknown."""
         return 0 if self._replicas is None else self._replicas.founding.replication
 
-    @property
-    def replication(self) -> int:
-        """How many voters a partition has if there are enough peers, or 0 like `count`."""
-        return 0 if self._replicas is None else self._replicas.founding.replication
-
     def route(self, partition: int) -> Route | None:
         """Return the latest route of a partition that this peer has heard."""
         return self._routes.get(partition)

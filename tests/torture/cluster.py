@@ -1,7 +1,8 @@
 """The hosts of a run, what can happen to them, and the operator who looks after them.
 
-The operator reads `mesh partitions` to know when it is safe to lose the next disk, as a person would.
-That only paces the faults. If the mesh claims copies that it lacks, the checker finds lost tasks.
+The operator reads `mesh partitions` to know when it is safe to lose the next disk, as a person
+would. That only paces the faults. If the mesh claims copies that it lacks, the checker finds lost
+tasks.
 """
 
 import json

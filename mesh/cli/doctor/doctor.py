@@ -77,7 +77,9 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     yield from folder_checks.look(folder)
     yield from peer_checks.look(folder, peers)
     # A peer that has left hears of no other, so it is asked last.
-    answering = sorted((it for it in peers if it.status), key=lambda it: it.status["state"] == "left")
+    answering = sorted(
+        (it for it in peers if it.status), key=lambda it: it.status["state"] == "left"
+    )
     sockets = [Path(folder.peer(peer.name).socket) for peer in answering]
     yield from partition_checks.look(sockets, compare)
     yield from workflow_checks.look(sockets)

@@ -94,8 +94,8 @@ def _checksums(rows: list[Row], were_compared: bool) -> Iterator[Finding]:
         yield Finding(
             "checksums", _named(group), "problem",
             f"the rows at {', '.join(odd)} differ from those of the majority", why,
-            f"`mesh down {odd[0]}`, move the files partitions.db* out of its folder, and start it again "
-            "(`mesh up`): it then gets new replicas from the others",
+            f"`mesh down {odd[0]}`, move the files partitions.db* out of its folder, and start it "
+            "again (`mesh up`): it then gets new replicas from the others",
         )  # fmt: skip
     if undecided:
         names = ", ".join(sorted({name for row in undecided for name in row["checksums"]}))

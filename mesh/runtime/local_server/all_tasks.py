@@ -1,4 +1,4 @@
-"""The tasks of all peers, as rows for questions in SQL: what their custodians tell of them."""
+"""The tasks of all peers, as rows for questions in SQL: what their leaders tell of them."""
 
 from collections.abc import Callable
 from typing import Any

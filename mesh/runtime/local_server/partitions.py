@@ -109,7 +109,9 @@ class PartitionService:
         wanted = tuple(ComparisonWanted(key, each.commit_index) for key, each in reports.items())
 
         def missing() -> list[int]:
-            return [it.partition for it in wanted if reports[it.partition].compared_index <= it.after]
+            return [
+                it.partition for it in wanted if reports[it.partition].compared_index <= it.after
+            ]
 
         await self._ask(number, wait_ms, lambda: not missing(), wanted)
         for partition in missing():

@@ -185,7 +185,7 @@ def _take_event(connection: sqlite3.Connection, event: Event, own: str) -> None:
 
 
 def _ran(event: Event, own: str) -> list[tuple[Any, ...]]:
-    # The peer that such an event names is the custodian: it ran where the event was written.
+    # The peer that such an event names is the leader: it ran where the event was written.
     told = (own, event["skill"], event["time"])
     names = ("tasks", "attempts", "statuses", "waited_us", "held_us", "elapsed_us")
     columns = zip(*(event[name] for name in names), strict=True)

@@ -14,10 +14,10 @@ import msgspec
 
 from mesh.core.peer import PeerCore
 from mesh.local.amounts import by_unit
+from mesh.local.replication import kept
 from mesh.local.sensitive import MASK, Marks, is_marked
 from mesh.runtime.installed import installed_version
 from mesh.runtime.local_server.partition_rows import rough_row
-from mesh.local.replication import kept
 from protocols.auction.events import LotCleared
 from protocols.credentials import decode_chain
 from protocols.errors import Malformed
@@ -368,7 +368,7 @@ class Views:
     def why(self, view: TaskView) -> dict[str, Any]:
         """A task's story: its attempts, and how their slots were won.
 
-        Only the peer that held the auctions knows its lots; all else the custodian tells.
+        Only the peer that held the auctions knows its lots; all else the leader tells.
         """
         lots: dict[str, dict[str, Any]] = {}
         for attempt in view.history:

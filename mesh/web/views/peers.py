@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Any
 
 from mesh.local.ask import NoAnswer, QuestionRefused, ask
+from mesh.local.replication import AWAY, ask_partitions
 from mesh.runtime.process import launcher
 from mesh.runtime.process_table import is_paused
-from mesh.local.replication import AWAY, ask_partitions
 from mesh.web.forms import confirm
 from mesh.web.viewer import PAUSE_S, Viewer
 from mesh.web.widgets import Cell, Facts, Row, Table, badge, box, button, card, text
@@ -209,7 +209,9 @@ def _partition(row: dict[str, Any]) -> Row:
             "note": f"learning: {', '.join(learners)}" if learners else "",
         },
         str(max(row["lag"].values(), default="")),
-        badge("ok" if row["healthy"] else "warning" if row["leader"] else "problem", row["why"] or ""),
+        badge(
+            "ok" if row["healthy"] else "warning" if row["leader"] else "problem", row["why"] or ""
+        ),
     )
 
 

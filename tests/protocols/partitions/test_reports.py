@@ -62,7 +62,9 @@ def test_a_replica_that_answers_and_is_far_behind_is_no_copy():
     slow, asking = cluster.followers()
     report = report_at(cluster, asking)
     replicas = tuple(
-        type(each)(each.replica, LAG_LIMIT + 1, True, b"") if name_of(each.replica) == slow else each
+        type(each)(each.replica, LAG_LIMIT + 1, True, b"")
+        if name_of(each.replica) == slow
+        else each
         for each in report.replicas
     )
     report = type(report)(report.route, 10 * LAG_LIMIT, 0, replicas)
