@@ -71,3 +71,11 @@ def test_a_peer_that_has_left_is_asked_last(monkeypatch: pytest.MonkeyPatch) -> 
 def test_where_nobody_answers_that_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(NoPeer):
         Folder(monkeypatch, a=None, b=None).tasks()
+
+
+def test_partitions_that_are_missing_from_a_list_are_named(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    told = {"tasks": [row("x", 1)], "silent": [], "unavailable": [0, 1, 2, 5, 8, 9]}
+    assert Folder(monkeypatch, a=told).tasks() == ["x"]
+    assert "partitions 0-2, 5, 8, 9 did not answer" in capsys.readouterr().err

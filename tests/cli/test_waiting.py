@@ -8,6 +8,7 @@ import typer
 
 from mesh.cli import tasks
 from mesh.cli.output import FAILED, TIMED_OUT
+from mesh.local.errors import Refused
 
 
 class World:
@@ -88,3 +89,19 @@ def test_a_task_that_ends_without_a_result_is_status_1(monkeypatch: pytest.Monke
 def test_a_timeout_without_wait_is_wrong_usage(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(typer.BadParameter, match="--wait"):
         wait(monkeypatch, World(ends_at=0), 3, waits=False)
+
+
+class Failover(World):
+    """The task's partition has no leader until the task has ended."""
+
+    def task(self, task_id: str) -> dict[str, Any]:
+        row = super().task(task_id)
+        if row["state"] == "running":
+            raise Refused("Unavailable", "partition 3 has no leader")
+        return row
+
+
+def test_it_waits_while_the_partition_is_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert wait(monkeypatch, Failover(ends_at=30), None) == 0
+    with pytest.raises(Refused, match="Unavailable"):
+        wait(monkeypatch, Failover(ends_at=30), 5)
