@@ -1,4 +1,4 @@
-"""The verbs for who may take part: revoke, renew, issuer; and drain."""
+"""The verbs for who may take part: revoke, renew, issuer and root."""
 
 import time
 from pathlib import Path
@@ -17,13 +17,15 @@ from mesh.cli.local_peers import (
     some_peer,
 )
 from mesh.cli.options import DirOption, JsonOption, RoleOption, parse_seconds
-from mesh.cli.output import print_json, print_table
+from mesh.cli.output import FAILED, TIMED_OUT, fail, print_json, print_table
+from mesh.cli.remove import evacuated
 
 RETIRE_AFTER = "30d"
 PeerOrId = Annotated[
     str | None, typer.Argument(metavar="PEER", help="A peer's name or id, or an issuer's id.")
 ]
 RENEW_S = 60.0
+EVACUATE_S = 30.0
 
 
 def revoke(
@@ -37,6 +39,10 @@ def revoke(
     root_key: Annotated[
         Path | None, typer.Option("--root-key", metavar="FILE", help="Sign as the root.")
     ] = None,
+    force: Annotated[
+        bool,
+        typer.Option("--force", help="Revoke at once, even if partitions lose their majority."),
+    ] = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -55,6 +61,8 @@ def revoke(
         signer = authorities.root(folder, root_key)
     else:
         signer = authorities.issuer(folder, told["issuers"])
+    if subject and not force:
+        _keep_majorities(entry, text_id(subject))
     electors = _electors_known(entry)
     replaced = is_issuer and text_id(subject) in authorities.issuers_here(folder)
     if replaced:
@@ -83,6 +91,22 @@ def revoke(
     _tell_revoked(peer, row, len(electors))
     if replaced:
         print(f"{folder.path} has a new issuer.key, and its running peers have new credentials")
+
+
+def _keep_majorities(entry: Any, peer: str) -> None:
+    """Move a peer's replicas away if a majority depends on them, or end the command."""
+    departure = ask_peer(entry, "departure", {"peer": peer})
+    if not departure["needed"]:
+        return
+    forced = "--force revokes it all the same"
+    if departure["blocked"]:
+        fail(f"nothing was revoked: {departure['blocked']}; {forced}", FAILED)
+    if not evacuated(entry, peer, EVACUATE_S):
+        fail(
+            f"nothing was revoked: partitions need this peer for their majority, and its replicas "
+            f"are still moving away after {EVACUATE_S:g} s; try again, or {forced}",
+            TIMED_OUT,
+        )
 
 
 def _tell_revoked(peer: str | None, row: dict[str, Any], electors: int) -> None:

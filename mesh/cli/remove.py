@@ -8,7 +8,7 @@ import typer
 
 from mesh.cli.electors import take_off
 from mesh.cli.interrupts import on_interrupt
-from mesh.cli.local_peers import ask_peer, open_folder, running_peers
+from mesh.cli.local_peers import ASK_S, ask_peer, open_folder, running_peers
 from mesh.cli.options import DirOption, JsonOption, duration_option
 from mesh.cli.output import FAILED, TIMED_OUT, fail, print_json, say
 
@@ -33,8 +33,8 @@ def remove(
         bool,
         typer.Option(
             "--force",
-            help="Also one that does not run, or keeps dead letters or blobs: they stay in its "
-            "folder.",
+            help="Also one that does not run, alone keeps dead letters or blobs, or cannot hand "
+            "over its replicas: they stay in its folder.",
         ),
     ] = False,
     at: DirOption = None,
@@ -61,9 +61,19 @@ def remove(
         for entry in entries:
             _refuse_unfit(entry, entry.name in runs)
     for entry in entries:
-        _leave_electorate(folder, entry, root_key, peers)
-        if entry.name in runs:
+        staying = _staying(folder, peers)
+        asked = entry if entry.name in runs else next(iter(staying), None)
+        why = "no peer runs" if asked is None else _why_blocked(asked, entry.id)
+        if why and not force:
+            fail(f"{entry.name} is not removed: {why}; --force takes it out all the same", FAILED)
+        _leave_electorate(folder, entry, root_key, staying)
+        if why:
+            say(f"the replicas of {entry.name} stay in its folder: {why}")
+        elif entry.name in runs:
             refuse_undrained(entry.name, drained(entry, timeout, as_json), timeout)
+        elif not evacuated(asked, entry.id, timeout):
+            fail(f"the replicas of {entry.name} were not replaced within {timeout:g} s", TIMED_OUT)
+        if entry.name in runs:
             launcher.stop(folder, [entry.name])
         folder.remove_peer(entry.name)
         place = folder.peer_folder(entry.name).path
@@ -99,12 +109,27 @@ def _refuse_unfit(entry: Any, runs: bool) -> None:
         )
 
 
-def _leave_electorate(folder: Any, entry: Any, root_key: Path | None, leaving: list[str]) -> None:
-    """Takes a peer off the list of those who decide, if it is there."""
+def _staying(folder: Any, leaving: list[str]) -> list[Any]:
+    """Return the local peers that run and are not being removed."""
     from mesh.runtime.process.launcher import running
 
     runs = running(folder)
-    others = [each for each in folder.peers() if each.name in runs and each.name not in leaving]
+    return [each for each in folder.peers() if each.name in runs and each.name not in leaving]
+
+
+def _why_blocked(asked: Any, peer: str) -> str:
+    """Ask a local peer why the replicas of a peer cannot be moved away. Return "" if they can."""
+    return str(ask_peer(asked, "departure", {"peer": peer})["blocked"])
+
+
+def evacuated(asked: Any, peer: str, timeout_s: float) -> bool:
+    """Have a local peer move all replicas away from a peer. Return whether that ended in time."""
+    wanted = {"peer": peer, "timeout_s": timeout_s}
+    return bool(ask_peer(asked, "evacuate", wanted, timeout_s + ASK_S)["done"])
+
+
+def _leave_electorate(folder: Any, entry: Any, root_key: Path | None, others: list[Any]) -> None:
+    """Takes a peer off the list of those who decide, if it is there."""
     if not others:
         say(
             f"no other peer of {folder.path} runs: where {entry.name} is an elector, "
@@ -137,7 +162,7 @@ def drain(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Let a peer take no new work, finish what runs, and leave; then `mesh down` it."""
+    """Let a peer finish its work, hand over its replicas and leave; then `mesh down` it."""
     entry = open_folder(at).peer(peer)
     with on_interrupt(lambda: f"{peer} goes on draining, and leaves when nothing is left to do"):
         told = drained(entry, timeout if wait else 0.0, quiet=as_json)
@@ -182,5 +207,5 @@ def _left_to_do(told: dict[str, Any]) -> str:
     if told["undecided"]:
         parts.append(f"{told['undecided']} tasks that it accepted are undecided")
     elif told.get("keeps"):
-        parts.append("no other peer has taken over its tasks yet")
+        parts.append("no other peer has taken over its replicas yet")
     return ", ".join(parts) or DONE

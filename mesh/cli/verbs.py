@@ -166,6 +166,7 @@ MESH = Group(
             "join": Verb("hosts:join"),
             "serve": Verb("hosts:serve"),
             "connect": Verb("hosts:connect"),
+            "recover": Verb("recover:recover"),
             "revoke": Verb("credentials:revoke"),
             "renew": Verb("credentials:renew"),
             "issuer": _ISSUER,

@@ -29,7 +29,13 @@ from protocols.blobs.events import (
 from protocols.credentials import decode_chain
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import SECOND_NS, Instant
-from protocols.partitions.events import Committed, LeaderReported, ReplicasCompared, RouteChanged
+from protocols.partitions.events import (
+    Committed,
+    LeaderReported,
+    ReplicasCompared,
+    ReplicasSurveyed,
+    RouteChanged,
+)
 from protocols.partitions.routes import peer_of
 from protocols.signals import CredentialRenewed
 from protocols.tasks.events import (
@@ -76,7 +82,7 @@ ANSWERS = frozenset(
     {
         CancelAnswered, ChildrenAccepted, ChildrenSettled, GivenAnswered, PutInOrderDone,
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
-        PartsRead, RunAnswered, Committed, LeaderReported,
+        PartsRead, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
     }
 )  # fmt: skip
 """What only answers one client or handler: whoever looks shall not fill the log with it."""

@@ -5,7 +5,6 @@ as commands. An error of the store ends `PeerStore.run`, and with it the peer, b
 that failed is reported.
 """
 
-import contextlib
 from pathlib import Path
 
 import msgspec
@@ -46,12 +45,9 @@ class PeerStore:
         self._write_watchdog = Watchdog(f"a write to {path}", end_hung_process)
         self._write_watchdog.start()
         self._writer = StoreWriter(path, mesh, peer, self._write_watchdog)
+        self._writer.renew_stamp()
         self.reader = StoreReader(path, watchdog)
         self._writes_until_retired = 0
-
-    def following_stamp(self) -> contextlib.AbstractContextManager[None]:
-        """Return the context in which the journal must renew the stamp file, before `begin`."""
-        return self._writer.following_stamp()
 
     def begin(self, driver: Driver) -> None:
         """Start taking writes. Call it before the driver gives the restored core anything else."""

@@ -9,6 +9,7 @@
     roots                how the present root became one, where the first has a successor
     issuer.key           signs the peers' credentials, with issuer.credential by the root
     founding             until the partitions are founded: their number, and that of replicas
+    recovering           while the partitions of a copied folder are being recovered
     lock                 held while mesh.json changes
     peers/<name>/        peer.key credential journal.db lock pid peer.log events.jsonl recording/
                          blobs/ revoked partitions.db
@@ -103,6 +104,7 @@ class MeshFolder:
         self.root_public = self.path / "root.pub"
         self.electorate = self.path / "electorate"
         self.founding = self.path / "founding"
+        self.recovering = self.path / "recovering"
         self.roots = self.path / "roots"
         self.issuer_key = self.path / "issuer.key"
         self.issuer_credential = self.path / "issuer.credential"

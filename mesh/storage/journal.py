@@ -19,9 +19,7 @@ WAL's own checksums make a torn tail end cleanly after the last whole
 transaction. Ours cover what SQLite's do not: rot in the main file.
 """
 
-import os
 import sqlite3
-import time
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Literal
@@ -29,8 +27,7 @@ from typing import Literal
 from mesh.core.records import StepRecord
 from mesh.storage.database import Database, FileKind
 from mesh.storage.framing import decode_row, encode_row
-from mesh.storage.schema import CREATE_META, PUT_META, count_in, migrate, read_meta
-from mesh.storage.stamp import Stamp
+from mesh.storage.schema import CREATE_META, count_in, migrate, read_meta
 from mesh.storage.watchdog import Watchdog
 from protocols.errors import StorageCorrupt
 
@@ -53,17 +50,12 @@ JOURNAL = FileKind(
         ),
     ),
     damage_advice="Do not go on with it: restore it from a backup, or take this peer out of the "
-    "mesh for good and add one under a new key; the other peers hold the tasks it was custodian of",
+    "mesh for good and add one under a new key; replicated tasks are safe in their partitions",
 )
 
 _INSERT_GROUP = "INSERT INTO journal VALUES (?, ?)"
 _INSERT_CHECKPOINT = "INSERT INTO checkpoint VALUES (?, ?)"
 _SET_META = "UPDATE meta SET value = ? WHERE key = ?"
-_MACHINE = "machine"
-"""In which start of the machine the journal was open last; empty where it was closed in order."""
-_STAMP = "stamp"
-"""What the file system said of the journal and its stamp file at the last start."""
-_MACHINE_START = Path("/proc/sys/kernel/random/boot_id")
 
 
 class Journal:
@@ -71,12 +63,6 @@ class Journal:
 
     Nothing on the append path costs a system call that SQLite does not need:
     the lock is kept (`locking_mode=EXCLUSIVE`), and one INSERT is one transaction.
-
-    Attributes:
-        has_lost_power: whether the machine stopped while it was open, so that records which
-            were not synced may be gone; until `remember_machine`.
-        is_copy: whether its files are others than at the last start, so that it may be an older
-            copy; until `remember_machine`.
     """
 
     def __init__(
@@ -104,7 +90,6 @@ class Journal:
             StorageFailed: the disk refused.
         """
         self.path = path
-        self._stamp = Stamp(path)
         self._always_sync = durability == "disk"
         self._queries = 0
         self._closed = False
@@ -138,15 +123,7 @@ class Journal:
         ).fetchone()
         self._sequence = max(last or 0, self._covered)
         self._journal_bytes = int(size or 0)
-        self.has_lost_power = meta.get(_MACHINE, "") not in ("", machine_start())
-        self.is_copy = _STAMP in meta and meta[_STAMP] != self._stamp.read()
-        self._notes_machine = False
         self._set_sync(self._always_sync)
-
-    @property
-    def may_have_forgotten(self) -> bool:
-        """Whether records may be gone that `append` returned for."""
-        return self.has_lost_power or self.is_copy
 
     @property
     def groups(self) -> int:
@@ -177,27 +154,6 @@ class Journal:
             raise self._database.fail("count a start in", error) from error
         self.boot += 1
         return self.boot
-
-    def remember_machine(self) -> None:
-        """Notes that it is open, so that the next start notices a stopped machine, or a copy.
-
-        Raises:
-            StorageFailed: the disk refused.
-        """
-        self._database.refuse_after_failure()
-        try:
-            self._stamp.renew()
-            self._execute(PUT_META, (_STAMP, self._stamp.read()))
-            self._note_machine("" if self._always_sync else machine_start())
-        except (sqlite3.Error, OSError) as error:
-            raise self._database.fail("note a start in", error) from error
-        self.has_lost_power = self.is_copy = False
-        self._notes_machine = not self._always_sync
-
-    def _note_machine(self, start: str) -> None:
-        self._set_sync(True)
-        self._execute(PUT_META, (_MACHINE, start))
-        self._set_sync(self._always_sync)
 
     def append(self, records: Sequence[StepRecord]) -> None:
         """Writes a group of records, all or none, and returns when they are durable.
@@ -315,8 +271,6 @@ class Journal:
         failure = self._database.failure
         self._database.failure = failure or f"the journal {self.path} is closed"
         try:
-            if failure is None and self._notes_machine:
-                self._note_machine("")
             self._database.close()
         except (sqlite3.Error, OSError) as error:
             raise self._database.fail("close", error) from error
@@ -371,11 +325,3 @@ class Journal:
 
     def _corrupt(self, table: str, row: int, why: str) -> StorageCorrupt:
         return self._database.damaged(f"row {row} of {table}: {why}")
-
-
-def machine_start() -> str:
-    """Names this start of the machine. Where the system does not, each start of a peer is one."""
-    try:
-        return _MACHINE_START.read_text().strip()
-    except OSError:
-        return f"process {os.getpid()} at {time.time_ns()}"

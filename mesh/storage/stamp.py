@@ -1,6 +1,6 @@
-"""How a peer notices that one of its files is a copy, which may be older than the original.
+"""How a peer notices that its partition store is a copy, which may be older than the original.
 
-An empty stamp file lies in the peer's folder and is touched at every start. Each database notes
+An empty stamp file lies in the peer's folder and is touched at every start. The store notes
 what no program can give to a copy: its own inode number, and the inode number and change time of
 the stamp file. An operator who has rolled back a whole file system deletes the stamp file.
 """

@@ -68,15 +68,27 @@ class RetireReplicas(msgspec.Struct, frozen=True, tag="partitions.retire-replica
     """
 
 
+class SurveyReplicas(msgspec.Struct, frozen=True, tag="partitions.survey-replicas"):
+    """Asks all members, this one included, what they hold. Each answer is a `ReplicasSurveyed`."""
+
+    request: int
+
+
 class Recover(msgspec.Struct, frozen=True, tag="partitions.recover"):
-    """Starts a new generation of a partition from this peer's replica, as its only voter.
+    """Starts a new generation of a partition from one peer's replica, as its only voter.
 
     This is for an operator whose partition has lost its majority for good. Commits that this
     replica never received are lost. It is refused as ``NoReplica`` if this peer has no complete
     replica, and as ``HasLeader`` while this peer leads the partition or hears from its leader.
+
+    Attributes:
+        peer: Whose replica to start from, if not this peer's. Its refusal is not reported.
+        is_empty: Start without rows if that peer has no complete replica.
     """
 
     partition: int
+    peer: bytes = b""
+    is_empty: bool = False
 
 
 COMMANDS = (
@@ -86,6 +98,7 @@ COMMANDS = (
     TransferLeaderships,
     Evacuate,
     RetireReplicas,
+    SurveyReplicas,
     Recover,
     Written,
     ChecksumComputed,

@@ -60,6 +60,8 @@ class Evacuations:
             evacuation = self._by_peer[peer]
             if evacuation.remaining and evacuation.until <= now:
                 evacuation = self._by_peer[peer] = self._new_request(evacuation.partitions, now)
+            if evacuation.remaining and self._must_stay(peer):
+                continue
             # A peer that restarts quickly has gone too, although gossip never reports it as down.
             member = surroundings.members.up.get(peer)
             if evacuation.remaining or (member is not None and member.boot == evacuation.boot):
@@ -80,6 +82,14 @@ class Evacuations:
                 member = self._surroundings.members.up.get(done.peer)
                 evacuation.boot = None if member is None else member.boot
                 self._surroundings.outbox.emit(Evacuated(done.peer))
+
+    def _must_stay(self, peer: bytes) -> bool:
+        """If all peers that are up are being evacuated, one has to take the others' replicas."""
+        members = self._surroundings.members
+        others = [other for other in members.up if other != peer]
+        return peer in members.up and all(
+            peer < each and members.is_evacuated(each) for each in others
+        )
 
     def _new_request(self, partitions: int, now: Instant) -> Evacuation:
         surroundings = self._surroundings

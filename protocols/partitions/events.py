@@ -2,6 +2,7 @@
 
 import msgspec
 
+from protocols.partitions.recovery import HeldReplica
 from protocols.partitions.reports import Report
 from protocols.partitions.routes import Generation, Route
 
@@ -66,6 +67,19 @@ class Evacuated(msgspec.Struct, frozen=True, tag="partitions.evacuated"):
     """No partition has a replica at this peer any more."""
 
     peer: bytes
+
+
+class ReplicasSurveyed(msgspec.Struct, frozen=True, tag="partitions.replicas-surveyed"):
+    """One member's answer to `SurveyReplicas`.
+
+    Attributes:
+        partitions: How many the mesh has, or 0 if that member has not heard of them.
+    """
+
+    request: int
+    peer: bytes
+    partitions: int
+    replicas: tuple[HeldReplica, ...]
 
 
 class ReplicaRetired(msgspec.Struct, frozen=True, tag="partitions.replica-retired"):

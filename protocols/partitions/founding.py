@@ -9,6 +9,7 @@ from hashlib import blake2b
 
 from protocols.errors import ConfigurationError
 from protocols.partitions.layout import (
+    DIGEST_BYTES,
     FOUNDING_KEY,
     PEER_SPACE,
     REPLICA_PREFIX,
@@ -56,7 +57,7 @@ def found(
     peers = sorted(site.peer for site in founders)
     if me not in peers or len(set(peers)) < len(peers):
         raise ConfigurationError("the founders must be distinct peers, and include this one")
-    digest = blake2b(encode(sorted(founders)), digest_size=16).digest()
+    digest = blake2b(encode(sorted(founders)), digest_size=DIGEST_BYTES).digest()
     changes = [Change(FOUNDING_KEY, encode(Founding(digest, partitions, replication)))]
     for partition in range(partitions):
         nonce = partition.to_bytes(NONCE_BYTES, "big")

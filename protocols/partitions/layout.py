@@ -22,6 +22,7 @@ FOUNDING_KEY = b"founding"
 REPLICA_PREFIX = b"replica/"
 FOUNDING_SPACES = 2 * PARTITIONS_LIMIT
 """The spaces from 1 to this number belong to founding replicas. All others are drawn at random."""
+DIGEST_BYTES = 16
 PAGE_ROWS = 256
 PAGE_BYTES = 1024 * 1024
 
@@ -34,7 +35,7 @@ class Founding(msgspec.Struct, frozen=True, array_like=True):
         replication: How many voters a partition has if there are enough peers.
     """
 
-    digest: Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
+    digest: Annotated[bytes, msgspec.Meta(min_length=DIGEST_BYTES, max_length=DIGEST_BYTES)]
     partitions: Annotated[int, msgspec.Meta(ge=1, le=PARTITIONS_LIMIT)]
     replication: Annotated[int, msgspec.Meta(ge=3, le=5)]
 

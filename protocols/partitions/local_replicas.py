@@ -119,13 +119,18 @@ class LocalReplicas:
         if not stored.is_listed:
             self._delete(stored)
 
-    def recover(self, partition: int, generation: Generation) -> None:
-        """Start a new generation from the best replica here.
+    def recover(self, partition: int, generation: Generation, is_empty: bool) -> None:
+        """Start a new generation from the best replica here, or with `is_empty` from nothing.
 
         Raises:
             Refused: This peer has no complete replica of the partition.
         """
         complete = [stored for stored in self._of(partition) if stored.is_complete]
+        if not complete and is_empty:
+            for other in self._of(partition):
+                self._delete(other)
+            self._start(StoredReplica.create_sole_voter(partition, generation, self._surroundings))
+            return
         if not complete:
             raise Refused(
                 "NoReplica",

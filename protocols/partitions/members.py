@@ -42,10 +42,14 @@ class Members:
         self.up: dict[bytes, Member] = {}
         self.revoked = revoked
         self._evacuated_until: dict[bytes, Instant] = {}
+        self._draining: dict[bytes, int] = {}
+        """The peers that asked for their own evacuation, with the boot in which they did."""
 
     def note_up(self, member: MemberUp, now: Instant) -> bool:
         """Note that a peer is up. Return whether it has restarted without being seen down."""
         site = site_at(member.peer, member.door, member.labels)
+        if self._draining.get(member.peer, member.boot) != member.boot:
+            self._forget_evacuation(member.peer)
         known = self.up.get(member.peer)
         if known is not None and known.boot == member.boot:
             known.site = site
@@ -68,10 +72,12 @@ class Members:
         member = self.up.get(peer)
         return member is not None and member.since <= since
 
-    def evacuate(self, peer: bytes, until: Instant) -> None:
+    def evacuate(self, peer: bytes, until: Instant, is_own_wish: bool = False) -> None:
         """Note that a peer should hold no replicas, unless the wish is not repeated in time."""
         if peer in self._evacuated_until or len(self._evacuated_until) < EVACUATIONS_LIMIT:
             self._evacuated_until[peer] = until
+            if is_own_wish and peer in self.up:
+                self._draining[peer] = self.up[peer].boot
 
     def is_evacuated(self, peer: bytes) -> bool:
         """Return whether a peer should hold no replicas."""
@@ -80,4 +86,8 @@ class Members:
     def expire(self, now: Instant) -> None:
         """Forget the evacuations that nobody asks for any more."""
         for peer in [peer for peer, until in self._evacuated_until.items() if until <= now]:
-            del self._evacuated_until[peer]
+            self._forget_evacuation(peer)
+
+    def _forget_evacuation(self, peer: bytes) -> None:
+        del self._evacuated_until[peer]
+        self._draining.pop(peer, None)

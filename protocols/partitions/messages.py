@@ -11,6 +11,7 @@ import msgspec
 from protocols.partitions.checksum import CHECKSUM_BYTES
 from protocols.partitions.layout import Founding
 from protocols.partitions.parameters import PARTITIONS_LIMIT
+from protocols.partitions.recovery import HeldReplica
 from protocols.partitions.reports import ComparisonWanted, Report
 from protocols.partitions.routes import NONCE_BYTES, PartitionField, Route
 from protocols.partitions.store import Change
@@ -19,6 +20,8 @@ from protocols.raft.storage import Snapshot
 from protocols.wire import CountField, Message, PeerIdField
 
 ENVELOPES_LIMIT = 256
+SURVEYED_LIMIT = 2 * PARTITIONS_LIMIT
+"""A peer reports at most one running and one retired replica of each partition."""
 
 NonceField = Annotated[bytes, msgspec.Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
 
@@ -162,6 +165,27 @@ class Reports(Message, frozen=True, array_like=True, tag="partitions.reports"):
     reports: Annotated[tuple[Report, ...], msgspec.Meta(max_length=PARTITIONS_LIMIT)]
 
 
+class SurveyWanted(Message, frozen=True, array_like=True, tag="partitions.survey-wanted"):
+    """Asks a member which replicas it holds, before a recovery."""
+
+    request: CountField
+
+
+class SurveyAnswered(Message, frozen=True, array_like=True, tag="partitions.survey-answered"):
+    """The sender's complete replicas, and the number of partitions or 0 if it does not know it."""
+
+    request: CountField
+    partitions: Annotated[int, msgspec.Meta(ge=0, le=PARTITIONS_LIMIT)]
+    replicas: Annotated[tuple[HeldReplica, ...], msgspec.Meta(max_length=SURVEYED_LIMIT)]
+
+
+class RecoveryWanted(Message, frozen=True, array_like=True, tag="partitions.recovery-wanted"):
+    """Passes an operator's `Recover` on to the peer that has the best replica."""
+
+    partition: PartitionField
+    is_empty: bool
+
+
 FOR_LEADERS = (ReplicaOffered, ReplicaMissing, ChunkAnswered, ChecksumReport)
 KINDS = (
     RaftMessages,
@@ -176,6 +200,9 @@ KINDS = (
     ChecksumReport,
     EvacuationWanted,
     EvacuationDone,
+    SurveyWanted,
+    SurveyAnswered,
+    RecoveryWanted,
     ReportsWanted,
     Reports,
 )

@@ -7,6 +7,7 @@ gives all replicas one heartbeat. It persists no journal records: all its state 
 import contextlib
 import random
 from collections.abc import Container, Iterable
+from collections.abc import Set as AbstractSet
 
 import msgspec
 
@@ -15,19 +16,30 @@ from protocols.errors import Refused
 from protocols.machine import NEVER, SECOND_NS, Instant, Now
 from protocols.partitions import commands, messages
 from protocols.partitions.commits import Commits
+from protocols.partitions.departure import Departure, departure_of
 from protocols.partitions.evacuation import Evacuations
-from protocols.partitions.events import LeaderReported, RouteChanged
-from protocols.partitions.layout import FOUNDING_KEY, PEER_SPACE, Founding, read_founding
+from protocols.partitions.events import LeaderReported, ReplicasSurveyed, RouteChanged
+from protocols.partitions.layout import (
+    DIGEST_BYTES,
+    FOUNDING_KEY,
+    PEER_SPACE,
+    Founding,
+    read_founding,
+)
 from protocols.partitions.leader_rows import LeaderRows
 from protocols.partitions.leadership import Leadership
 from protocols.partitions.local_replicas import LocalReplicas
 from protocols.partitions.members import Members
-from protocols.partitions.parameters import PartitionParameters
+from protocols.partitions.parameters import (
+    DEFAULT_PARTITIONS,
+    REPLICATION_FACTORS,
+    PartitionParameters,
+)
 from protocols.partitions.raft_outbox import RaftOutbox
 from protocols.partitions.reports import Report
 from protocols.partitions.routes import Generation, Route, nonce_of, peer_of
 from protocols.partitions.running_replica import RunningReplica
-from protocols.partitions.status import ReplicaStatus, status_of
+from protocols.partitions.status import ReplicaStatus, held_replica, status_of
 from protocols.partitions.store import Change, ChangeRows, ChecksumComputed, Store, Written
 from protocols.partitions.surroundings import Surroundings
 from protocols.partitions.write_queue import WriteQueue
@@ -77,6 +89,17 @@ class Partitions:
     def replication(self) -> int:
         """How many voters a partition has if there are enough peers, or 0 if that is unknown."""
         return 0 if self._replicas is None else self._replicas.founding.replication
+
+    @property
+    def members_up(self) -> AbstractSet[bytes]:
+        """The peers that gossip reports as up, this one included."""
+        return self._members.up.keys()
+
+    def departure(self, peer: bytes) -> Departure:
+        """Return what it would cost the partitions if a peer left for good."""
+        return departure_of(
+            peer, [self._routes[each] for each in sorted(self._routes)], self._members
+        )
 
     def route(self, partition: int) -> Route | None:
         """Return the latest route of a partition that this peer has heard."""
@@ -136,6 +159,7 @@ class Partitions:
                 self._on_member_up(command, at)
             case MemberDown():
                 self._members.up.pop(command.peer, None)
+                self._stop_streaming_to(command.peer)
                 if command.has_ended or command.reason == LEFT:
                     self._forget_leaders_at(command.peer, at)
             case _:
@@ -173,6 +197,8 @@ class Partitions:
                     self._outbox.send(link, messages.Reports(message.request, reports))
             case messages.Reports():
                 self._on_reports(link, message)
+            case messages.SurveyWanted() | messages.SurveyAnswered() | messages.RecoveryWanted():
+                self._on_recovery(link, message, now)
             case _:
                 self._on_follower(link, message, at)
         return self._end_step(at)
@@ -228,13 +254,36 @@ class Partitions:
                 if self._replicas is not None:
                     for stored in list(self._replicas.stored.values()):
                         self._replicas.retire(stored, "its store may be an older copy")
+            case commands.SurveyReplicas():
+                self._outbox.broadcast(messages.SurveyWanted(command.request))
+                self._on_recovery(self._me, self._survey(command.request), clock)
+            case commands.Recover() if command.peer not in (b"", self._me):
+                wanted = messages.RecoveryWanted(command.partition, command.is_empty)
+                self._outbox.send(command.peer, wanted)
             case commands.Recover():
-                self._recover(command.partition, clock)
+                self._recover(command.partition, command.is_empty, clock)
             case _:
                 raise Refused("UnknownCommand", f"partitions do not know {type(command).__name__}")
 
-    def _recover(self, partition: int, clock: Now) -> None:
-        replicas, now = self._known(), clock.monotonic_ns
+    def _survey(self, request: int) -> messages.SurveyAnswered:
+        held = {}
+        if self._replicas is not None:
+            rafts = {each.raft.id: each.raft for each in self._replicas.running.values()}
+            complete = [each for each in self._replicas.stored.values() if each.is_complete]
+            for stored in sorted(complete, key=lambda each: each.progress):
+                replica = held_replica(stored, rafts.get(stored.record.replica))
+                held[replica.partition, replica.is_retired] = replica
+        return messages.SurveyAnswered(request, self.count, tuple(held.values()))
+
+    def _recover(self, partition: int, is_empty: bool, clock: Now) -> None:
+        now = clock.monotonic_ns
+        if self._replicas is None and is_empty and partition < DEFAULT_PARTITIONS:
+            # Every store of the mesh was lost, and with them the founding.
+            digest = self._surroundings.rng.randbytes(DIGEST_BYTES)
+            self._adopt(Founding(digest, DEFAULT_PARTITIONS, REPLICATION_FACTORS[0]), now)
+        replicas = self._known()
+        if partition >= self.count:
+            raise Refused("NoReplica", f"the mesh has no partition {partition}")
         # A retired replica hears no heartbeats, so announcements count as well.
         if replicas.has_leader(partition, now) or now < self._led_until.get(partition, now):
             raise Refused(
@@ -244,7 +293,8 @@ class Partitions:
                 self._parameters.announce_ns,
             )
         number = max(self._generation_of(partition).number + 1, clock.wall_ns // SECOND_NS)
-        replicas.recover(partition, Generation(number, self._surroundings.rng.getrandbits(62)))
+        generation = Generation(number, self._surroundings.rng.getrandbits(62))
+        replicas.recover(partition, generation, is_empty)
 
     def _on_member_up(self, member: MemberUp, now: Instant) -> None:
         is_new = member.peer not in self._members.up
@@ -259,6 +309,12 @@ class Partitions:
             voting = map(peer_of, replica.raft.configuration.voters)
             if replica.raft.leader is None and member.peer in voting and not self._is_stopping:
                 replica.hurry_election(now)
+
+    def _stop_streaming_to(self, peer: bytes) -> None:
+        for replica in self._touch_all():
+            for follower in replica.raft.followers:
+                if peer_of(follower) == peer:
+                    replica.raft.report_unreachable(follower)
 
     def _forget_leaders_at(self, peer: bytes, now: Instant) -> None:
         for replica in self._touch_all():
@@ -305,17 +361,31 @@ class Partitions:
             self._outbox.blame(link, "it announced a partition that it cannot be leading")
             return False
         if self._replicas is None:
-            self._replicas = LocalReplicas(founding, self._surroundings, now)
-            change = Change(FOUNDING_KEY, encode(founding))
-            self._surroundings.writes.add(ChangeRows(PEER_SPACE, (change,)))
+            self._adopt(founding, now)
         elif founding != self._replicas.founding:
             self._outbox.blame(link, "its partitions were founded separately from this peer's")
             return False
         for route in routes:
             self._learn(route)
             self._led_until[route.partition] = self._overdue_at(now)
-            self._replicas.follow(route)
+            self._known().follow(route)
         return True
+
+    def _adopt(self, founding: Founding, now: Instant) -> None:
+        self._replicas = LocalReplicas(founding, self._surroundings, now)
+        change = Change(FOUNDING_KEY, encode(founding))
+        self._surroundings.writes.add(ChangeRows(PEER_SPACE, (change,)))
+
+    def _on_recovery(self, link: bytes, message: msgspec.Struct, now: Now) -> None:
+        match message:
+            case messages.SurveyWanted():
+                self._outbox.send(link, self._survey(message.request))
+            case messages.SurveyAnswered(request, partitions, replicas):
+                own = tuple([each for each in replicas if peer_of(each.replica) == link])
+                self._outbox.emit(ReplicasSurveyed(request, link, partitions, own))
+            case messages.RecoveryWanted():
+                with contextlib.suppress(Refused):  # The sender's next survey shows it.
+                    self._recover(message.partition, message.is_empty, now)
 
     def _on_replica_wanted(self, link: bytes, wanted: messages.ReplicaWanted, now: Instant) -> None:
         route = wanted.route
@@ -331,7 +401,7 @@ class Partitions:
         self, link: bytes, wanted: messages.EvacuationWanted, now: Instant
     ) -> None:
         until = now + EVACUATION_ELECTIONS * self._parameters.election_ns
-        self._members.evacuate(wanted.peer, until)
+        self._members.evacuate(wanted.peer, until, is_own_wish=link == wanted.peer)
         running = {} if self._replicas is None else self._replicas.running
         done = [
             route.partition

@@ -122,10 +122,11 @@ class RunningReplica:
         if raft.leader is None or peer_of(raft.leader) not in self._surroundings.members.up:
             raft.forget_leader()
             raft.campaign(now)
-            self._early_votes += 1
-            if self._early_votes < EARLY_VOTES:
-                pause = EARLY_VOTE_NS << self._early_votes
-                self._early_vote_at = now + self._surroundings.rng.randint(pause, 2 * pause)
+        # The tries go on if there is a leader, because a rival's late campaign may still depose it.
+        self._early_votes += 1
+        if self._early_votes < EARLY_VOTES:
+            pause = EARLY_VOTE_NS << self._early_votes
+            self._early_vote_at = now + self._surroundings.rng.randint(pause, 2 * pause)
 
     def tick(self, now: Instant, is_stopping: bool) -> None:
         """Do what is done with every heartbeat."""

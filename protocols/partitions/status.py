@@ -2,8 +2,10 @@
 
 import msgspec
 
+from protocols.partitions.recovery import HeldReplica
 from protocols.partitions.routes import Generation
 from protocols.partitions.stored_replica import StoredReplica
+from protocols.raft.configuration import Configuration
 from protocols.raft.replica import Replica, Role
 
 
@@ -69,12 +71,18 @@ def status_of(stored: StoredReplica, raft: Replica | None) -> ReplicaStatus:
         stored.is_complete,
         last_term,
         last_index,
-        _voters_of(stored, raft),
+        _configuration_of(stored, raft).voters,
         None if raft is None else raft.leader,
     )
 
 
-def _voters_of(stored: StoredReplica, raft: Replica | None) -> tuple[bytes, ...]:
-    if raft is not None:
-        return raft.configuration.voters
-    return stored.record.applied.configuration.voters
+def held_replica(stored: StoredReplica, raft: Replica | None) -> HeldReplica:
+    """Describe a complete replica for a recovery. `raft` is None unless it is running."""
+    record, configuration = stored.record, _configuration_of(stored, raft)
+    return HeldReplica(
+        record.partition, record.replica, *stored.progress, configuration, record.is_retired
+    )
+
+
+def _configuration_of(stored: StoredReplica, raft: Replica | None) -> Configuration:
+    return stored.configuration if raft is None else raft.configuration

@@ -7,6 +7,7 @@ the same write as the entries and rows that it describes, so they always agree.
 import msgspec
 
 from protocols.partitions.layout import (
+    PAGE_BYTES,
     PEER_SPACE,
     REPLICA_PREFIX,
     LogRecord,
@@ -46,6 +47,17 @@ class StoredReplica:
         stored._sync()
         return stored
 
+    @classmethod
+    def create_sole_voter(
+        cls, partition: int, generation: Generation, surroundings: Surroundings
+    ) -> "StoredReplica":
+        """Create the only voter of a new generation that has no rows."""
+        stored = cls.create(partition, generation, surroundings)
+        start = Snapshot(1, 1, Configuration.of([stored.record.replica]))
+        stored.install(start, new_space(surroundings.rng))
+        stored.append(HardState(1), ())
+        return stored
+
     @property
     def is_listed(self) -> bool:
         """Whether it has stored a configuration that lists it. If not, it has never had a vote."""
@@ -61,6 +73,16 @@ class StoredReplica:
         """The generation, term and index of its last entry. A higher value is more up to date."""
         last = self.log.last_index()
         return self.record.generation, self.log.term(last), last
+
+    @property
+    def configuration(self) -> Configuration:
+        """The latest configuration in its log. This reads all entries that are not applied."""
+        applied, end = self.record.applied, self.log.last_index() + 1
+        configuration, index = applied.configuration, applied.index + 1
+        while index < end:
+            for entry in self.log.entries(index, end, PAGE_BYTES):
+                configuration, index = entry.configuration or configuration, entry.index + 1
+        return configuration
 
     def is_removed_by(self, route: Route) -> bool:
         """Return whether a route proves that this replica has been removed for good.

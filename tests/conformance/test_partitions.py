@@ -5,6 +5,7 @@ import pytest
 
 from protocols.partitions import layout, messages
 from protocols.partitions.checksum import checksum_of
+from protocols.partitions.recovery import HeldReplica
 from protocols.partitions.reports import ComparisonWanted, ReplicaReport, Report
 from protocols.partitions.routes import Generation, Route
 from protocols.partitions.store import Change, Row
@@ -150,6 +151,20 @@ FROZEN = [
     (
         messages.EvacuationDone(peer=PEER, request=1, partitions=(2, 3)),
         "94ba706172746974696f6e732e65766163756174696f6e2d646f6e65c420 {P} 01920203",
+    ),
+    (messages.SurveyWanted(request=1), "92b8706172746974696f6e732e7375727665792d77616e746564 01"),
+    (
+        messages.SurveyAnswered(
+            request=1,
+            partitions=16,
+            replicas=(HeldReplica(2, REPLICA, Generation(3, 4), 5, 6, CONFIGURATION, True),),
+        ),
+        "94ba706172746974696f6e732e7375727665792d616e737765726564 0110 9197"
+        "02c428 {P}{N} 920304 0506 9391c428 {P}{N} 9090 c3",
+    ),
+    (
+        messages.RecoveryWanted(partition=1, is_empty=False),
+        "93ba706172746974696f6e732e7265636f766572792d77616e746564 01c2",
     ),
     (
         messages.ReportsWanted(request=1, comparisons=(ComparisonWanted(partition=2, after=3),)),

@@ -65,55 +65,6 @@ def test_the_next_boot_goes_on_behind_the_last(path: Path) -> None:
     assert stored(path) == [b"1", b"2", b"3"]
 
 
-def test_a_machine_that_stops_while_it_is_open_may_have_cost_records(
-    path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    start = tmp_path / "boot_id"
-    monkeypatch.setattr(journal_module, "_MACHINE_START", start)
-
-    def lost_after(*, machine: str, in_order: bool, durability: Durability = "process") -> bool:
-        """Whether power was lost before this start, which notes itself, and how it ends."""
-        start.write_text(f"{machine}\n")
-        journal = open_journal(path, durability)
-        has_lost = journal.has_lost_power
-        journal.remember_machine()
-        assert not journal.has_lost_power
-        if in_order:
-            journal.close()
-        else:  # what a killed process leaves
-            files = path, path.with_name(f"{path.name}-wal")
-            left = [file.read_bytes() for file in files]
-            journal.close()
-            for file, content in zip(files, left, strict=True):
-                file.write_bytes(content)
-        return has_lost
-
-    assert not lost_after(machine="one", in_order=False)
-    assert not lost_after(machine="one", in_order=False), "only its process was killed"
-    assert lost_after(machine="two", in_order=True)
-    assert not lost_after(machine="three", in_order=False, durability="disk")
-    assert not lost_after(machine="four", in_order=True)
-
-
-def test_a_journal_notices_that_it_is_a_copy(tmp_path: Path) -> None:
-    def is_copy(folder: str) -> bool:
-        journal = open_journal(tmp_path / folder / "journal.db")
-        noticed = journal.may_have_forgotten
-        journal.remember_machine()
-        journal.close()
-        return noticed
-
-    (tmp_path / "first").mkdir()
-    assert not is_copy("first")
-    (tmp_path / "first").rename(tmp_path / "moved")
-    assert not is_copy("moved")
-    shutil.copytree(tmp_path / "moved", tmp_path / "copy")
-    assert is_copy("copy")
-    assert not is_copy("copy"), "it is noticed once"
-    (tmp_path / "copy" / "journal.stamp").unlink()
-    assert is_copy("copy")
-
-
 def test_a_hole_between_records_is_a_bug(path: Path) -> None:
     journal = open_journal(path)
     journal.append(records(1, b"a"))

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.storage.journal import Journal
+from mesh.storage.stamp import Stamp
 from mesh.storage.store import threads as threads_module
 from mesh.storage.store import writer as writer_module
 from mesh.storage.store.reader import StoreReader
@@ -182,11 +182,9 @@ def test_a_dropped_space_is_deleted_a_little_at_a_time_and_across_restarts(
 
 def start(path: Path, retires: bool = True) -> bool:
     """Open the files as a peer that starts does, and return whether the store is a copy."""
-    journal = Journal(path.with_name("journal.db"), MESH, PEER)
-    with contextlib.closing(journal), without_threads(path) as (writer, _):
+    with without_threads(path) as (writer, _):
         is_copy = writer.is_copy
-        with writer.following_stamp():
-            journal.remember_machine()
+        writer.renew_stamp()
         if retires:
             writer.apply(Write((), sync=False), completes_retirement=True)
     return is_copy
@@ -229,13 +227,20 @@ def test_a_deleted_stamp_is_remembered_until_the_replicas_are_retired(path: Path
 
 
 @pytest.mark.parametrize("is_renewed", [False, True])
-def test_a_power_cut_while_the_stamp_is_renewed_makes_no_copy(path: Path, is_renewed: bool) -> None:
+def test_a_power_cut_while_the_stamp_is_renewed_makes_no_copy(
+    path: Path, is_renewed: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     start(path)
     stamp = path.with_name("journal.stamp")
     changed_ns = stamp.stat().st_ctime_ns
-    with without_threads(path) as (writer, _):  # noqa: SIM117
-        with contextlib.suppress(InterruptedError), writer.following_stamp():
-            if is_renewed:
-                until(lambda: stamp.touch() or stamp.stat().st_ctime_ns != changed_ns, "a change")
-            raise InterruptedError
+
+    def cut_power(_: Stamp) -> None:
+        if is_renewed:
+            until(lambda: stamp.touch() or stamp.stat().st_ctime_ns != changed_ns, "a change")
+        raise SystemExit
+
+    with without_threads(path) as (writer, _), monkeypatch.context() as patch:
+        patch.setattr(Stamp, "renew", cut_power)
+        with pytest.raises(SystemExit):
+            writer.renew_stamp()
     assert not start(path)

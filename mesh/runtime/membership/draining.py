@@ -1,14 +1,16 @@
 """Draining a peer: before it is replaced, or as it stops.
 
-    serving --order--> draining --nothing runs here, others keep its tasks--> left
+    serving --order--> draining --nothing runs here, and it holds nothing--> left
 
-A draining peer takes no submissions and no attempts, gives its slots back, and finishes
-what runs. Meanwhile it hands over the tasks that it keeps (docs/protocols/custody.md). Those that
-nobody can take over it keeps until they have ended, elsewhere if need be; then it says goodbye.
-Its process goes on until it is stopped. One that is stopped without an order hands nothing over: it
-may be back soon, and if it is not, others take over by themselves.
+A draining peer takes no submissions and no attempts, gives its slots back, and finishes what runs.
+Meanwhile its replicas move to other peers, and its local store is imported into the partitions.
+Then it says goodbye, and its process goes on until it is stopped. The last peer that is up has
+nobody to give its replicas to. It keeps them on its disk, and leaves when its tasks have ended.
+
+A peer that is stopped without an order keeps its replicas, because it may be back soon.
 """
 
+import contextlib
 from typing import Any
 
 import msgspec
@@ -16,11 +18,13 @@ import trio
 
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
-from protocols.custody.commands import HandOver
+from mesh.runtime.membership.departures import Departures
+from protocols.errors import Refused
 from protocols.gossip.commands import Leave
-from protocols.signals import CustodianKnown
 from protocols.tasks.commands import Drain
-from protocols.tasks.events import Drained, TasksSettled
+from protocols.tasks.events import Drained
+
+CHECK_EVERY_S = 0.05
 
 
 class Draining:
@@ -30,14 +34,15 @@ class Draining:
         drained: nothing runs here any more, and no member waits for a result.
     """
 
-    hears = (Drained, TasksSettled, CustodianKnown)
+    hears = (Drained,)
 
-    def __init__(self, steps: CommandSink, core: PeerCore) -> None:
-        """Takes the driver, and the core, which is only read."""
+    def __init__(self, steps: CommandSink, core: PeerCore, departures: Departures) -> None:
+        """Take the driver, the core, which is only read, and what moves replicas away."""
         self._steps = steps
         self._core = core
+        self._departures = departures
         self._ordered = trio.Event()
-        self._finished = trio.Event()
+        self._evacuated: trio.Event | None = None
         self._has_left = False
         self.drained = trio.Event()
 
@@ -52,40 +57,33 @@ class Draining:
         self._steps.flush()
 
     def notify(self, event: msgspec.Struct) -> None:
-        """Takes an event of the core; those of others are passed over."""
-        match event:
-            case Drained():
-                self.drained.set()
-            case TasksSettled() | CustodianKnown():
-                pass
-            case _:
-                return
-        if self.drained.is_set() and not self._core.tasks.undecided and not self._keeps_shards:
-            self._finished.set()
-
-    @property
-    def _keeps_shards(self) -> bool:
-        """Whether this peer leads the holders of any tasks: others could take over."""
-        shards = self._core.custody.listed() if self._ordered.is_set() else ()
-        return any(shard.term and shard.custodian == self._core.peer for shard in shards)
+        """Take note that nothing runs here any more."""
+        self.drained.set()
 
     def order(self) -> dict[str, Any]:
-        """Answers the verb ``drain``: begins, and tells how far it is; may be asked again."""
+        """Answer the verb ``drain``: begin, and say how far it is. It may be asked again.
+
+        Raises:
+            Refused: Leaving would cost a partition its majority. The peer goes on serving.
+        """
         if not self._ordered.is_set():
+            if not self._is_last and (why := self._departures.why_blocked(self._core.peer)):
+                raise Refused("NoMajority", f"it does not drain: {why}")
             self._ordered.set()
             self.begin()
-            self._steps.submit(HandOver())
+            self._evacuate()
             self._steps.flush()  # where nothing runs, that is told at once
         return self.told()
 
     def told(self) -> dict[str, Any]:
         """How far it is: whether anything runs here, its undecided tasks, and if it `keeps` any."""
         state = "left" if self._has_left else "draining" if self._ordered.is_set() else "serving"
+        tasks = self._core.tasks
         return {
             "state": state,
             "idle": self.drained.is_set(),
-            "undecided": self._core.tasks.undecided,
-            "keeps": self._keeps_shards,
+            "undecided": tasks.kept_undecided if self._is_last else tasks.undecided,
+            "keeps": not self._has_left and self._keeps,
         }
 
     def shown(self, status: dict[str, Any]) -> dict[str, Any]:
@@ -95,5 +93,28 @@ class Draining:
     async def run(self) -> None:
         """Leaves once it was ordered, and nothing is left to do."""
         await self._ordered.wait()
-        await self._finished.wait()
+        while True:
+            told = self.told()
+            if told["idle"] and not told["undecided"] and not told["keeps"]:
+                break
+            await trio.sleep(CHECK_EVERY_S)
+            self._evacuate()
         self.leave()
+
+    @property
+    def _is_last(self) -> bool:
+        return self._core.partitions.members_up <= {self._core.peer}
+
+    @property
+    def _keeps(self) -> bool:
+        """Whether this peer holds replicas or tasks that other peers have yet to take over."""
+        if self._is_last:
+            return False
+        is_evacuated = self._evacuated is not None and self._evacuated.is_set()
+        holds_replicas = not is_evacuated and bool(self._core.partitions.status())
+        return holds_replicas or bool(self._core.tasks.importing)
+
+    def _evacuate(self) -> None:
+        if self._evacuated is None and not self._is_last:
+            with contextlib.suppress(Refused):  # All others drain too, so this peer goes last.
+                self._evacuated = self._departures.start(self._core.peer)

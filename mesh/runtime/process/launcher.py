@@ -22,6 +22,7 @@ from typing import Any
 from mesh.local.ask import NoAnswer, QuestionRefused, ask
 from mesh.local.discovery import PeerEntry
 from mesh.storage.authority import create_mesh, enrol
+from mesh.storage.copied_folder import recover_copied_folder
 from mesh.storage.electorate import found_electorate
 from mesh.storage.files import make_private_folder, refusing_unwritable
 from mesh.storage.folder import MeshFolder
@@ -233,6 +234,11 @@ def prepare_stores(folder: MeshFolder) -> None:
         MeshError: The folder or a store cannot be used.
     """
     found_partitions(folder)
+    if recover_copied_folder(folder):
+        sys.stderr.write(
+            f"mesh: {folder.path} was copied, moved or given to another owner, so its partitions "
+            "were recovered from what it holds; anything newer than this copy is lost\n"
+        )
 
 
 def _reserve_doors(folder: MeshFolder, names: Sequence[str]) -> None:
@@ -273,8 +279,8 @@ def send_signal(folder: MeshFolder, name: str, number: signal.Signals) -> int:
 def stop(folder: MeshFolder, names: Sequence[str], timeout_s: float = STOP_S) -> list[str]:
     """Stops these peers: each drains and leaves; one that does not in time is killed.
 
-    Several leave together, when all have drained: they hold each other's tasks, and what ends
-    after most holders have gone would run again.
+    Several leave together, when all have drained: they hold each other's replicas, and a task that
+    ends after its partition has lost its majority would run again.
 
     Ctrl-C meanwhile hastens them: they wait for nothing that runs, and are waited for.
 

@@ -10,7 +10,6 @@ the journal.
 
 import contextlib
 import gc
-import itertools
 import json
 import os
 import platform
@@ -41,7 +40,7 @@ from mesh.core.recorded_core import (
 )
 from mesh.core.recording import FIRST_LINK, FORMAT, Opening
 from mesh.core.records import SetAside
-from mesh.core.restoring import POWER_LOST, restored_core
+from mesh.core.restoring import restored_core
 from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
 from mesh.local.discovery import PeerEntry, SeedEntry
@@ -61,10 +60,12 @@ from mesh.runtime.local_server.unix_socket import keep_socket
 from mesh.runtime.local_server.views import Views
 from mesh.runtime.log import get_logger
 from mesh.runtime.membership.addresses import MemberAddresses
+from mesh.runtime.membership.departures import Departures
 from mesh.runtime.membership.draining import Draining
 from mesh.runtime.membership.invitations import InvitationService
 from mesh.runtime.membership.issuer import Issuer
 from mesh.runtime.membership.membership import Membership
+from mesh.runtime.membership.recovering import Recovering
 from mesh.runtime.membership.renewal import Renewal
 from mesh.runtime.partitions import Leaderships, PeerStore
 from mesh.runtime.process.launcher import LOOPBACK, PROBE, prepare_stores
@@ -89,7 +90,6 @@ from protocols.identity import Ed25519Keyring, peer_of_text, text_id
 from protocols.invitations.messages import Seed
 from protocols.machine import SECOND_NS
 from protocols.partitions.store import Write
-from protocols.signals import CustodianKnown
 
 CONTACTS_LIMIT = 16
 """Whom a peer meets first, at most."""
@@ -243,9 +243,7 @@ class PeerProcess:
 
         with reading_back():
             now = self._clock.now()
-            doubts = [POWER_LOST] if self._journal.may_have_forgotten else []
-            records = itertools.chain(self._journal.read(), doubts)
-            self._core, aside = restored_core(make_core, records, now)
+            self._core, aside = restored_core(make_core, self._journal.read(), now)
         self._issuer = Issuer(self._folder, self._core, self._keyring, self._me)
         self._membership = Membership(
             self._place,
@@ -276,10 +274,8 @@ class PeerProcess:
             self._log.warning("journal-set-aside", reason=each.why, file=file)
             event = {"event": "journal.set-aside", "machines": list(each.machines)}
             self._events.write({**event, "reason": each.why, "file": file})
-        if aside or self._journal.may_have_forgotten:
+        if aside:
             self._journal.checkpoint(self._core.snapshot())
-        with self._store.following_stamp():
-            self._journal.remember_machine()
 
     @contextlib.contextmanager
     def _recorded(self, tape: Tape) -> Iterator[Core]:
@@ -356,14 +352,16 @@ class PeerProcess:
         self._teller = Teller(
             tell, self._core.tasks, self._driver, self._questions.shown, self._show
         )
+        self._departures = Departures(self._driver, self._core, self._views.name_of)
+        self._recovering = Recovering(self._driver, self._core, self._views.name_of)
+        self._draining = Draining(self._driver, self._core, self._departures)
         self._server = self._make_server(boot)
-        self._draining = Draining(self._driver, self._core)
         self._leaderships = Leaderships(self._driver, self._core)
         self._membership.begin(self._driver, self._transport)
         self._listeners = _listeners(
             self._draining, self._membership, self._invitations, self._ballots, self._board,
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
-            self._teller, self._leaderships, self._reports,
+            self._teller, self._leaderships, self._departures, self._recovering, self._reports,
         )  # fmt: skip
         self._driver.attach(self)
         self._driver.answer_in(self._server.flusher)
@@ -428,7 +426,7 @@ class PeerProcess:
     def _stop_with_others(self) -> dict[str, bool]:
         """Answers the verb ``stop``: as SIGTERM, but it stays for the results of the others.
 
-        These count only while most holders of their shard are there. A signal lets it go.
+        These can be committed only while their partitions have a majority. A signal lets it go.
         """
         if not self._is_to_stop.is_set():
             self._log.info("stops", together=True)
@@ -480,8 +478,7 @@ class PeerProcess:
         """Takes an event of the core: to the log, to clients, to workers."""
         for notify in self._listeners.get(type(event), ()):
             notify(event)
-        if not isinstance(event, CustodianKnown) or event.custodian == self._core.peer:
-            self._events.note(event)  # who keeps a shard says so, and not all that hear of it
+        self._events.note(event)
         self._server.notify(event)
 
     def execute(self, job: msgspec.Struct) -> None:
@@ -571,6 +568,8 @@ class PeerProcess:
                     self._core.peer, self._core.partitions
                 ),
                 "drain": lambda _: self._draining.order(),
+                **self._departures.verbs(),
+                "recover": self._recovering.recover,
                 "stop": lambda _: self._stop_with_others(),
                 "reach": self._addresses.reach,
                 "connect": self._addresses.connect,

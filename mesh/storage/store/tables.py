@@ -24,8 +24,8 @@ STORE = FileKind(
         ),
     ),
     damage_advice="Check the disk. If other peers hold replicas of its partitions, move the file "
-    "and its -wal file away, put an empty file in its place, and start the peer again: it joins "
-    "with new replicas. Otherwise restore it from a backup",
+    "and its -wal file away, and start the peer again: it joins with new replicas. "
+    "Otherwise restore it from a backup",
     # Locks the file for this process, whose connections then share it without system calls.
     vfs="unix-excl",
 )

@@ -7,7 +7,7 @@ A write is turned into as few statements as possible. Python gives up its interp
 several times for each one, and while the event loop is busy, getting it back takes much longer
 than the statement does.
 
-A store notices that it is a copy by the journal's stamp file (`stamp.py`). It keeps that finding
+A store notices that it is a copy by its stamp file (`stamp.py`). It keeps that finding
 in ``meta`` until its replicas are retired, because the stamp is renewed before that.
 """
 
@@ -134,16 +134,14 @@ class StoreWriter:
             sync_folder(self.path.parent)
         self._commit([(PUT_META, ("stamp", self._stamp.read()))], sync=True)
 
-    @contextlib.contextmanager
-    def following_stamp(self) -> Iterator[None]:
-        """Let the journal renew the stamp file, without the store becoming a copy by that.
+    def renew_stamp(self) -> None:
+        """Renew the stamp file, so that the store as it was before this start counts as a copy.
 
         In the meantime only the inode numbers are noted, so a power cut at any moment is harmless.
         """
         with self._reporting("note a start in"):
             self._commit([(PUT_META, ("stamp", self._stamp.read_inodes()))], sync=True)
-        yield
-        with self._reporting("note a start in"):
+            self._stamp.renew()
             self._commit([(PUT_META, ("stamp", self._stamp.read()))], sync=True)
 
     def apply(self, write: Write, completes_retirement: bool = False) -> None:

@@ -1,0 +1,77 @@
+"""The verb that brings partitions back after they have lost their majority for good."""
+
+from typing import Annotated, Any
+
+import typer
+
+from mesh.cli.local_peers import ask_peer, open_folder, some_peer
+from mesh.cli.options import DirOption, JsonOption
+from mesh.cli.output import FAILED, fail, print_json, print_table
+
+ANSWER_S = 60.0
+
+
+def recover(
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Say what may be lost, and change nothing.")
+    ] = False,
+    allow_empty: Annotated[
+        bool,
+        typer.Option("--allow-empty", help="Start partitions empty if no replica has survived."),
+    ] = False,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Restart partitions that have lost their majority for good, from the best surviving replicas.
+
+    Start every peer that still has its disk first. What only the missing peers had is lost.
+    """
+    entry, _ = some_peer(open_folder(at))
+    wanted = {"dry_run": dry_run, "allow_empty": allow_empty}
+    rows = ask_peer(entry, "recover", wanted, ANSWER_S)
+    # A partition whose majority came back in the meantime has lost nothing.
+    rows = [row for row in rows if row["state"] != "returned"]
+    losses = _losses(rows)
+    if as_json:
+        recovered = [row["partition"] for row in rows if row["state"] == "recovered"]
+        print_json({"recovered": recovered, "partitions": rows, "may_be_lost": losses})
+    elif not rows:
+        print("every partition has a majority, so there is nothing to recover")
+    else:
+        shown = [{**row, "missing": " ".join(row["missing"])} for row in rows]
+        print_table(shown, ["partition", "state", "source", "missing"])
+        for loss in losses:
+            print(f"may be lost: {loss}")
+    lost = [row for row in rows if row["state"] == "lost"]
+    if lost and not dry_run:
+        fail(_why_not(lost, allow_empty), FAILED)
+
+
+def _losses(rows: list[dict[str, Any]]) -> list[str]:
+    losses = []
+    if missing := sorted({name for row in rows for name in row["missing"]}):
+        losses.append(
+            f"the latest changes that were stored only at {', '.join(missing)}: tasks may be "
+            "missing, finished tasks and steps may run again, and their keys may be accepted again"
+        )
+    if empty := _without_replica(rows):
+        losses.append(f"all tasks, keys and schedules of the partitions {empty}")
+    return losses
+
+
+def _why_not(lost: list[dict[str, Any]], allow_empty: bool) -> str:
+    empty = _without_replica(lost)
+    if empty and not allow_empty:
+        return (
+            f"no running peer has a replica of the partitions {empty}: start one that has, or give "
+            "up their data with --allow-empty"
+        )
+    numbers = ", ".join(str(row["partition"]) for row in lost)
+    return (
+        f"the partitions {numbers} were not recovered, because some peers still hear their "
+        "leaders: `mesh doctor` says which peers cannot reach each other"
+    )
+
+
+def _without_replica(rows: list[dict[str, Any]]) -> str:
+    return ", ".join(str(row["partition"]) for row in rows if row["source"] is None)

@@ -1,0 +1,96 @@
+"""Letting a peer go for good, without costing a partition its majority."""
+
+from collections.abc import Callable, Sequence
+from typing import Annotated, Any
+
+import msgspec
+import trio
+
+from mesh.core.peer import PeerCore
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.arguments import checked
+from protocols.errors import Refused
+from protocols.identity import peer_of_text
+from protocols.partitions.commands import Evacuate
+from protocols.partitions.events import Evacuated
+
+
+class _Wanted(msgspec.Struct):
+    peer: str
+    timeout_s: Annotated[float, msgspec.Meta(ge=0)] = 0.0
+
+    @property
+    def id(self) -> bytes:
+        try:
+            return peer_of_text(self.peer)
+        except ValueError:
+            raise Refused("InvalidInput", f"{self.peer[:80]!r} is not a peer's id") from None
+
+
+class Departures:
+    """Moves replicas away from peers that are about to be removed or revoked."""
+
+    hears = (Evacuated,)
+
+    def __init__(
+        self, driver: CommandSink, core: PeerCore, name_of: Callable[[bytes], str]
+    ) -> None:
+        """Take the driver, the core, which is only read, and a way to name peers."""
+        self._driver = driver
+        self._partitions = core.partitions
+        self._name_of = name_of
+        self._awaited: dict[bytes, trio.Event] = {}
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Take note that an evacuation has ended."""
+        assert isinstance(event, Evacuated)
+        if event.peer in self._awaited:
+            self._awaited.pop(event.peer).set()
+
+    def start(self, peer: bytes) -> trio.Event:
+        """Begin to evacuate a peer, and return an event that is set when that is done.
+
+        Raises:
+            Refused: No other peer could take the replicas.
+        """
+        self._driver.submit(Evacuate(peer))
+        return self._awaited.setdefault(peer, trio.Event())
+
+    def why_blocked(self, peer: bytes) -> str:
+        """Say why some of a peer's replicas cannot be moved away, or return "" if all can."""
+        departure = self._partitions.departure(peer)
+        if not departure.blocked:
+            return ""
+        name = self._name_of(peer)
+        away = [self._name_of(each) for each in departure.away]
+        if peer not in self._partitions.members_up:
+            away.append(name)
+        remedy = "add another peer first"
+        if away:
+            remedy = (
+                f"start {', '.join(away)} first; if a peer is lost for good, add another one, or "
+                "run `mesh recover` where the majority is gone"
+            )
+        return f"without {name}, {_named(departure.blocked)} would have no majority: {remedy}"
+
+    def verbs(self) -> dict[str, Callable[[Any], Any]]:
+        """Return the verbs that it answers."""
+        return {"departure": self._describe, "evacuate": self._evacuate}
+
+    def _describe(self, arguments: Any) -> dict[str, Any]:
+        """Say whether a majority depends on a peer, and why its replicas cannot move, if so."""
+        peer = checked(arguments, _Wanted).id
+        is_needed = bool(self._partitions.departure(peer).needed_by)
+        return {"needed": is_needed, "blocked": self.why_blocked(peer)}
+
+    async def _evacuate(self, arguments: Any) -> dict[str, bool]:
+        """Move a peer's replicas away, and say whether that ended in time."""
+        wanted = checked(arguments, _Wanted)
+        done = self.start(wanted.id)
+        with trio.move_on_after(wanted.timeout_s):
+            await done.wait()
+        return {"done": done.is_set()}
+
+
+def _named(partitions: Sequence[int]) -> str:
+    return f"partition {partitions[0]}" if len(partitions) == 1 else f"{len(partitions)} partitions"

@@ -1,0 +1,130 @@
+"""The peer's side of `mesh recover`: it surveys all members, and has lost partitions recovered.
+
+A peer refuses to recover a partition whose leader it has heard lately. So the survey and the
+requests are repeated until every partition has a majority again, or the time is up.
+"""
+
+import contextlib
+import itertools
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+import trio
+
+from mesh.core.peer import PeerCore
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.arguments import checked
+from protocols.errors import Refused
+from protocols.partitions.commands import Recover, SurveyReplicas
+from protocols.partitions.events import ReplicasSurveyed
+from protocols.partitions.parameters import DEFAULT_PARTITIONS
+from protocols.partitions.recovery import LostPartition, lost_partitions
+from protocols.partitions.routes import peer_of
+
+SURVEY_S = 5.0
+"""How long a survey waits for the members that are up."""
+RECOVER_S = 30.0
+RETRY_S = 0.25
+
+
+class _Wanted(msgspec.Struct):
+    dry_run: bool = False
+    allow_empty: bool = False
+
+
+class Recovering:
+    """Answers the verb ``recover``, one request at a time."""
+
+    hears = (ReplicasSurveyed,)
+
+    def __init__(
+        self, driver: CommandSink, core: PeerCore, name_of: Callable[[bytes], str]
+    ) -> None:
+        """Take the driver, the core, which is only read, and a way to name peers."""
+        self._driver = driver
+        self._core = core
+        self._name_of = name_of
+        self._one_at_a_time = trio.Lock()
+        self._requests = itertools.count(1)
+        self._request = 0
+        self._answers: dict[bytes, ReplicasSurveyed] = {}
+        self._answered = trio.Event()
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Take one member's answer to a survey."""
+        assert isinstance(event, ReplicasSurveyed)
+        if event.request == self._request:
+            self._answers[event.peer] = event
+            if not self._silent():
+                self._answered.set()
+
+    async def recover(self, arguments: Any) -> list[dict[str, Any]]:
+        """Recover the partitions that have no majority, and describe each of them.
+
+        Raises:
+            Refused: A member that is up did not answer, and may hold a better replica.
+        """
+        wanted = checked(arguments, _Wanted)
+        async with self._one_at_a_time:
+            lost = await self._survey()
+            seen = {each.partition: each for each in lost}
+            ends = trio.current_time() + RECOVER_S
+            while not wanted.dry_run and trio.current_time() < ends:
+                due = [each for each in lost if each.best is not None or wanted.allow_empty]
+                if not due:
+                    break
+                for each in due:
+                    seen[each.partition] = each
+                    self._ask(each)
+                await trio.sleep(RETRY_S)
+                lost = await self._survey()
+            still_lost = {each.partition for each in lost}
+            return [
+                self._described(each, self._outcome(each, partition in still_lost))
+                for partition, each in sorted(seen.items())
+            ]
+
+    async def _survey(self) -> list[LostPartition]:
+        self._request, self._answers, self._answered = next(self._requests), {}, trio.Event()
+        self._driver.submit(SurveyReplicas(self._request))
+        with trio.move_on_after(SURVEY_S):
+            await self._answered.wait()
+        if silent := self._silent():
+            raise Refused(
+                "Unavailable",
+                f"{', '.join(sorted(map(self._name_of, silent)))} did not answer, and may hold the "
+                "best replicas; try again when every peer either answers or is known to be dead",
+            )
+        answers = self._answers.values()
+        count = max(answer.partitions for answer in answers) or DEFAULT_PARTITIONS
+        return lost_partitions(count, [each for answer in answers for each in answer.replicas])
+
+    def _silent(self) -> set[bytes]:
+        return {self._core.peer, *self._core.partitions.members_up} - self._answers.keys()
+
+    def _ask(self, lost: LostPartition) -> None:
+        if lost.best is not None:
+            peer = peer_of(lost.best.replica)
+        else:
+            # It takes a peer that knows the founding, if any does.
+            peer = max(self._answers.values(), key=lambda each: (each.partitions, each.peer)).peer
+        with contextlib.suppress(Refused):  # The next survey shows it.
+            self._driver.submit(Recover(lost.partition, peer, is_empty=lost.best is None))
+
+    def _outcome(self, lost: LostPartition, is_still_lost: bool) -> str:
+        if is_still_lost:
+            return "lost"
+        held = [each for answer in self._answers.values() for each in answer.replicas]
+        latest = max(each.generation for each in held if each.partition == lost.partition)
+        return "returned" if lost.best and latest == lost.best.generation else "recovered"
+
+    def _described(self, lost: LostPartition, state: str) -> dict[str, Any]:
+        best = lost.best
+        return {
+            "partition": lost.partition,
+            "state": state,
+            "source": best and self._name_of(peer_of(best.replica)),
+            "last_index": best and best.last_index,
+            "missing": sorted(map(self._name_of, lost.missing)),
+        }

@@ -1,0 +1,77 @@
+"""Recovering all partitions of a mesh whose stores were copied, before any of its peers starts.
+
+The copies get a new founding as well as new generations. Nobody has confirmed that the original
+mesh is gone, and a new generation alone would make the original's replicas delete themselves if
+the two ever met. Peers of different foundings ignore each other's partitions instead.
+"""
+
+import random
+from collections.abc import Container, Mapping
+
+import msgspec
+
+from protocols.partitions.layout import (
+    DIGEST_BYTES,
+    FOUNDING_KEY,
+    PEER_SPACE,
+    read_founding,
+    read_replicas,
+)
+from protocols.partitions.members import Members
+from protocols.partitions.parameters import PartitionParameters
+from protocols.partitions.raft_outbox import RaftOutbox
+from protocols.partitions.recovery import best_of, by_partition
+from protocols.partitions.routes import Generation, peer_of
+from protocols.partitions.status import held_replica
+from protocols.partitions.store import Change, ChangeRows, Store, Write
+from protocols.partitions.stored_replica import StoredReplica
+from protocols.partitions.surroundings import Surroundings
+from protocols.partitions.write_queue import WriteQueue
+from protocols.wire import encode
+
+
+def refound(
+    stores: Mapping[bytes, Store], starting: Container[bytes], rng: random.Random
+) -> dict[bytes, Write] | None:
+    """Return a write for each peer's store, or None if these stores are not the whole mesh.
+
+    The best replica of each partition becomes its only voter, and all others are retired. If only
+    some of the writes were carried out, the whole procedure can be repeated.
+
+    Args:
+        stores: The stores, by the ids of their peers.
+        starting: The peers that will be started. Only their replicas are recovered from.
+        rng: Draws the new ids.
+    """
+    founding = next(filter(None, map(read_founding, stores.values())), None)
+    if founding is None:
+        return None
+    peers = {peer: _surroundings(peer, store, rng) for peer, store in stores.items()}
+    stored = [
+        StoredReplica(record, peer)
+        for peer in peers.values()
+        for record in read_replicas(peer.store)
+    ]
+    usable = [each for each in stored if peer_of(each.record.replica) in starting]
+    held = by_partition(held_replica(each, None) for each in usable if each.is_complete)
+    best = {each.replica: each for each in map(best_of, held.values())}
+    holders = {peer_of(member) for each in best.values() for member in each.configuration.members}
+    if len(held) < founding.partitions or not holders <= stores.keys():
+        return None
+    number = 1 + max(each.record.generation.number for each in stored)
+    for replica in stored:
+        if replica.record.replica in best:
+            replica.recover(Generation(number, rng.getrandbits(62))).save()
+        else:
+            replica.retire()
+            replica.save()
+    founding = msgspec.structs.replace(founding, digest=rng.randbytes(DIGEST_BYTES))
+    for peer in peers.values():
+        peer.writes.add(ChangeRows(PEER_SPACE, (Change(FOUNDING_KEY, encode(founding)),)))
+        peer.writes.require_sync()
+    return {peer.me: peer.writes.start() for peer in peers.values()}
+
+
+def _surroundings(peer: bytes, store: Store, rng: random.Random) -> Surroundings:
+    parameters = PartitionParameters()
+    return Surroundings(peer, parameters, store, WriteQueue(), rng, RaftOutbox(), Members(()))

@@ -1,0 +1,79 @@
+"""What a peer's departure would cost, and evacuations that peers ask for themselves."""
+
+from protocols.partitions.commands import Evacuate
+from protocols.partitions.departure import Departure
+from protocols.partitions.events import Evacuated
+from protocols.partitions.messages import RaftMessages
+from protocols.raft.messages import Append
+from tests.protocols.partitions.cluster import Cluster, id_of
+
+FREE = Departure(needed_by=(), blocked=(), away=())
+
+
+def departure(cluster, name, seen_by="a"):
+    cluster.run(1)
+    return cluster[seen_by].machine.departure(id_of(name))
+
+
+def test_one_of_three_healthy_peers_may_go():
+    assert departure(Cluster("abc"), "b") == FREE
+
+
+def test_the_second_of_three_is_needed_until_another_peer_can_take_its_replica():
+    cluster = Cluster("abc")
+    cluster.kill("c")
+    assert departure(cluster, "c") == FREE
+    assert departure(cluster, "b") == Departure((0,), (0,), (id_of("c"),))
+    cluster.start("d")
+    assert departure(cluster, "b") == Departure((0,), (), (id_of("c"),))
+    cluster.submit("a", Evacuate(id_of("b")))
+    cluster.until(lambda: cluster["a"].saw(Evacuated))
+    assert cluster.voters() == "acd"
+
+
+def test_the_voter_of_two_is_needed_and_can_hand_over_only_while_both_are_up():
+    cluster = Cluster("ab")
+    assert departure(cluster, "b") == FREE
+    assert departure(cluster, "a") == Departure((0,), (), ())
+    cluster.kill("a")
+    assert departure(cluster, "a", seen_by="b") == Departure((0,), (0,), ())
+
+
+def test_nobody_waits_for_a_revoked_peer():
+    cluster = Cluster("abc")
+    cluster.revoked.add(id_of("c"))
+    cluster.kill("c")
+    assert departure(cluster, "b") == Departure((0,), (), ())
+    cluster.submit("a", Evacuate(id_of("b")))
+    cluster.until(lambda: cluster["a"].saw(Evacuated))
+    assert cluster.voters() == "a"
+
+
+def test_of_peers_that_all_drain_at_once_one_stays_for_the_others():
+    cluster = Cluster("abc", partitions=3)
+    cluster.commit({b"key": b"value"})
+    for name in "abc":
+        cluster.submit(name, Evacuate(id_of(name)))
+    cluster.until(lambda: cluster["b"].saw(Evacuated) and cluster["c"].saw(Evacuated))
+    assert cluster["a"].saw(Evacuated) == []
+    assert cluster["a"].rows() == {b"key": b"value"}
+
+
+def test_a_peer_that_drained_is_given_replicas_as_soon_as_it_has_restarted():
+    cluster = Cluster("abc")
+    cluster.submit("c", Evacuate(id_of("c")))
+    cluster.until(lambda: cluster["c"].saw(Evacuated))
+    cluster.kill("c")
+    cluster.start("c")
+    cluster.until(lambda: cluster.voters() == "abc", seconds=4)
+
+
+def test_a_leader_sends_no_entries_to_a_peer_that_is_down():
+    cluster = Cluster("abc")
+    cluster.run(1)
+    dead = cluster.followers()[0]
+    cluster.kill(dead)
+    cluster.sent.clear()
+    cluster.fill(3)
+    sent = [each for _, to, each in cluster.sent if to == dead and isinstance(each, RaftMessages)]
+    assert not [e for each in sent for e in each.envelopes if isinstance(e.message, Append)]

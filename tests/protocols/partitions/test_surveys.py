@@ -1,0 +1,124 @@
+"""Finding the partitions that have lost their majority, and recovering them from any peer."""
+
+import random
+
+from protocols.partitions.commands import Recover, RetireReplicas, SurveyReplicas
+from protocols.partitions.events import ReplicasSurveyed
+from protocols.partitions.recovery import LostPartition, lost_partitions
+from protocols.partitions.refounding import refound
+from protocols.partitions.routes import peer_of
+from simulations.store import SimulatedStore
+from tests.protocols.partitions.cluster import Cluster, id_of, name_of
+
+
+def survey(cluster, name):
+    cluster[name].events.clear()
+    cluster.submit(name, SurveyReplicas(7))
+    cluster.run(0.1)
+    answers = cluster[name].saw(ReplicasSurveyed)
+    assert {each.peer for each in answers} == {peer.id for peer in cluster.running()}
+    return lost_partitions(1, [replica for each in answers for replica in each.replicas])
+
+
+def refound_copies(cluster, names, only=None):
+    stores = {id_of(name): cluster[name].store for name in names}
+    for store in stores.values():
+        store.open()
+    writes = refound(stores, stores, random.Random(cluster.rng.random()))
+    for peer, write in (writes or {}).items():
+        if only is None or name_of(peer) in only:
+            stores[peer].apply(write)
+    return writes is not None
+
+
+def test_a_partition_with_a_majority_is_not_lost():
+    cluster = Cluster("abc")
+    cluster.kill("c")
+    assert survey(cluster, "a") == []
+
+
+def test_the_best_survivor_is_found_and_recovered_from_another_peer():
+    cluster = Cluster("abcde", replication=5)
+    behind, ahead, *_ = cluster.followers()
+    cluster.isolate(behind)
+    cluster.commit({b"key": b"value"})
+    cluster.run(0.1)
+    gone = sorted(set("abcde") - {behind, ahead})
+    for name in gone:
+        cluster.kill(name)
+    cluster.drops = lambda sender, receiver, message: False
+    (lost,) = survey(cluster, behind)
+    assert name_of(lost.best.replica) == ahead
+    assert [name_of(peer) for peer in lost.missing] == gone
+    cluster.submit(behind, Recover(0, peer_of(lost.best.replica)))
+    cluster.run(8)
+    assert cluster.leader() is None, "it had heard the leader lately"
+    cluster.submit(behind, Recover(0, peer_of(lost.best.replica)))
+    cluster.until(lambda: cluster.learners() == behind)
+    cluster.run(2)
+    assert survey(cluster, behind) == []
+    assert cluster[behind].rows() == {b"key": b"value"}
+
+
+def test_retired_replicas_are_no_majority_but_can_be_recovered_from():
+    cluster = Cluster("abc")
+    for name in "abc":
+        cluster.submit(name, RetireReplicas())
+    (lost,) = survey(cluster, "a")
+    assert lost.best.is_retired
+    assert len(lost.missing) == 3
+
+
+def test_a_partition_without_any_replica_can_start_empty():
+    cluster = Cluster("abcd")
+    cluster.commit({b"key": b"value"})
+    (survivor,) = set("abcd") - set(voters := cluster.voters())
+    cluster.run(1)
+    for name in voters:
+        cluster.kill(name)
+    cluster.run(8)
+    assert survey(cluster, survivor) == [LostPartition(0, None)]
+    cluster.submit(survivor, Recover(0, is_empty=True))
+    cluster.commit({b"new": b"value"})
+    cluster.run(1)
+    assert cluster[survivor].rows() == {b"new": b"value"}
+
+
+def test_a_mesh_that_lost_every_store_is_founded_again_by_an_empty_recovery():
+    cluster = Cluster("a")
+    cluster.kill("a")
+    cluster["a"].store = SimulatedStore()
+    cluster.start("a", Recover(0, is_empty=True))
+    assert cluster.commit({b"key": b"value"}).copies == 1
+
+
+def test_copies_of_all_stores_are_refounded_even_after_an_interruption():
+    cluster = Cluster("abc", partitions=2)
+    cluster.commit({b"key": b"value"}, partition=1)
+    for name in "abc":
+        cluster.kill(name)
+    assert not refound_copies(cluster, "ab"), "c may have a replica that is more up to date"
+    assert refound_copies(cluster, "abc", only="c")
+    assert refound_copies(cluster, "abc")
+    for name in "abc":
+        cluster.start(name)
+    cluster.until(lambda: cluster.voters(0) == cluster.voters(1) == "abc")
+    assert [cluster[name].rows(1) for name in "abc"] == [{b"key": b"value"}] * 3
+    assert cluster.blames == []
+
+
+def test_an_old_copy_of_a_founder_does_no_harm_to_the_mesh_that_has_grown_since():
+    backup = Cluster("a")["a"].store
+    cluster = Cluster("a")
+    cluster.start("b")
+    cluster.start("c")
+    cluster.until(lambda: cluster.voters() == "abc")
+    cluster.commit({b"key": b"value"})
+    cluster.kill("a")
+    cluster["a"].store = backup
+    backup.lose_power()
+    assert refound_copies(cluster, "a")
+    cluster.start("a")
+    cluster.run(30)
+    assert cluster["b"].rows() == cluster["c"].rows() == {b"key": b"value"}
+    assert ("a", "its partitions were founded separately from this peer's") in cluster.blames
