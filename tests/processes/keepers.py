@@ -1,6 +1,5 @@
-"""Who keeps a task, on how many disks, and how it ends: asked at whatever peer answers."""
+"""Which peer leads a task, on how many disks it is, and how it ends, asked at any peer."""
 
-import os
 import shutil
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -13,7 +12,7 @@ from tests.processes.rig import AGENTS, LocalMesh, until
 KEPT = str(AGENTS / "kept.py")
 COPIES = 3
 TAKEN_S = 60.0
-"""A busy machine takes its time to choose another custodian."""
+"""A busy machine takes its time to elect another leader."""
 
 Connect = Callable[[], Client]
 
@@ -34,7 +33,7 @@ def row(connect: Connect, task: str) -> dict[str, Any]:
 
 
 def until_kept(connect: Connect, task: str, not_by: Sequence[str] = ()) -> str:
-    """Waits until a task is on three disks, and gives the name of the peer that keeps it."""
+    """Waits until a task is on three disks, and gives the name of the peer that leads it."""
     found: dict[str, Any] = {}
 
     def is_kept() -> bool:
@@ -46,14 +45,13 @@ def until_kept(connect: Connect, task: str, not_by: Sequence[str] = ()) -> str:
 
 
 def until_copying(client: Client) -> None:
-    """Waits until the client's home has two others that hold what it accepts from now on."""
+    """Wait until every partition has a leader, and three replicas that answer."""
 
-    def is_copied() -> bool:
-        task = client.submit("numbered", path=os.devnull, number=0)
-        task.result(TAKEN_S)
-        return task.copies == COPIES
+    def is_replicated() -> bool:
+        rows = client.ask("partitions")
+        return bool(rows) and all(row["healthy"] and len(row["replicas"]) == COPIES for row in rows)
 
-    until(is_copied, f"{COPIES} copies of a new task", TAKEN_S)
+    until(is_replicated, f"{COPIES} replicas of every partition", TAKEN_S)
 
 
 def until_ended(connect: Connect, task: str) -> Any:

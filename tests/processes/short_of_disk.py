@@ -1,4 +1,4 @@
-"""One peer whose journal may not grow beyond so many pages, as on a full disk.
+"""One peer whose partition store may not grow beyond so many pages, as on a full disk.
 
 python -m tests.processes.short_of_disk FOLDER NAME PAGES
 """
@@ -8,15 +8,16 @@ from functools import partial
 from pathlib import Path
 from unittest import mock
 
+from mesh.runtime import partitions
 from mesh.runtime.process import peer
-from mesh.storage.journal import Journal
+from mesh.storage.store.writer import StoreWriter
 
 
 def main() -> int:
     """Runs the peer until its disk is full."""
     folder, name, pages = sys.argv[1:]
-    limited = partial(Journal, page_limit=int(pages))
-    with mock.patch.object(peer, "Journal", limited):
+    limited = partial(StoreWriter, page_limit=int(pages))
+    with mock.patch.object(partitions, "StoreWriter", limited):
         return peer.run_peer(Path(folder), name)
 
 

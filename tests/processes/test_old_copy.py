@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from mesh.client import Refused
 from tests.processes.accusations import accusations
 from tests.processes.rig import PATIENCE_S, local_mesh, until
 
@@ -45,9 +44,9 @@ def test_a_peer_on_an_older_copy_of_its_folder_comes_back_and_repeats_no_id(
             assert [client.task(handle.id)["result"] for handle in before] == [
                 {"n": n} for n in range(20)
             ], "what the copy holds is there"
-            for handle in since:
-                with pytest.raises(Refused):
-                    client.task(handle.id)
+            assert [client.task(handle.id)["result"] for handle in since] == [
+                {"n": n} for n in range(20, 40)
+            ], "the other replicas have what it lacks"
             after = [client.submit("echo", n=n) for n in range(40, 80)]
             assert [handle.result(PATIENCE_S) for handle in after] == [
                 {"n": n} for n in range(40, 80)

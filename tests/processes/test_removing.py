@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes.rig import local_mesh
+from tests.processes.rig import LocalMesh, local_mesh, until, until_done
 
 FAILED = 1
 
@@ -46,3 +46,58 @@ def test_a_peer_that_would_be_missed_is_not_removed(tmp_path: Path) -> None:
         mesh.kill("peer-2")
         assert "does not run" in mesh.cli("remove", "peer-2", expect=FAILED).err
         assert mesh.names() == ["peer-1", "peer-2"]
+
+
+def replicas(mesh: LocalMesh) -> set[str]:
+    return {name for row in mesh.cli("partitions").rows for name in row["replicas"]}
+
+
+@pytest.mark.slow
+def test_all_peers_are_replaced_one_by_one_and_no_task_or_replica_is_left_behind(
+    tmp_path: Path,
+) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        with mesh.client() as client:
+            tasks = [client.options(key=f"{n}").submit("echo", n=n).id for n in range(20)]
+        mesh.cli("up", "-n", "4", "--detach")
+        mesh.cli("electors", "add", "peer-4")
+        for name in ("peer-1", "peer-2", "peer-3"):
+            mesh.cli("remove", name)
+            assert replicas(mesh) == set(mesh.names())
+        with mesh.client() as client:
+            assert [until_done(client, task)["result"]["n"] for task in tasks] == list(range(20))
+
+
+@pytest.mark.slow
+def test_commands_that_would_cost_a_majority_are_refused(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 1) as mesh:
+        assert "add another peer" in mesh.cli("revoke", "peer-1", expect=FAILED).err
+        mesh.cli("up", "-n", "3", "--detach")
+        mesh.kill("peer-3")
+        until(lambda: mesh.status("peer-1")["alive"] == mesh.status("peer-2")["alive"] == 2, "news")
+        for verb in ("drain", "remove", "revoke"):
+            assert "no majority: start peer-3" in mesh.cli(verb, "peer-2", expect=FAILED).err
+        assert mesh.status("peer-2")["state"] == "alive"
+        mesh.cli("remove", "peer-3", "--force")
+        assert replicas(mesh) == {"peer-1", "peer-2"}
+
+
+@pytest.mark.slow
+def test_the_only_voter_hands_over_its_partitions_before_it_is_revoked(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 1) as mesh:
+        mesh.cli("up", "-n", "2", "--detach")
+        with mesh.client() as client:
+            task = client.options(key="once").submit("echo", n=1).id
+        mesh.cli("revoke", "peer-1")
+        until(lambda: not mesh.pid("peer-1"), "it to end")
+        with mesh.client() as client:
+            assert until_done(client, task)["result"] == {"n": 1}
+
+
+@pytest.mark.slow
+def test_stopping_peers_changes_no_membership(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        mesh.cli("down", "peer-1")
+        rows = mesh.cli("partitions", expect=None).rows
+        assert {row["leader"] for row in rows} <= {"peer-2", "peer-3"}
+        assert {len(row["voters"]) for row in rows} == {3}

@@ -95,7 +95,6 @@ def test_ctrl_c_again_and_again_leaves_no_peer_running(tmp_path: Path) -> None:
 def test_peers_that_stop_together_stay_for_the_results_of_each_other(tmp_path: Path) -> None:
     with local_mesh(tmp_path, 3) as mesh:
         with mesh.client("peer-1") as client:
-            until(lambda: client.submit("echo", n=1).copies == 3, "three holders")
             task = client.options(to="peer-1").submit("sleep", seconds=1.5).id
             until(lambda: client.task(task)["state"] == "running", "the task to run")
         assert launcher.stop(mesh.folder, mesh.names()) == []

@@ -7,59 +7,92 @@ import msgspec
 import pytest
 import trio
 
+from mesh.runtime.membership.departures import Departures
 from mesh.runtime.membership.draining import Draining
-from protocols.custody.commands import HandOver
-from protocols.custody.custody import ShardView
+from protocols.errors import Refused
 from protocols.gossip.commands import Leave
-from protocols.signals import CustodianKnown
+from protocols.partitions.commands import Evacuate
+from protocols.partitions.departure import Departure
+from protocols.partitions.events import Evacuated
 from protocols.tasks.commands import Drain
 from protocols.tasks.events import Drained
 
-ME, OTHER = b"m" * 32, b"o" * 32
+ME, OTHER, AWAY = b"m" * 32, b"o" * 32, b"a" * 32
+NAMES = {ME: "me", OTHER: "other", AWAY: "away"}
 
 
 class Steps:
     """A driver whose core has so much that runs; its events come with the flush."""
 
-    def __init__(self, running: int = 0, custodian: bytes = ME, term: int = 0) -> None:
+    def __init__(self, running: int = 0, up: tuple[bytes, ...] = (ME, OTHER)) -> None:
         self.running = running
         self.given: list[msgspec.Struct] = []
-        self.shard = ShardView(ME, custodian, term, (ME, OTHER), 2)
-        core: Any = SimpleNamespace(
-            peer=ME,
-            tasks=SimpleNamespace(undecided=0),
-            custody=SimpleNamespace(listed=lambda: [self.shard]),
+        self.departure = Departure((), (), ())
+        self.tasks = SimpleNamespace(undecided=0, kept_undecided=0, importing=0)
+        partitions = SimpleNamespace(
+            members_up=set(up), status=lambda: ["a replica"], departure=lambda _: self.departure
         )
-        self.draining = Draining(self, core)
+        core: Any = SimpleNamespace(peer=ME, tasks=self.tasks, partitions=partitions)
+        self.departures = Departures(self, core, NAMES.__getitem__)
+        self.draining = Draining(self, core, self.departures)
 
     def submit(self, command: msgspec.Struct) -> None:
         self.given.append(command)
 
     def flush(self) -> None:
-        if not self.running and self.given[-1] == HandOver():
+        if not self.running and Drain() in self.given:
             self.draining.notify(Drained(undecided=0))
+
+    async def has_left(self) -> bool:
+        with trio.move_on_after(60):
+            await self.draining.run()
+        return Leave() in self.given
 
 
 @pytest.mark.parametrize("running", [0, 2])
 def test_the_first_answer_tells_whether_anything_runs(running: int) -> None:
     steps = Steps(running)
-    told = {"state": "draining", "idle": not running, "undecided": 0, "keeps": False}
+    told = {"state": "draining", "idle": not running, "undecided": 0, "keeps": True}
     assert steps.draining.order() == told
 
 
-async def test_a_peer_leaves_once_another_keeps_its_tasks() -> None:
-    steps = Steps(term=3)
+@pytest.mark.usefixtures("autojump_clock")
+async def test_a_peer_leaves_once_its_replicas_and_its_local_store_have_moved() -> None:
+    steps = Steps()
     steps.draining.order()
-    with trio.move_on_after(0):
-        await steps.draining.run()
-    assert steps.given == [Drain(), HandOver()]
-    steps.shard = msgspec.structs.replace(steps.shard, custodian=OTHER, term=4)
-    steps.draining.notify(CustodianKnown(ME, 4, OTHER, 2))
-    await steps.draining.run()
-    assert steps.given[-1] == Leave()
+    assert not await steps.has_left()
+    assert steps.given == [Drain(), Evacuate(ME)]
+    steps.departures.notify(Evacuated(ME))
+    steps.tasks.undecided = 1
+    assert not await steps.has_left()
+    steps.tasks.undecided, steps.tasks.importing = 0, 1
+    assert not await steps.has_left()
+    steps.tasks.importing = 0
+    assert await steps.has_left()
 
 
-def test_a_peer_that_is_only_stopped_hands_nothing_over() -> None:
-    steps = Steps(term=3)
+@pytest.mark.usefixtures("autojump_clock")
+async def test_the_last_peer_keeps_its_replicas_and_leaves_when_its_tasks_have_ended() -> None:
+    steps = Steps(up=(ME,))
+    steps.departure = Departure((0,), (0,), ())
+    steps.tasks.kept_undecided = 3
+    assert steps.draining.order()["undecided"] == 3
+    assert not await steps.has_left()
+    steps.tasks.kept_undecided = 0
+    assert await steps.has_left()
+    assert steps.given == [Drain(), Leave()]
+
+
+def test_a_drain_that_would_cost_a_majority_is_refused_and_changes_nothing() -> None:
+    steps = Steps()
+    steps.departure = Departure((4,), (4,), (AWAY,))
+    with pytest.raises(Refused, match="partition 4 would have no majority: start away first"):
+        steps.draining.order()
+    assert steps.given == []
+    assert steps.draining.told()["state"] == "serving"
+
+
+def test_a_peer_that_is_only_stopped_keeps_its_replicas() -> None:
+    steps = Steps()
     steps.draining.begin()
     assert steps.given == [Drain()]

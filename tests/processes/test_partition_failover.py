@@ -1,8 +1,9 @@
-"""Peers that keep tasks are killed for good, or stopped: others go on with what was on record."""
+"""Leaders are killed for good, or paused, and other replicas go on with what was committed."""
 
 import shutil
 import signal
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -16,11 +17,10 @@ from tests.processes.keepers import (
     lose,
     marks,
     row,
-    until_copying,
     until_ended,
     until_kept,
 )
-from tests.processes.rig import PATIENCE_S, LocalMesh, finish, local_mesh, start_cli, until
+from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, until
 
 PAGES = 4
 TASKS = 1_000
@@ -36,6 +36,12 @@ def five(tmp_path: Path) -> Iterator[LocalMesh]:
         yield mesh
 
 
+def replace(mesh: LocalMesh, name: str) -> None:
+    """Lose a peer for good, and wait until others have its replicas."""
+    lose(mesh, name)
+    mesh.cli("remove", name, "--force")
+
+
 def begin(mesh: LocalMesh, path: Path, gates: list[Path]) -> str:
     """A workflow that peer-1 accepts, and that waits at each of some gates."""
     with mesh.client("peer-1") as client:
@@ -44,7 +50,7 @@ def begin(mesh: LocalMesh, path: Path, gates: list[Path]) -> str:
 
 
 @pytest.mark.parametrize("losses", [1, pytest.param(2, marks=pytest.mark.slow)])
-def test_a_workflow_goes_on_when_the_peer_that_keeps_it_is_lost_and_then_its_successor(
+def test_a_workflow_goes_on_when_its_leader_is_lost_and_then_its_successor(
     five: LocalMesh, tmp_path: Path, losses: int
 ) -> None:
     path = tmp_path / "marks"
@@ -53,11 +59,9 @@ def test_a_workflow_goes_on_when_the_peer_that_keeps_it_is_lost_and_then_its_suc
     lost: list[str] = []
     for gate in gates:
         until(lambda: f"at {gate.name}" in marks(path), "it to wait", TAKEN_S)  # noqa: B023
-        keeper = until_kept(five.client, task, not_by=lost)
-        lose(five, keeper)
-        lost.append(keeper)
+        lost.append(until_kept(five.client, task, not_by=lost))
+        replace(five, lost[-1])
         gate.touch()
-    assert lost[0] == "peer-1"
     pages = PAGES * (losses + 1)
     written = [number for page in range(pages) for number in (page, page)]
     assert until_ended(five.client, task) == written
@@ -65,12 +69,11 @@ def test_a_workflow_goes_on_when_the_peer_that_keeps_it_is_lost_and_then_its_suc
 
 
 @pytest.mark.slow
-def test_all_submitted_tasks_end_once_though_their_custodian_is_lost_half_way(
+def test_all_submitted_tasks_end_once_though_their_leader_is_lost_half_way(
     five: LocalMesh, tmp_path: Path
 ) -> None:
     path = tmp_path / "marks"
     with five.client("peer-1") as client:
-        until_copying(client)
         inputs = ({"path": str(path), "number": number, "seconds": 0.02} for number in range(TASKS))
         tasks = [client.submit("numbered", **each).id for each in inputs]
         until(lambda: len(marks(path)) >= TASKS // 2, "half of them to begin")
@@ -80,29 +83,23 @@ def test_all_submitted_tasks_end_once_though_their_custodian_is_lost_half_way(
 
 
 @pytest.mark.slow
-def test_a_custodian_that_was_stopped_changes_nothing_and_keeps_its_tasks_again_later(
+def test_a_leader_that_was_paused_changes_nothing_when_it_wakes(
     five: LocalMesh, tmp_path: Path
 ) -> None:
     path, gate = tmp_path / "marks", tmp_path / "gate"
     with five.client("peer-1") as client:
         inputs = {"path": str(path), "gate": str(gate)}
         tasks = [client.submit("numbered", number=each, **inputs).id for each in range(HELD)]
-    for task in tasks:
-        assert until_kept(five.client, task) == "peer-1"
-    five.signal("peer-1", signal.SIGSTOP)
-    # There are three copies again once another peer has taken its place.
-    until_kept(five.client, tasks[0], not_by=["peer-1"])
+    paused = until_kept(five.client, tasks[0])
+    others = partial(five.client, *(name for name in five.names() if name != paused))
+    five.signal(paused, signal.SIGSTOP)
+    until(lambda: row(others, tasks[0]).get("custodian", paused) != paused, "a failover", TAKEN_S)
     gate.touch()
-    assert [until_ended(five.client, task) for task in tasks] == list(range(HELD))
-    decided = [row(five.client, task) for task in tasks]
-    five.signal("peer-1", signal.SIGCONT)
+    assert [until_ended(others, task) for task in tasks] == list(range(HELD))
+    decided = [row(others, task) for task in tasks]
+    five.signal(paused, signal.SIGCONT)
     five.converge()
-    until(
-        lambda: row(five.client, tasks[0]).get("custodian") == "peer-1",
-        "its tasks' return",
-        TAKEN_S,
-    )
-    with five.client("peer-1") as client:
+    with five.client(paused) as client:
         for before, task in zip(decided, tasks, strict=True):
             now = client.task(task)
             assert {key: now[key] for key in DECIDED} == {key: before[key] for key in DECIDED}
@@ -110,16 +107,16 @@ def test_a_custodian_that_was_stopped_changes_nothing_and_keeps_its_tasks_again_
 
 
 @pytest.mark.slow
-def test_tasks_that_another_peer_keeps_go_on_where_they_were_after_all_were_killed(
+def test_a_workflow_goes_on_where_it_was_after_a_failover_and_the_death_of_all(
     five: LocalMesh, tmp_path: Path
 ) -> None:
     path, gate = tmp_path / "marks", tmp_path / "gate"
     task = begin(five, path, [gate])
     until(lambda: "at gate" in marks(path), "it to wait")
-    until_kept(five.client, task)
-    lose(five, "peer-1")
-    until_kept(five.client, task, not_by=["peer-1"])
-    others = five.names()[1:]
+    lost = until_kept(five.client, task)
+    lose(five, lost)
+    until(lambda: row(five.client, task).get("custodian", lost) != lost, "a failover", TAKEN_S)
+    others = [name for name in five.names() if name != lost]
     for name in others:
         five.signal(name, signal.SIGKILL)
     until(lambda: not any(map(five.pid, others)), "all to be gone")
@@ -165,15 +162,13 @@ def test_an_older_copy_of_a_folder_outvotes_nobody(tmp_path: Path) -> None:
             kill("peer-2", "peer-3")
             shutil.copytree(folder, tmp_path / "backup")
             launcher.start(mesh.folder, ["peer-2"])
-            task = client.submit("numbered", **inputs).id
-            until(lambda: row(mesh.client, task).get("copies") == 2, "a second disk", TAKEN_S)
-        shown = finish(start_cli("peers", "--dir", str(mesh.path))).out
-        assert "peer-1: too few copies of its tasks: " in shown
+            mesh.converge(["peer-2"])
+            task = client.options(key="after the backup").submit("numbered", **inputs).id
         kill("peer-1", "peer-2")
         shutil.copytree(tmp_path / "backup", folder, dirs_exist_ok=True)
         launcher.start(mesh.folder, ["peer-2", "peer-3"])
-        with pytest.raises(AssertionError, match="a custodian"):
-            until(lambda: row(mesh.client, first), "a custodian", ELECTIONS_S)
+        with pytest.raises(AssertionError, match="a leader"):
+            until(lambda: row(mesh.client, first), "a leader", ELECTIONS_S)
         launcher.start(mesh.folder, ["peer-1"])
         gate.touch()
         assert until_ended(mesh.client, task) == 7

@@ -1,4 +1,4 @@
-"""Hosts that keep tasks are lost for good, or cut off: their tasks go on at the others."""
+"""Hosts that lead partitions are lost for good, or cut off, and their tasks go on at others."""
 
 import contextlib
 from collections.abc import Iterator
@@ -80,18 +80,20 @@ def test_copies_are_on_other_hosts_where_there_are_any(tmp_path: Path) -> None:
         for name in NAMES[3:]:
             made.add_beside(anna, name)
         with joined(made) as network, network.by_name["anna"].mesh.client("anna") as client:
-            until_copying(client)
-            shards = client.ask("status")["shards"]
-    holders = {shard["name"]: sorted(shard["holders"]) for shard in shards}
-    assert holders["anna"] == ["anna", "bert", "carl"]
+
+            def is_spread() -> bool:
+                return all({"bert", "carl"} < {*row["voters"]} for row in client.ask("partitions"))
+
+            until(is_spread, "every partition to have a replica on each host", TAKEN_S)
 
 
-def test_a_workflow_goes_on_when_the_host_that_keeps_it_is_lost_and_then_its_successor(
+def test_a_workflow_goes_on_when_the_host_that_leads_it_is_lost_and_then_its_successor(
     network: Network, tmp_path: Path
 ) -> None:
     path = tmp_path / "marks"
     gates = [tmp_path / "first", tmp_path / "second"]
     with network.by_name["anna"].mesh.client("anna") as client:
+        until_copying(client)
         inputs = {"path": str(path), "gates": [str(gate) for gate in gates], "count": PAGES}
         task = client.submit("chapters", **inputs).id
     lost: list[str] = []
@@ -100,7 +102,6 @@ def test_a_workflow_goes_on_when_the_host_that_keeps_it_is_lost_and_then_its_suc
         lost.append(until_kept(network.client, task, not_by=lost))
         network.lose(lost[-1])
         gate.touch()
-    assert lost[0] == "anna"
     assert len(until_ended(network.client, task)) == 3 * 2 * PAGES
     assert_pages_ran_once(path, 3 * PAGES)
 
@@ -135,7 +136,7 @@ def test_a_host_that_is_cut_off_accepts_tasks_alone_which_are_copied_once_it_is_
         anna.plug_cable()
         for host in others:
             until(partial(sees, host, anna="alive"), "anna to be back", HEAL_S)
-        assert until_kept(there, task) == "anna"
+        until_kept(there, task)
     # So it outlives its host.
     network.lose("anna")
     (tmp_path / "gate").touch()

@@ -1,0 +1,135 @@
+"""Real peers whose disks are wiped, copied or lost for good."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from mesh.runtime.process.serve_file import Serving
+from tests.processes.keepers import lose, until_ended
+from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, start_serving, until
+
+pytestmark = pytest.mark.slow
+
+FAILED = 1
+TASKS = 12
+ALL = list(range(16))
+
+
+def submit_keyed(mesh: LocalMesh) -> list[str]:
+    with mesh.client() as client:
+        tasks = [client.options(key=f"key-{n}").submit("echo", n=n) for n in range(TASKS)]
+        assert [task.result(PATIENCE_S) for task in tasks] == [{"n": n} for n in range(TASKS)]
+    return [task.id for task in tasks]
+
+
+def assert_kept(mesh: LocalMesh, tasks: list[str]) -> None:
+    assert [until_ended(mesh.client, task) for task in tasks] == [{"n": n} for n in range(TASKS)]
+    assert submit_keyed(mesh) == tasks
+
+
+def wipe(mesh: LocalMesh, name: str) -> None:
+    """Kill a peer and delete its data, but not its keys."""
+    mesh.kill(name)
+    for file in mesh.folder.peer_folder(name).path.glob("*.db*"):
+        file.unlink()
+
+
+def replace_by_a_copy(path: Path) -> None:
+    original = path.rename(path.with_name("original"))
+    shutil.copytree(original, path)
+
+
+def test_a_new_mesh_has_the_wanted_partitions_and_is_safe_from_its_first_task(
+    tmp_path: Path,
+) -> None:
+    mesh = LocalMesh(tmp_path / ".mesh")
+    try:
+        assert "3 or 5" in mesh.cli("up", "--replicas", "4", "--detach", expect=2).err
+        assert not mesh.path.exists()
+        mesh.cli("up", "-n", "3", "--partitions", "2", "--detach")
+        with mesh.client() as client:
+            assert client.submit("echo", n=1).copies >= 2
+        assert [len(row["replicas"]) for row in mesh.cli("partitions").rows] == [3, 3]
+        assert "no effect" in mesh.cli("up", "--partitions", "8", "--detach").err
+    finally:
+        mesh.down()
+
+
+def test_peers_that_are_wiped_one_after_the_other_lose_nothing(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        tasks = submit_keyed(mesh)
+        for name in mesh.names():
+            wipe(mesh, name)
+            mesh.up()
+        assert_kept(mesh, tasks)
+
+
+def test_the_survivor_of_three_recovers_and_says_what_may_be_lost(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        tasks = submit_keyed(mesh)
+        assert mesh.cli("recover").row == {"recovered": [], "partitions": [], "may_be_lost": []}
+        until(lambda: not any(row["lag"] for row in mesh.cli("partitions").rows), "all copies")
+        lose(mesh, "peer-1")
+        lose(mesh, "peer-2")
+        until(lambda: mesh.status("peer-3")["alive"] == 1, "their deaths to be known")
+        planned = mesh.cli("recover", "--dry-run").row
+        assert planned["recovered"] == []
+        assert {row["source"] for row in planned["partitions"]} == {"peer-3"}
+        done = mesh.cli("recover").row
+        assert done["recovered"] == ALL
+        assert "only at peer-1, peer-2" in done["may_be_lost"][0]
+        assert_kept(mesh, tasks)
+
+
+def test_the_learner_of_two_is_promoted_and_the_old_voter_comes_back_as_its_copy(
+    tmp_path: Path,
+) -> None:
+    with local_mesh(tmp_path, 2) as mesh:
+        tasks = submit_keyed(mesh)
+        until(lambda: not any(row["lag"] for row in mesh.cli("partitions").rows), "all copies")
+        (voter,) = {row["leader"] for row in mesh.cli("partitions").rows}
+        (learner,) = set(mesh.names()) - {voter}
+        mesh.kill(voter)
+        until(lambda: mesh.status(learner)["alive"] == 1, "its death to be known")
+        assert mesh.cli("recover").row["recovered"] == ALL
+        assert_kept(mesh, tasks)
+        mesh.up()
+        rows = mesh.cli("partitions").rows
+        assert {(row["leader"], len(row["replicas"])) for row in rows} == {(learner, 2)}
+
+
+def test_partitions_without_a_replica_start_empty_only_if_that_is_allowed(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 1) as mesh:
+        wipe(mesh, "peer-1")
+        mesh.up()
+        assert "--allow-empty" in mesh.cli("recover", expect=FAILED).err
+        assert mesh.cli("recover", "--allow-empty").row["recovered"] == ALL
+        submit_keyed(mesh)
+
+
+@pytest.mark.parametrize("count", [2, 4])
+def test_a_copied_folder_comes_up_with_its_tasks(tmp_path: Path, count: int) -> None:
+    with local_mesh(tmp_path, count) as mesh:
+        tasks = submit_keyed(mesh)
+        mesh.cli("down")
+        replace_by_a_copy(mesh.path)
+        assert "recovered" in mesh.cli("up", "--detach").err
+        assert all(row["healthy"] for row in mesh.cli("partitions").rows)
+        assert_kept(mesh, tasks)
+
+
+def test_a_single_served_peer_has_its_tasks_after_its_files_changed_their_mode(
+    tmp_path: Path,
+) -> None:
+    with local_mesh(tmp_path, 1) as mesh:
+        tasks = submit_keyed(mesh)
+        mesh.cli("down")
+        (mesh.folder.peer_folder("peer-1").path / "journal.stamp").chmod(0o640)
+        process = start_serving(mesh, "peer-1", Serving())
+        try:
+            assert_kept(mesh, tasks)
+        finally:
+            process.terminate()
+            _, said = process.communicate(timeout=PATIENCE_S)
+        assert "recovered" in said

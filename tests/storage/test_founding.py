@@ -1,0 +1,134 @@
+"""Founding the partitions in a new folder, and recovering a folder that was copied."""
+
+import contextlib
+import shutil
+from pathlib import Path
+
+import pytest
+
+from mesh.storage.authority import create_mesh, enrol, load_peer
+from mesh.storage.copied_folder import recover_copied_folder
+from mesh.storage.folder import MeshFolder
+from mesh.storage.founding import FoundingSettings, found_partitions
+from mesh.storage.store.reader import StoreReader
+from mesh.storage.store.writer import StoreWriter
+from protocols.errors import ConfigurationError
+from protocols.partitions.layout import read_founding, read_replicas
+
+
+def folder_of(path: Path, names: str, partitions: int = 4, replicas: int = 3) -> MeshFolder:
+    folder = create_mesh(path / "mesh", "test", FoundingSettings(partitions, replicas))
+    for name in names:
+        enrol(folder, name)
+    return folder
+
+
+def stored(folder: MeshFolder, name: str):
+    """Return a peer's founding, and the records of its replicas that are not retired."""
+    peer, path = load_peer(folder, name), folder.peer_folder(name).store
+    writer = StoreWriter(path, peer.root, peer.keys.peer)
+    with contextlib.closing(writer), contextlib.closing(StoreReader(path)) as store:
+        return read_founding(store), [each for each in read_replicas(store) if not each.is_retired]
+
+
+def copy_of(folder: MeshFolder) -> MeshFolder:
+    return MeshFolder(shutil.copytree(folder.path, folder.path.with_name("copy")))
+
+
+@contextlib.contextmanager
+def interrupted_at_the_second_store():
+    apply, calls = StoreWriter.apply, []
+
+    def apply_once(*arguments, **options):
+        calls.append(arguments)
+        if len(calls) == 2:
+            raise KeyboardInterrupt
+        apply(*arguments, **options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(StoreWriter, "apply", apply_once)
+        with pytest.raises(KeyboardInterrupt):
+            yield
+
+
+def test_all_founders_get_the_same_founding(tmp_path: Path) -> None:
+    folder = folder_of(tmp_path, "abcde", partitions=2, replicas=5)
+    found_partitions(folder)
+    (founding,) = {stored(folder, name)[0] for name in "abcde"}
+    assert (founding.partitions, founding.replication) == (2, 5)
+    assert [len(stored(folder, name)[1]) for name in "abcde"] == [2] * 5
+
+
+def test_founding_replicas_are_spread_over_zones(tmp_path: Path) -> None:
+    folder = folder_of(tmp_path, "abcde", partitions=16)
+    for name, zone in zip("abcde", "xxxyz", strict=True):
+        folder.update_peer(name, labels=[f"zone={zone}"])
+    found_partitions(folder)
+    assert [len(stored(folder, name)[1]) for name in "de"] == [16, 16]
+
+
+def test_neither_a_later_peer_nor_a_wiped_one_is_a_founder(tmp_path: Path) -> None:
+    folder = folder_of(tmp_path, "a")
+    found_partitions(folder)
+    enrol(folder, "b")
+    folder.peer_folder("a").store.unlink()
+    found_partitions(folder)
+    assert stored(folder, "a") == stored(folder, "b") == (None, [])
+
+
+def test_an_interrupted_founding_is_repeated_with_the_peers_that_there_are_then(
+    tmp_path: Path,
+) -> None:
+    folder = folder_of(tmp_path, "ab")
+    with interrupted_at_the_second_store():
+        found_partitions(folder)
+    enrol(folder, "c")
+    found_partitions(folder)
+    assert len({stored(folder, name)[0] for name in "abc"}) == 1
+    for name in "abc":
+        assert [len(each.applied.configuration.voters) for each in stored(folder, name)[1]] == [
+            3
+        ] * 4
+
+
+@pytest.mark.parametrize(("partitions", "replicas"), [(0, 3), (257, 3), (16, 4)])
+def test_numbers_out_of_range_are_refused(partitions: int, replicas: int) -> None:
+    with pytest.raises(ConfigurationError):
+        FoundingSettings(partitions, replicas)
+
+
+def test_a_copied_folder_is_recovered_once_and_its_original_never(tmp_path: Path) -> None:
+    folder = folder_of(tmp_path, "abc")
+    found_partitions(folder)
+    copy = copy_of(folder)
+    assert not recover_copied_folder(folder)
+    assert recover_copied_folder(copy)
+    assert not recover_copied_folder(copy)
+    assert stored(copy, "a")[0] != stored(folder, "a")[0]
+
+
+def test_an_interrupted_recovery_is_repeated(tmp_path: Path) -> None:
+    folder = folder_of(tmp_path, "abc")
+    found_partitions(folder)
+    copy = copy_of(folder)
+    with interrupted_at_the_second_store():
+        recover_copied_folder(copy)
+    assert recover_copied_folder(copy)
+    assert len({stored(copy, name)[0] for name in "abc"}) == 1
+    running = [each.partition for name in "abc" for each in stored(copy, name)[1]]
+    assert sorted(running) == [0, 1, 2, 3]
+
+
+def test_one_copied_peer_among_others_is_not_recovered(tmp_path: Path) -> None:
+    folder = folder_of(tmp_path, "abc")
+    found_partitions(folder)
+    (folder.peer_folder("a").path / "journal.stamp").unlink()
+    assert not recover_copied_folder(folder)
+
+
+def test_a_copy_that_lacks_a_peer_is_not_recovered(tmp_path: Path) -> None:
+    folder = folder_of(tmp_path, "abc")
+    found_partitions(folder)
+    copy = copy_of(folder)
+    shutil.rmtree(copy.peer_folder("c").path)
+    assert not recover_copied_folder(copy)
