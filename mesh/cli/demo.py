@@ -59,7 +59,7 @@ def demo(
     ] = None,
     chaos: Annotated[
         bool,
-        typer.Option("--chaos/--no-chaos", help="Kill the peer that keeps the tasks, half-way."),
+        typer.Option("--chaos/--no-chaos", help="Kill the peer that leads the tasks, half-way."),
     ] = True,
     verify: Annotated[
         bool, typer.Option("--verify", help="Recompute the findings in one process and compare.")

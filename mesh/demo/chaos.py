@@ -1,4 +1,4 @@
-"""Kills the peer that keeps the audit's tasks, half-way, and tells how the mesh gets over it."""
+"""Kills the peer that leads the audit's tasks, half-way, and tells how the mesh gets over it."""
 
 import threading
 import time
@@ -90,7 +90,7 @@ class Chaos:
         self._mesh.kill(victim)
         self.kills.append(kill)
         self._narrator.say(
-            f"killed {victim}, which keeps the audit's tasks, with SIGKILL, and deleted its disk; "
+            f"killed {victim}, which leads the audit's tasks, with SIGKILL, and deleted its disk; "
             f"{done} tasks done"
         )
         self._watcher = threading.Thread(

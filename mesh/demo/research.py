@@ -21,7 +21,6 @@ from mesh.models import DEFAULT_MODEL, Model
 from mesh.telemetry.reading import Following
 
 PEERS = 5
-COPIES = 3
 BUDGET_TOKENS = 500_000
 QUESTION_LIMIT = 1000
 """Characters."""
@@ -120,16 +119,14 @@ def run(
         )
         while not _has_ended(handle):
             fraction = max(fraction, _retell(events, tell))
-            # For its first seconds a new mesh keeps a task on one disk, and would lose it.
-            is_due = fraction >= HALF and inquiry.chaos and not killed
-            if is_due and (task := client.task(handle.id))["copies"] == COPIES:
-                killed.append(victim := task["custodian"])
+            if fraction >= HALF and inquiry.chaos and not killed:
+                killed.append(victim := client.task(handle.id)["custodian"])
                 mesh.kill(victim)
-                tell(f"killed {victim}, which keeps the run, with SIGKILL, and deleted its disk")
+                tell(f"killed {victim}, which leads the run, with SIGKILL, and deleted its disk")
             for question in client.questions():
                 if question["id"] not in asked:
                     asked[question["id"]] = {**question["about"], "answer": person(question)}
-                # While its custodian changes; it stays listed, and is answered again.
+                # While its leader changes; it stays listed, and is answered again.
                 with suppress(Refused):
                     client.answer(question["id"], asked[question["id"]]["answer"])
         for _ in range(2):  # what is read is told one call later

@@ -54,6 +54,7 @@ def found_partitions(folder: MeshFolder) -> None:
         settings, entries = _read_settings(folder), folder.peers()
         mesh = load_key(folder.root_public, "root-public")
         founders = [_site_of(entry) for entry in entries]
+        numbers = settings.partitions, settings.replicas
         for entry, site in zip(entries, founders, strict=True):
             path = folder.peer_folder(entry.name).store
             # An interrupted founding may have had other founders.
@@ -61,7 +62,7 @@ def found_partitions(folder: MeshFolder) -> None:
                 for file in path.parent.glob(f"{path.name}*"):
                     file.unlink()
             with contextlib.closing(StoreWriter(path, mesh, site.peer)) as store:
-                store.apply(found(site.peer, founders, settings.partitions, settings.replicas))
+                store.apply(found(site.peer, founders, *numbers, sole_voter=founders[0].peer))
         remove_durably(folder.founding)
 
 

@@ -43,18 +43,20 @@ def found(
     founders: Sequence[Site],
     partitions: int = DEFAULT_PARTITIONS,
     replication: int = REPLICATION_FACTORS[0],
+    sole_voter: bytes = b"",
 ) -> Write:
     """Return the write that makes a founder's empty store ready for its first start.
 
     Every founder must be given the same arguments, apart from `me`. Founding a store again after
     its peer has run would bring back replicas that have forgotten their votes, and is never safe.
+    Of two founders, `sole_voter` is the one that votes; by default it is the one with the lower id.
 
     Raises:
         ConfigurationError: A number is out of range, or the founders are not distinct peers that
             include this one.
     """
     check_numbers(partitions, replication)
-    peers = sorted(site.peer for site in founders)
+    peers = sorted((site.peer for site in founders), key=lambda peer: (peer != sole_voter, peer))
     if me not in peers or len(set(peers)) < len(peers):
         raise ConfigurationError("the founders must be distinct peers, and include this one")
     digest = blake2b(encode(sorted(founders)), digest_size=DIGEST_BYTES).digest()

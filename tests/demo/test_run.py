@@ -43,7 +43,7 @@ def test_a_run_with_a_kill_loses_nothing_and_verifies(tmp_path: Path) -> None:
     assert outcome.reviewed == outcome.findings == 5
     lines = told(stream)
     assert mesh.killed == ["peer-1"]
-    assert any("killed peer-1, which keeps the audit's tasks" in line for line in lines)
+    assert any("killed peer-1, which leads the audit's tasks" in line for line in lines)
     assert any("is known to be dead" in line for line in lines)
     assert sum(line.startswith("re-run:") for line in lines) == 2
     assert "18 of 18 tasks done, 100% of the work" in lines

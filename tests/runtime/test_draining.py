@@ -56,8 +56,9 @@ def test_the_first_answer_tells_whether_anything_runs(running: int) -> None:
     assert steps.draining.order() == told
 
 
-@pytest.mark.usefixtures("autojump_clock")
-async def test_a_peer_leaves_once_its_replicas_and_its_local_store_have_moved() -> None:
+async def test_a_peer_leaves_once_its_replicas_and_its_local_store_have_moved(
+    autojump_clock,
+) -> None:
     steps = Steps()
     steps.draining.order()
     assert not await steps.has_left()
@@ -71,8 +72,9 @@ async def test_a_peer_leaves_once_its_replicas_and_its_local_store_have_moved() 
     assert await steps.has_left()
 
 
-@pytest.mark.usefixtures("autojump_clock")
-async def test_the_last_peer_keeps_its_replicas_and_leaves_when_its_tasks_have_ended() -> None:
+async def test_the_last_peer_keeps_its_replicas_and_leaves_when_its_tasks_have_ended(
+    autojump_clock,
+) -> None:
     steps = Steps(up=(ME,))
     steps.departure = Departure((0,), (0,), ())
     steps.tasks.kept_undecided = 3
