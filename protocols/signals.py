@@ -1,4 +1,4 @@
-"""What the machines of one peer tell each other: of members, slots for tasks, and custody.
+"""What the machines of one peer tell each other: of members, slots for tasks, and partitions.
 
 Whoever needs to know takes these as they are; `mesh.core.routing` says who does.
 """
@@ -222,74 +222,49 @@ class CompletionObserved(msgspec.Struct, frozen=True, tag="tasks.completion-obse
     version: str = ""
 
 
-# Custody: docs/protocols/custody.md. A shard is named by the peer whose tasks it holds.
+# Between tasks and partitions: docs/protocols/task-replication.md.
+
+RowChanges = tuple[tuple[bytes, bytes | None], ...]
+"""Keys with their new values, or with None where the row is deleted."""
 
 
-class CustodyTaken(msgspec.Struct, frozen=True, tag="custody.taken"):
-    """This peer keeps a shard now. Its custodian goes on from `records`, which all count.
+class PartitionLed(msgspec.Struct, frozen=True):
+    """This peer leads one of `count` partitions, and may read its rows."""
 
-    They are the data of `RecordsWritten` and `ShardShown`, in order. What it writes from here on is
-    numbered from 1.
-    """
-
-    shard: bytes
+    partition: int
+    count: int
+    generation: int
     term: int
-    records: tuple[bytes, ...]
-    ahead_ns: int = 0
-    """How far the wall clock by which they were written is ahead of this peer's."""
 
 
-class CustodyLost(msgspec.Struct, frozen=True, tag="custody.lost"):
-    """This peer does not keep a shard any more. What it wrote and was not told to count may not."""
+class PartitionLost(msgspec.Struct, frozen=True):
+    """This peer has stopped leading a partition. Commits that were not reported may take effect."""
 
-    shard: bytes
+    partition: int
 
 
-class RecordsWritten(msgspec.Struct, frozen=True, tag="tasks.written"):
-    """A custodian's step wrote this for a shard that it keeps; `RecordsCounted` follows."""
+class PartitionRouted(msgspec.Struct, frozen=True):
+    """One of `count` partitions has another leader, or other voters. These are peer ids."""
 
-    shard: bytes
+    partition: int
+    count: int
+    leader: bytes
+    voters: tuple[bytes, ...]
+
+
+class RowsChanged(msgspec.Struct, frozen=True, tag="tasks.rows-changed"):
+    """A commit of a partition that this peer leads; `RowsCommitted` follows."""
+
+    partition: int
     number: int
-    data: bytes
+    changes: RowChanges
 
 
-class RecordsCounted(msgspec.Struct, frozen=True, tag="custody.counted"):
-    """All that a custodian wrote up to this number is on the disks of a majority."""
+class RowsCommitted(msgspec.Struct, frozen=True):
+    """A majority has synced all commits of a partition up to this number."""
 
-    shard: bytes
+    partition: int
     number: int
-
-
-class ShardWanted(msgspec.Struct, frozen=True, tag="custody.wanted"):
-    """The log of a shard is long: its custodian shows its state, and the log begins anew there."""
-
-    shard: bytes
-
-
-class ShardShown(msgspec.Struct, frozen=True, tag="tasks.shown"):
-    """All of a shard, as it is after what was written under `number`."""
-
-    shard: bytes
-    number: int
-    records: tuple[bytes, ...]
-
-
-class CustodianKnown(msgspec.Struct, frozen=True, tag="custody.known"):
-    """Who keeps a shard, as far as is known here; also of one's own.
-
-    `custodian` is empty while the shard is held here and nobody leads it. `copies` are the disks
-    that have all of it, the custodian's included.
-    """
-
-    shard: bytes
-    term: int
-    custodian: bytes
-    copies: int
-    holders: tuple[bytes, ...] = ()
-
-
-class DiskDoubted(msgspec.Struct, frozen=True, tag="core.disk-doubted"):
-    """This peer's disk may have forgotten what it held: power was lost, or records are damaged."""
 
 
 # Between tasks and the ordered log: keys that all custodians share.

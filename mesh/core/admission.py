@@ -15,7 +15,6 @@ from protocols.auction.messages import KINDS as AUCTION_KINDS
 from protocols.blackboard.messages import KINDS as BOARD_KINDS
 from protocols.blobs.messages import KINDS as BLOB_KINDS
 from protocols.credentials import CredentialRefused
-from protocols.custody.messages import KINDS as CUSTODY_KINDS
 from protocols.errors import Malformed
 from protocols.gossip.messages import KINDS as GOSSIP_KINDS
 from protocols.gossip.messages import Accusation, MemberRecord
@@ -56,7 +55,6 @@ PLAIN_KINDS = tuple(
         *BALLOT_KINDS,
         *LOG_KINDS,
         *BLOB_KINDS,
-        *CUSTODY_KINDS,
         *PARTITION_KINDS,
         *BULK_KINDS,
     )

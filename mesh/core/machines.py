@@ -8,7 +8,6 @@ from mesh.core.routing import (
     AUCTION,
     BLOBS,
     BOARD,
-    CUSTODY,
     GOSSIP,
     INVITATIONS,
     LOG,
@@ -20,7 +19,6 @@ from mesh.core.settings import CoreSettings
 from protocols.auction.auction import Auction
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blobs.blobs import Blobs
-from protocols.custody.custody import Custody
 from protocols.gossip.gossip import Gossip
 from protocols.identity import Keyring
 from protocols.invitations.invitations import Invitations
@@ -44,12 +42,11 @@ class Machines(NamedTuple):
     log: Log
     invitations: Invitations
     blobs: Blobs
-    custody: Custody
-    partitions: Partitions | None
+    partitions: Partitions
 
     def by_name(self) -> dict[str, Machine]:
         """The same, by the names that routes and records have for them."""
-        machines: dict[str, Machine] = {
+        return {
             GOSSIP: self.gossip,
             AUCTION: self.auction,
             TASKS: self.tasks,
@@ -58,11 +55,8 @@ class Machines(NamedTuple):
             LOG: self.log,
             INVITATIONS: self.invitations,
             BLOBS: self.blobs,
-            CUSTODY: self.custody,
+            PARTITIONS: self.partitions,
         }
-        if self.partitions is not None:
-            machines[PARTITIONS] = self.partitions
-        return machines
 
 
 def make_machines(
@@ -74,24 +68,21 @@ def make_machines(
     rng: random.Random,
     entropy: Callable[[int], bytes],
     compile_schema: Callable[[bytes], Callable[[object], str | None]],
-    store: Store | None,
+    store: Store,
 ) -> Machines:
     """New machines; the arguments are those of `PeerCore`."""
     one, two, three, four, five = (random.Random(rng.getrandbits(64)) for _ in range(5))
     trust = Trust(root)
-    partitions = None
-    if store is not None:
-        six = random.Random(rng.getrandbits(64))
-        partitions = Partitions(keyring.peer, settings.partitions, store, six, trust.outcasts)
+    partitions = Partitions(keyring.peer, settings.partitions, store, five, trust.outcasts)
+    rows = partitions.rows if settings.tasks_on_partitions else None
     return Machines(
         Gossip(keyring, credential, boot, settings.gossip, one, trust),
         Auction(keyring.peer, settings.auction, two, entropy, boot),
-        Tasks(keyring, boot, settings.tasks, three, compile_schema, trust),
+        Tasks(keyring, boot, settings.tasks, three, compile_schema, trust, rows),
         Blackboard(keyring, credential, settings.board, four, trust, compile_schema),
         Ballots(keyring, root, boot),
         Log(keyring, credential, root, boot),
         Invitations(root, keyring),
         Blobs(keyring.peer, settings.blobs),
-        Custody(keyring.peer, settings.custody, five, trust.outcasts),
         partitions,
     )

@@ -39,7 +39,6 @@ from mesh.core.records import StepRecord, decode_records, encode_entries
 from mesh.core.routing import (
     AUCTION,
     COMMANDS,
-    CUSTODY,
     GOSSIP,
     INTERNAL,
     MACHINE_OF,
@@ -87,8 +86,7 @@ class PeerCore:
     """One peer: its machines behind one admission and one release gate.
 
     Attributes:
-        gossip, auction, tasks, blobs, board, voting, log, custody: the machines, for queries alone.
-        partitions: that machine, or None at a peer without a store.
+        gossip, auction, tasks, blobs, board, voting, log, partitions: the machines, for queries.
         labels: what this peer says that it is fit for.
         trust: who may vouch for peers, and who is revoked; for queries too.
     """
@@ -103,7 +101,7 @@ class PeerCore:
         rng: random.Random,
         entropy: Callable[[int], bytes],
         compile_schema: Callable[[bytes], Callable[[object], str | None]],
-        store: Store | None = None,
+        store: Store,
     ) -> None:
         """Takes everything that is not pure from outside.
 
@@ -116,7 +114,7 @@ class PeerCore:
             rng: the one source of randomness, seeded once and logged.
             entropy: `entropy(n)` gives n secret bytes.
             compile_schema: turns a JSON Schema into a check (`schemas.compile_schema`).
-            store: where replicas of partitions are kept. Without one the peer holds none.
+            store: where replicas of partitions are kept.
         """
         self.peer = keyring.peer
         self.boot = boot
@@ -125,7 +123,7 @@ class PeerCore:
         )
         self.gossip, self.auction, self.tasks, self.board, self.voting, self.log = machines[:6]
         self._machines, self.blobs = machines.by_name(), machines.blobs
-        self.custody, self.partitions = machines.custody, machines.partitions
+        self.partitions = machines.partitions
         self.trust = self.gossip.trust
         self._admission = Admission(self.trust, keyring)
         self._gate = Gate()
@@ -168,10 +166,7 @@ class PeerCore:
             except Exception as error:
                 raise NotRestored(name, tuple(restored), error) from error
             restored.append(name)
-        if self.partitions is not None:
-            self.partitions.restore((), now)
-        # The tasks machine hears of its own shard before anybody asks it for a task.
-        self._absorb(CUSTODY, self.custody.tell_restored())
+        self.partitions.restore((), now)
         self._end_step(now)
 
     def snapshot(self) -> Iterator[bytes]:
@@ -193,7 +188,7 @@ class PeerCore:
         match command:
             case Announce():
                 self._announced = command
-                self._enqueue([(CUSTODY, self._myself()), (PARTITIONS, self._myself())])
+                self._enqueue([(PARTITIONS, self._myself())])
                 self._advertise()
             case HostSkills():
                 self._host(command)
@@ -323,8 +318,7 @@ class PeerCore:
             return
         name = MACHINE_OF.get(admitted.kind)
         if name is not None:
-            if name in self._machines:
-                self._deliver(name, link, admitted, now)
+            self._deliver(name, link, admitted, now)
         elif admitted.kind is Credit:
             self._bulk.credit(link, admitted.message, now.monotonic_ns)
         elif not bulk:
@@ -386,8 +380,7 @@ class PeerCore:
 
     def _enqueue(self, routed: Iterable[Routed]) -> None:
         for name, command in routed:
-            if name in self._machines:
-                self._queue.append((name, False, command))
+            self._queue.append((name, False, command))
 
     def _drain(self, now: Now) -> None:
         taken = 0

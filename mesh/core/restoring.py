@@ -1,9 +1,8 @@
 """A core from a journal that may hold what nobody can take back: it is set aside, the rest opens.
 
 A record that does not decode, or that its machine refuses, costs what it told and no more.
-Three machines may not simply go on without one, and take the journal for an older copy from a
-record that breaks them on. Who holds the tasks of others says with each answer that its disk may
-have forgotten something (docs/protocols/custody.md). Who votes has promised others not to sign
+Two machines may not simply go on without one, and take the journal for an older copy from a
+record that breaks them on. Who votes has promised others not to sign
 against what it signed: it asks the other electors before it signs again
 (docs/protocols/voting.md, "A disk that is an older copy"). The blackboard asks for what its
 disk lacks at each start, and writes under numbers that nobody has seen.
@@ -15,18 +14,13 @@ import msgspec
 
 from mesh.core.peer import NotRestored, PeerCore
 from mesh.core.records import SetAside, encode_entries, sort_records
-from mesh.core.routing import BOARD, CUSTODY, LOG, RECORD_KINDS, VOTING
-from protocols.custody.records import DoubtRecord
+from mesh.core.routing import BOARD, LOG, RECORD_KINDS, VOTING
 from protocols.errors import StorageCorrupt
 from protocols.machine import Now
 from protocols.voting.records import ReadmissionRecord
 
 ELECTORS = frozenset({VOTING, LOG})
 """The machines that may not forget what they signed."""
-REMEMBERING = ELECTORS | {CUSTODY}
-"""Those whose records rest on the ones before them."""
-POWER_LOST = encode_entries([(CUSTODY, DoubtRecord(b"", 0, True))])
-"""To be read after a journal whose last records may be gone: this peer doubts what it holds."""
 ASIDE_LIMIT = 64
 """More records than so many are no accident, and the peer does not start without them."""
 
@@ -52,7 +46,7 @@ def restored_core(
                 f"for this reason: {aside[0].why}"
             )
         core = make()
-        has_forgotten = any(not each.machines or REMEMBERING & {*each.machines} for each in aside)
+        has_forgotten = any(not each.machines or ELECTORS & {*each.machines} for each in aside)
         try:
             core.take_back(_as_older_copy(by_machine) if has_forgotten else by_machine, now)
             break
@@ -66,13 +60,12 @@ def restored_core(
 
 
 def _as_older_copy(by_machine: dict[str, list[msgspec.Struct]]) -> dict[str, list[msgspec.Struct]]:
-    """What has electors ask the others before they sign, and holders of tasks doubt their disk."""
+    """What has electors ask the others before they sign."""
     doubted = dict(by_machine)
     for machine in sorted(ELECTORS):
         records = by_machine[machine]
         bars = [each.bar for each in records if isinstance(each, ReadmissionRecord)]
         doubted[machine] = [*records, ReadmissionRecord(True, bars[-1] if bars else 0)]
-    doubted[CUSTODY] = [*by_machine[CUSTODY], DoubtRecord(b"", 0, True)]
     return doubted
 
 
@@ -103,7 +96,7 @@ def _take_out(
             good = middle
         else:
             bad = middle
-    end = len(records) if machine in REMEMBERING else bad
+    end = len(records) if machine in ELECTORS else bad
     out = records[good:end]
     del records[good:end]
     data = encode_entries([(machine, record) for record in out])

@@ -18,34 +18,32 @@ from protocols.blackboard.records import RECORDS as BOARD_RECORDS
 from protocols.blobs import commands as blob_commands
 from protocols.blobs.messages import KINDS as BLOB_KINDS
 from protocols.blobs.records import RECORDS as BLOB_RECORDS
-from protocols.custody import commands as custody_commands
-from protocols.custody.messages import KINDS as CUSTODY_KINDS
-from protocols.custody.records import RECORDS as CUSTODY_RECORDS
 from protocols.gossip import commands as gossip_commands
 from protocols.gossip.messages import KINDS as GOSSIP_KINDS
 from protocols.gossip.records import RECORDS as GOSSIP_RECORDS
 from protocols.invitations import commands as invitation_commands
 from protocols.invitations.records import RECORDS as INVITATION_RECORDS
+from protocols.partitions import events as partition_events
 from protocols.partitions.commands import COMMANDS as PARTITION_COMMANDS
+from protocols.partitions.commands import Commit
 from protocols.partitions.messages import KINDS as PARTITION_KINDS
+from protocols.partitions.routes import peer_of
+from protocols.partitions.store import Change
 from protocols.signals import (
     CapacityChanged,
     CompletionObserved,
     CredentialRenewed,
-    CustodianKnown,
-    CustodyLost,
-    CustodyTaken,
     DepartureLearned,
-    DiskDoubted,
     LoadChanged,
     MemberDown,
     MemberSuspected,
     MemberUp,
+    PartitionLed,
+    PartitionLost,
+    PartitionRouted,
     PeerBarred,
-    RecordsCounted,
-    RecordsWritten,
-    ShardShown,
-    ShardWanted,
+    RowsChanged,
+    RowsCommitted,
     SlotsGranted,
     SlotsLost,
     SlotsRecalled,
@@ -75,7 +73,6 @@ RECORD_KINDS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "log": LOG_RECORDS,
     "invitations": INVITATION_RECORDS,
     "blobs": BLOB_RECORDS,
-    "custody": CUSTODY_RECORDS,
 }
 """What each machine may have written."""
 
@@ -84,7 +81,6 @@ MACHINE_OF: dict[type[msgspec.Struct], str] = {
     **dict.fromkeys(AUCTION_KINDS, "auction"),
     **dict.fromkeys(TASK_KINDS, "tasks"),
     **dict.fromkeys(BLOB_KINDS, "blobs"),
-    **dict.fromkeys(CUSTODY_KINDS, "custody"),
     **dict.fromkeys(PARTITION_KINDS, "partitions"),
     **dict.fromkeys(BOARD_KINDS, "board"),
     **dict.fromkeys(BALLOT_KINDS, "voting"),
@@ -95,7 +91,7 @@ MACHINE_OF: dict[type[msgspec.Struct], str] = {
 Routed = tuple[str, msgspec.Struct]
 
 GOSSIP, AUCTION, TASKS, INVITATIONS = "gossip", "auction", "tasks", "invitations"
-BLOBS, CUSTODY, PARTITIONS = "blobs", "custody", "partitions"
+BLOBS, PARTITIONS = "blobs", "partitions"
 BOARD, VOTING, LOG = "board", "voting", "log"
 
 
@@ -136,13 +132,39 @@ def _lease_answered(event: voting_events.LeaseAnswered) -> list[Routed]:
 
 
 def _disk_found_old(event: voting_events.DiskFoundOld) -> list[Routed]:
-    return [(VOTING, event), (LOG, event), (CUSTODY, DiskDoubted())]
+    return [(VOTING, event), (LOG, event)]
+
+
+def _rows_changed(event: RowsChanged) -> list[Routed]:
+    changes = tuple([Change(key, value) for key, value in event.changes])
+    return [(PARTITIONS, Commit(event.partition, event.number, changes, is_throttled=True))]
+
+
+def _leadership_started(event: partition_events.LeadershipStarted) -> list[Routed]:
+    led = PartitionLed(event.partition, event.partitions, event.generation.number, event.term)
+    return [(TASKS, led)]
+
+
+def _route_changed(event: partition_events.RouteChanged) -> list[Routed]:
+    route = event.route
+    voters = tuple(map(peer_of, route.voters))
+    return [
+        (TASKS, PartitionRouted(route.partition, event.partitions, peer_of(route.leader), voters))
+    ]
+
+
+def _leadership_ended(event: partition_events.LeadershipEnded) -> list[Routed]:
+    return [(TASKS, PartitionLost(event.partition))]
+
+
+def _committed(event: partition_events.Committed) -> list[Routed]:
+    return [(TASKS, RowsCommitted(event.partition, event.number))]
 
 
 TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
-    MemberUp: (TASKS, AUCTION, BLOBS, BOARD, VOTING, LOG, CUSTODY, PARTITIONS),
-    MemberSuspected: (TASKS, CUSTODY),
-    MemberDown: (AUCTION, TASKS, BLOBS, BOARD, VOTING, LOG, CUSTODY, PARTITIONS),
+    MemberUp: (TASKS, AUCTION, BLOBS, BOARD, VOTING, LOG, PARTITIONS),
+    MemberSuspected: (TASKS,),
+    MemberDown: (AUCTION, TASKS, BLOBS, BOARD, VOTING, LOG, PARTITIONS),
     DepartureLearned: (BOARD,),
     LoadChanged: (AUCTION, TASKS),
     CredentialRenewed: (BOARD,),
@@ -156,13 +178,6 @@ TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     SlotsLost: (TASKS,),
     SlotsRecalled: (TASKS,),
     SlotsGranted: (TASKS,),
-    RecordsWritten: (CUSTODY,),
-    ShardShown: (CUSTODY,),
-    CustodianKnown: (TASKS,),
-    CustodyTaken: (TASKS,),
-    CustodyLost: (TASKS,),
-    RecordsCounted: (TASKS,),
-    ShardWanted: (TASKS,),
     SwapAsked: (LOG,),
     SwapAnswered: (TASKS,),
     voting_events.LotWanted: (LOG,),
@@ -183,6 +198,11 @@ ROUTES: dict[type[msgspec.Struct], Callable[[Any], list[Routed]]] = {
     voting_events.DiskFoundOld: _disk_found_old,
     task_events.OfferPosted: _offer_posted,
     task_events.PlacesClaimed: _places_claimed,
+    RowsChanged: _rows_changed,
+    partition_events.LeadershipStarted: _leadership_started,
+    partition_events.LeadershipEnded: _leadership_ended,
+    partition_events.RouteChanged: _route_changed,
+    partition_events.Committed: _committed,
 }
 
 
@@ -207,11 +227,7 @@ INTERNAL = frozenset(
         SlotsWanted,
         SlotsReturned,
         WorkObserved,
-        CustodyTaken,
-        RecordsWritten,
-        RecordsCounted,
-        ShardWanted,
-        ShardShown,
+        RowsChanged,
         SwapAsked,
         SwapAnswered,
         task_events.LoadObserved,
@@ -253,8 +269,6 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
     blob_commands.ChunkRead: BLOBS,
     blob_commands.ChunkWritten: BLOBS,
     blob_commands.BlobClosed: BLOBS,
-    custody_commands.HandOver: CUSTODY,
-    DiskDoubted: CUSTODY,
     **dict.fromkeys(PARTITION_COMMANDS, PARTITIONS),
     board_commands.WriteBoard: BOARD,
     CredentialRenewed: BOARD,

@@ -5,7 +5,6 @@ import msgspec
 from protocols.auction.parameters import AuctionParameters
 from protocols.blackboard.parameters import BoardParameters
 from protocols.blobs.parameters import BlobParameters
-from protocols.custody.parameters import CustodyParameters
 from protocols.gossip.parameters import GossipParameters
 from protocols.partitions.parameters import PartitionParameters
 from protocols.tasks.parameters import TaskParameters
@@ -19,5 +18,6 @@ class CoreSettings(msgspec.Struct, frozen=True):
     tasks: TaskParameters = TaskParameters()
     board: BoardParameters = BoardParameters()
     blobs: BlobParameters = BlobParameters()
-    custody: CustodyParameters = CustodyParameters()
     partitions: PartitionParameters = PartitionParameters()
+    tasks_on_partitions: bool = True
+    """False leaves the partitions to a simulation that commits rows of its own."""

@@ -19,11 +19,13 @@ class Commit(msgspec.Struct, frozen=True, tag="partitions.commit", gc=False):
     Attributes:
         number: Chosen by the caller. It must be above zero and grow with each commit of one
             leadership.
+        is_throttled: The caller limits how much it has uncommitted, so this is never ``Busy``.
     """
 
     partition: int
     number: int
     changes: tuple[Change, ...] = ()
+    is_throttled: bool = False
 
 
 class CompareReplicas(msgspec.Struct, frozen=True, tag="partitions.compare-replicas"):

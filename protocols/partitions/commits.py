@@ -84,7 +84,8 @@ class Commits:
             except msgspec.ValidationError as error:
                 # No replica could ever apply it.
                 raise Refused("Invalid", f"keys and values must be bytes: {error}") from None
-        if self._backlog_bytes >= self._surroundings.parameters.backlog_bytes:
+        is_full = self._backlog_bytes >= self._surroundings.parameters.backlog_bytes
+        if is_full and not commit.is_throttled:
             raise Refused(
                 "Busy",
                 f"partition {self._partition} has {self._backlog_bytes} bytes that its replicas "

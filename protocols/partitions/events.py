@@ -13,6 +13,8 @@ class LeadershipStarted(msgspec.Struct, frozen=True, tag="partitions.leadership-
     partition: int
     generation: Generation
     term: int
+    partitions: int
+    """How many the mesh has."""
 
 
 class LeadershipEnded(msgspec.Struct, frozen=True, tag="partitions.leadership-ended"):
@@ -43,6 +45,8 @@ class RouteChanged(msgspec.Struct, frozen=True, tag="partitions.route-changed"):
     """A partition has another leader or other replicas."""
 
     route: Route
+    partitions: int
+    """How many the mesh has."""
 
 
 class ReplicasCompared(msgspec.Struct, frozen=True, tag="partitions.replicas-compared"):

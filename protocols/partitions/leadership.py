@@ -34,6 +34,7 @@ class Leadership:
     ) -> None:
         self._record = stored.record
         self._raft = raft
+        self._count = founding.partitions
         self._surroundings = surroundings
         self.term = raft.term
         self.snapshots = SnapshotSender(stored, raft, surroundings)
@@ -51,7 +52,7 @@ class Leadership:
             if raft.applied_index < raft.term_start_index:
                 return
             self.commits = Commits(record.partition, raft, record.rows_space, self._surroundings)
-            started = LeadershipStarted(record.partition, record.generation, self.term)
+            started = LeadershipStarted(record.partition, record.generation, self.term, self._count)
             self._surroundings.outbox.emit(started)
         self.commits.report()
         configuration = raft.committed_configuration

@@ -444,7 +444,7 @@ class Partitions:
         if route is known or (known is not None and not route.is_newer_than(known)):
             return False
         self._routes[route.partition] = route
-        self._outbox.emit(RouteChanged(route))
+        self._outbox.emit(RouteChanged(route, self.count))
         return True
 
     def _own_routes(self) -> tuple[Route, ...]:

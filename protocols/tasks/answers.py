@@ -15,7 +15,7 @@ from protocols.credentials import CredentialRefused
 from protocols.errors import Malformed, Refused
 from protocols.identity import Keyring, text_id
 from protocols.machine import Now
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.messages import (
     ANSWER_LIMIT,
     ASK,
@@ -104,6 +104,8 @@ class Answers:
             said = decode_as(_answered_decoder, message.said, "what was answered")
             if not self._keyring.verify(ANSWERED, link, message.said, message.signature):
                 raise Malformed("an answer that it did not sign")
+            if said.task != message.task:
+                raise Malformed("an answer that it signed for another task")
             if hashlib.sha256(message.value).digest() != said.digest:
                 raise Malformed("another answer than it signed")
         except Malformed as error:
@@ -149,8 +151,6 @@ class Answers:
         step = None if task is None or task.steps is None else task.steps.by_place.get(said.place)
         if task is None or step is None or step.kind != ASK:
             raise Refused("QuestionEnded", "nobody asks it any more: its task has ended")
-        if task.is_copied:
-            self._outbox.rests_on_copies()
         if question_id(task, step) != said.question:
             raise Refused("QuestionEnded", "nobody asks it any more: its task has begun anew")
         return task, step

@@ -12,15 +12,19 @@ from protocols.signals import CompletionObserved
 from protocols.tasks.breakers import Breakers
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import LeaseTold
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
 from protocols.tasks.exclusive import Exclusion
 from protocols.tasks.gate import Gate
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import (
     ANEW,
     AWAY,
     BATCH_LIMIT,
     NIL,
+    NOT_HELD,
+    Adopt,
     Assign,
     Beat,
     CancelJobs,
@@ -38,8 +42,8 @@ from protocols.tasks.messages import (
 from protocols.tasks.outcomes import LATE, Change, Outcomes, must_compensate
 from protocols.tasks.parameters import MESSAGE_BYTES, NEVER, TERM, TaskParameters
 from protocols.tasks.placement import Pools
-from protocols.tasks.promoting import Promotion
 from protocols.tasks.records import AttemptsRecorded
+from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.schedule import scheduled_wall_ns
 from protocols.tasks.scheduler import Pool, Slots
 from protocols.tasks.skills import fault_of
@@ -77,6 +81,7 @@ class Attempts:
         workflows: WorkflowOutcomes,
         catalogue: Catalogue,
         timers: Timers,
+        leaders: Leaders,
         promotion: Promotion,
         outbox: CustodianOutbox,
     ) -> None:
@@ -90,6 +95,7 @@ class Attempts:
         self._outcomes = outcomes
         self._workflows = workflows
         self._catalogue = catalogue
+        self._leaders = leaders
         self._promotion = promotion
         self._outbox = outbox
         self._suspected: dict[bytes, None] = {}
@@ -108,12 +114,11 @@ class Attempts:
 
     def _bind(self, pool: Pool, slots: Slots, tasks: list[Task], now: Now) -> None:
         outbox = self._outbox
-        is_copied = outbox.is_open and tasks[-1].is_copied
-        if outbox.is_open:
-            others = [task for task in tasks if task.is_copied != is_copied]
-            if others:
-                self._bind(pool, slots, others, now)
-                tasks = [task for task in tasks if task.is_copied == is_copied]
+        is_local = tasks[-1].partition == LOCAL
+        others = [task for task in tasks if (task.partition == LOCAL) != is_local]
+        if others:
+            self._bind(pool, slots, others, now)
+            tasks = [task for task in tasks if (task.partition == LOCAL) == is_local]
         mark = outbox.mark()
         peer, lot = slots.peer, slots.lot
         shown = "" if pool.has_no_lots else lot
@@ -145,18 +150,38 @@ class Attempts:
             if jobs and size + job_size > MESSAGE_BYTES:
                 outbox.send(peer, Assign(shown, pool.skill, pool.version, tuple(jobs)))
                 jobs, size = [], 0
-            jobs.append(job_of(task, attempt, wall, self._store.term))
+            jobs.append(job_of(task, attempt, wall, self._term_of(task)))
             size += job_size
         pool.running += len(tasks)
         slots.peak = max(slots.peak, min(slots.count, len(running)))
         started = tuple(keys)
-        tokens = tuple(task.history[-1].token for task in tasks) if has_tokens else ()
-        outbox.persist(AttemptsRecorded(wall, peer, lot, started, tokens), is_copied=is_copied)
+        if is_local:
+            tokens = tuple(task.history[-1].token for task in tasks) if has_tokens else ()
+            outbox.persist(AttemptsRecorded(wall, peer, lot, started, tokens))
         outbox.send(peer, Assign(shown, pool.skill, pool.version, tuple(jobs)))
         outbox.emit(AttemptsStarted(peer, lot, pool.skill, started))
-        if outbox.is_open and not is_copied:
-            outbox.alone_since(mark)
+        if is_local:
+            outbox.local_since(mark)
             self._promotion.sent(tasks, mono)
+        else:
+            for task in tasks:
+                outbox.touch(task)
+
+    def _term_of(self, task: Task) -> int:
+        return TERM if task.partition == LOCAL else self._leaders.terms[task.partition]
+
+    def adopt(self, peer: bytes, tasks: Iterable[Task]) -> None:
+        """Asks a worker to report to this custodian on attempts that an earlier one sent it."""
+        by_term: dict[int, list[JobKey]] = {}
+        for task in tasks:
+            attempt = task.current
+            if attempt is not None and attempt.is_restored and not attempt.is_heard:
+                by_term.setdefault(self._term_of(task), []).append(JobKey(task.id, attempt.number))
+        for term, keys in by_term.items():
+            for at in range(0, len(keys), BATCH_LIMIT):
+                self._outbox.send(
+                    peer, Adopt(term, tuple(keys[at : at + BATCH_LIMIT])), prompt=True
+                )
 
     def touch(self, task: Task) -> None:
         """A task waits for a slot again."""
@@ -217,8 +242,6 @@ class Attempts:
             for task in tasks:
                 assert task.current is not None, "one-attempt-out: nothing is out"
                 task.current.reclaimed_at = now.monotonic_ns
-                if task.is_copied:
-                    self._outbox.rests_on_copies()
                 keys.append(JobKey(task.id, task.current.number))
             for at in range(0, len(keys), BATCH_LIMIT):
                 self._outbox.send(slots.peer, ReclaimJobs(tuple(keys[at : at + BATCH_LIMIT])))
@@ -230,13 +253,13 @@ class Attempts:
         self._suspected.pop(link, None)
         tasks = self._store.tasks
         sums: dict[Slots, list[int]] = {}
-        is_blamed = is_copied = is_for_another = False
+        is_blamed = is_replicated = is_for_another = False
         for outcome in message.outcomes:
             task = tasks.get(outcome.task)
             if task is None:
-                is_for_another = self._store.may_lack(now.monotonic_ns)
+                is_for_another |= self._store.may_lack(outcome.task, now.monotonic_ns)
                 continue
-            is_copied = is_copied or task.is_copied
+            is_replicated = is_replicated or task.partition != LOCAL
             attempt = task.current
             if attempt is None or attempt.number != outcome.attempt or attempt.peer != link:
                 attempt = task.attempt(outcome.attempt, link)
@@ -272,15 +295,13 @@ class Attempts:
             return
         mark = self._outbox.mark()
         self._outbox.send(link, ResultsAck((message.batch,)))
-        if is_copied:
-            self._outbox.rests_on_copies()
-        else:
-            self._outbox.alone_since(mark)
+        if not is_replicated:
+            self._outbox.local_since(mark)
 
     def _would_know(self, task: Task, attempt: int) -> bool:
-        """Whether nobody else can have given an attempt: another may lead the shard by now."""
-        is_on_record = attempt <= task.attempts and self._outbox.known == self._outbox.number
-        return task.is_fresh and task.state not in SETTLED and (is_on_record or not task.is_copied)
+        """Whether nobody else can have given an attempt: another peer may lead its partition."""
+        is_ours = task.partition == LOCAL or attempt <= task.attempts
+        return task.is_fresh and task.state not in SETTLED and is_ours
 
     def rejected(self, link: bytes, message: Rejected, now: Now) -> None:
         """A worker's peer will not run these; slots that it does not honour are given up."""
@@ -291,6 +312,9 @@ class Attempts:
                 continue
             if attempt.number == key.attempt and attempt.peer == link:
                 self._dirty[task.pool] = None
+                if message.reason == NOT_HELD:
+                    self._outcomes.lost(task, "its peer does not have it", now)
+                    continue
                 if message.lot and not message.keeps_slot:
                     self._pools.give_up(task.pool, message.lot, link)
                 self._outcomes.refused(task, message.reason, now)
@@ -441,8 +465,6 @@ class Attempts:
                 if attempt is None:
                     if task.state in SETTLED:
                         unwanted.append(key)
-                        if task.is_copied:
-                            self._outbox.rests_on_copies()
                 elif attempt.number == key.attempt and attempt.peer == link:
                     attempt.seen = now.monotonic_ns
                     attempt.is_heard = True
@@ -508,6 +530,7 @@ class Attempts:
     def cleared(self, peer: bytes) -> None:
         """Gossip holds the peer alive."""
         self._suspected.pop(peer, None)
+        self.adopt(peer, self._store.flights.get(peer, ()))
 
     def peer_lost(self, peer: bytes, why: str, has_ended: bool, now: Now) -> None:
         """A peer, or its process (`has_ended`), is gone, and all attempts there with it."""
@@ -527,6 +550,7 @@ class Attempts:
         """Looks for attempts that nobody speaks of any more, and for overlong ones."""
         for peer in tuple(self._store.flights):
             self._sweep_peer(peer, tuple(self._store.flights[peer]), now)
+            self.adopt(peer, self._store.flights.get(peer, ()))
         for peer in [peer for peer in self._suspected if peer not in self._store.flights]:
             del self._suspected[peer]
 
@@ -549,10 +573,8 @@ class Attempts:
                 else:
                     attempt.is_resent = True
                     attempt.seen = now.monotonic_ns
-                    job = job_of(task, attempt, now.wall_ns, self._store.term)
+                    job = job_of(task, attempt, now.wall_ns, self._term_of(task))
                     again.setdefault((task.pool, attempt.lot), []).append(job)
-                    if task.is_copied:
-                        self._outbox.rests_on_copies()
             elif task.envelope.timeout_ms:
                 # The worker counts from when the job begins; others of its slot come first.
                 patience = task.envelope.timeout_ms * MILLISECOND_NS * attempt.patience
@@ -572,7 +594,7 @@ class Attempts:
 
 
 def job_of(task: Task, attempt: Attempt, wall: int, term: int) -> Job:
-    """One attempt, with what remains of its deadline. `term` is its shard's."""
+    """One attempt, with what remains of its deadline."""
     envelope = task.envelope
     deadline_ms = 0
     if envelope.deadline_wall_ns and task.ending is None:
@@ -582,7 +604,7 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int) -> Job:
         seen, parts = (0, 0) if steps is None else (steps.status.seen, len(steps.parts))
         progress = WorkflowProgress(seen, parts, task.redriven_wall > 0)
     return Job(
-        task.id, term if task.is_copied else TERM, attempt.number, task.input,
+        task.id, term, attempt.number, task.input,
         envelope.timeout_ms, deadline_ms,
         envelope.depth, envelope.traceparent, envelope.parent, envelope.space,
         envelope.principal, bool(task.suspicions), attempt.token,

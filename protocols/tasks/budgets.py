@@ -41,6 +41,7 @@ from protocols.tasks.bounds import (
 )
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.gate import Gate, Request
+from protocols.tasks.ids import keyed_id
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.people import PEOPLE, Put
 from protocols.tasks.principals import PATIENCE_MS, Balance, Draw, Principal, Settlement
@@ -48,7 +49,7 @@ from protocols.tasks.registers import Registers
 from protocols.tasks.steps import busy
 from protocols.tasks.store import TaskStore
 from protocols.tasks.submission import Submissions
-from protocols.tasks.task import DONE, FAILED, LEFT, REFUSED, UNDECIDED, Task, keyed_id
+from protocols.tasks.task import DONE, FAILED, LEFT, REFUSED, UNDECIDED, Task
 from protocols.wire import encode
 
 EXCEEDED = "BudgetExceeded"
@@ -262,7 +263,7 @@ class Budgets:
             more = [in_words(*it) for it in enumerate(budget.limits) if 0 < it[1] < AMOUNT_LIMIT]
             text = f"The{name[3:]} is at its end. Allow {' and '.join(more)} more?"
             key = f"budget/{keyed_id(str(since), text)}"
-            asking = keyed_id(task.envelope.space, key)
+            asking = self._submissions.id_below(task, task.envelope.space, key)
             question = self._store.tasks.get(asking)
             if question is None or question.is_unasked:
                 self._ask(task, key, text, now)
@@ -284,7 +285,7 @@ class Budgets:
             traceparent=envelope.traceparent, space=envelope.space, principal=envelope.principal,
         )  # fmt: skip
         with suppress(Refused):  # no room: it is tried again
-            self._submissions.call((spec,), now)
+            self._submissions.call(task, (spec,), now)
 
     def _name(self, budget: Budget, task: Task, short: Shortage) -> str:
         whose = f"principal {budget.principal!r}"

@@ -216,7 +216,7 @@ class Cache:
         self._due = min(self._due, flight.due)
 
     def wake(self, now: int) -> None:
-        """Asks again, and forgets tasks whose shard another peer keeps now."""
+        """Asks again, and forgets tasks that another peer leads now."""
         if self._due > now:
             return
         for key, flight in [each for each in self._flights.items() if each[1].due <= now]:

@@ -1,7 +1,6 @@
 """Whose a cancellation is: the peer at which somebody cancels signs it, as it signs answers.
 
 The signature is kept with the task's end. It proves the peer, which alone says who the person was.
-Peers of an older release sign nothing; then it is theirs as far as their link proves it.
 """
 
 from typing import NamedTuple
@@ -19,7 +18,6 @@ CANCELLED = tag_of(Cancelled)
 """Under which tag the cancelling peer signs."""
 USER_BYTES, REASON_BYTES = 128, 640
 """Of what is signed; what is longer is cut."""
-UNSIGNED = "cancelled by a client of another peer"
 _decoder = msgspec.msgpack.Decoder(Cancelled)
 
 
@@ -40,26 +38,14 @@ def cancellation(keyring: Keyring, number: int, command: CancelTasks, now: Now) 
     return CancelTask(number, command.task, said, keyring.sign(CANCELLED, said), command.force)
 
 
-def own(keyring: Keyring, command: CancelTasks, now: Now) -> Cancellation:
-    """Somebody cancels a task at the peer that keeps it."""
-    message = cancellation(keyring, 0, command, now)
-    return _judged(keyring.peer, message)
-
-
 def judged(keyring: Keyring, link: bytes, message: CancelTask) -> Cancellation:
     """What a peer says that wants a task cancelled.
 
     Raises:
         Malformed: it did not sign that.
     """
-    if not message.said:
-        return Cancellation(UNSIGNED, text_id(link), b"")
     if not keyring.verify(CANCELLED, link, message.said, message.signature):
         raise Malformed("a cancellation that it did not sign")
-    return _judged(link, message)
-
-
-def _judged(link: bytes, message: CancelTask) -> Cancellation:
     said = decode_as(_decoder, message.said, "who cancels a task")
     if said.task != message.task:
         raise Malformed("a cancellation that it signed for another task")

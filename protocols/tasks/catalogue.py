@@ -7,14 +7,13 @@ when it does not yet know of anybody who does.
 """
 
 import difflib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 import msgspec
 
 from protocols.identity import text_id
 from protocols.signals import LoadChanged, MemberUp
 from protocols.tasks.commands import HostSkills
-from protocols.tasks.keepers import Keeper
 from protocols.tasks.messages import DescribeSkill, SkillDescribed
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import MEMBERS_LIMIT, NEVER, SPECS_LIMIT, TaskParameters
@@ -30,8 +29,6 @@ from protocols.tasks.skills import (
 )
 
 ASKED_AT_ONCE = 8
-Voice = tuple[bytes, bytes]
-"""The name of a custodian, and the peer that speaks under it."""
 _decoder = msgspec.msgpack.Decoder(SkillSpec)
 
 
@@ -54,11 +51,8 @@ class Catalogue:
         parameters: TaskParameters,
         compile_schema: Compile,
         outbox: TaskOutbox,
-        away: Mapping[bytes, Keeper] | None = None,
     ) -> None:
-        """Takes, beside the usual, the shards that are led by another peer than their own."""
         self._me = me
-        self._away = {} if away is None else away
         self._parameters = parameters
         self._compile = compile_schema
         self._outbox = outbox
@@ -158,32 +152,6 @@ class Catalogue:
     def is_gone(self, peer: bytes) -> bool:
         """Whether a peer was a member, and is none now."""
         return peer in self._names and not self.is_here(peer)
-
-    def custodians(self) -> tuple[bytes, ...]:
-        """Whom to ask for tasks that are not here, by the names that outboxes know.
-
-        All members; and of those that are gone, and of this peer itself, the shards that others
-        keep.
-        """
-        if not self._away:
-            return tuple(self.members)
-        return tuple(dict.fromkeys((*self.members, *self._away)))
-
-    def voices(self) -> list[Voice]:
-        """Who answers what is asked of all custodians, this peer included.
-
-        Where another peer keeps a shard, its own may keep some of its tasks alone: both answer.
-        """
-        away = [(shard, keeper) for shard, (_, keeper) in self._away.items()]
-        return [(self._me, self._me), *((peer, peer) for peer in self.members), *away]
-
-    def keeper_of(self, shard: bytes) -> bytes:
-        """Which peer leads a shard: its own, as long as nothing else is known."""
-        return self._away.get(shard, (0, shard))[1]
-
-    def is_kept(self, shard: bytes) -> bool:
-        """Whether somebody is there who says what tasks a peer has accepted."""
-        return shard in self._away or self.is_here(shard)
 
     def name_of(self, peer: bytes) -> str:
         """A peer's name for people."""

@@ -60,10 +60,17 @@ class TaskSpec(msgspec.Struct, frozen=True):
     terms: Terms | None = None
     fingerprint: bytes = b""
     """Of the step at `place`."""
+    id: str = ""
+    """Set by peers alone, where the id is fixed before the task is accepted."""
+    stands_for: str = ""
+    """Set by peers alone: see `records.Envelope`."""
 
 
 class SubmitTasks(msgspec.Struct, frozen=True):
-    """Accept these tasks, all or none. Answered by `TasksAccepted` with the same `request`.
+    """Accept these tasks, all or none. `request` names the answer.
+
+    That is `TasksAccepted` if the local store has them, `ChildrenAccepted` if leaders do, or
+    `SubmissionRefused`.
 
     Raises `Refused`: UnknownSkill, InvalidInput, TooLarge, Busy (with a retry time),
     UnknownStrategy, UnknownPeer, TooDeep, KeyConflict. A failing element is named by its index.
@@ -72,11 +79,13 @@ class SubmitTasks(msgspec.Struct, frozen=True):
     request: int
     tasks: tuple[TaskSpec, ...]
     again: bool = False
-    """Other peers may have those with keys: see `joining.py`."""
+    """Those with keys may have been accepted before."""
     homes: tuple[bytes, ...] = ()
-    """Which peers may have accepted them, though they may not be there now."""
+    """The peers at which they were submitted before."""
     is_awaited: bool = False
     """Whoever submits has the inputs, and awaits the ends: no second disk is needed yet."""
+    is_local: bool = False
+    """Their keys were drawn for the local store, and their client retries at this peer alone."""
 
 
 class CancelTasks(msgspec.Struct, frozen=True):
@@ -92,7 +101,7 @@ class CancelTasks(msgspec.Struct, frozen=True):
 
 
 class LookUpTask(msgspec.Struct, frozen=True):
-    """Find a task here or at any member; answered by `TaskLookedUp`."""
+    """Find a task; answered by `TaskLookedUp`."""
 
     request: int
     task: str
@@ -106,7 +115,7 @@ class AskAboutRun(msgspec.Struct, frozen=True):
 
 
 class ListTasks(msgspec.Struct, frozen=True):
-    """This custodian's tasks in these states (all where empty); answered by `TasksListed`.
+    """All tasks in these states (all where empty); answered by `TasksListed`.
 
     The state ``scheduling`` is that of schedules that go on.
     """
@@ -115,8 +124,6 @@ class ListTasks(msgspec.Struct, frozen=True):
     states: tuple[str, ...] = ()
     limit: int = 100
     only_workflows: bool = False
-    everywhere: bool = False
-    """Those of all custodians."""
     histories: bool = False
     """With all attempts of each."""
     only: Selection | None = None
@@ -131,8 +138,6 @@ class RedriveTasks(msgspec.Struct, frozen=True):
     request: int
     tasks: tuple[str, ...] = ()
     skill: str = ""
-    everywhere: bool = False
-    """Also those that other custodians keep."""
     with_failed: bool = False
     """Where no tasks are named: also workflows that ended ``failed``."""
     raise_budget: bool = False
@@ -140,12 +145,10 @@ class RedriveTasks(msgspec.Struct, frozen=True):
 
 
 class AttachTasks(msgspec.Struct, frozen=True):
-    """Tell (again) how these tasks ended; answered by `TasksAttached`, then `TasksSettled`."""
+    """Tell (again) how these tasks ended; answered by `TasksAttached`, then by their ends."""
 
     request: int
     tasks: tuple[str, ...]
-    everywhere: bool = False
-    """Those of other peers too: `ChildrenSettled` tells their ends."""
 
 
 class AwaitTasks(msgspec.Struct, frozen=True):

@@ -8,7 +8,8 @@ before anything new begins.
 import msgspec
 
 from protocols.machine import Now
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
     ANEW,
     ASK,
@@ -22,8 +23,8 @@ from protocols.tasks.messages import (
 from protocols.tasks.open_steps import NAME_LIMIT, OpenSteps
 from protocols.tasks.outcomes import LATE, OVER, PUT, REDRIVEN, UNDO_DUE, Change, Outcomes
 from protocols.tasks.people import PLACE, question_of
-from protocols.tasks.promoting import Promotion
 from protocols.tasks.records import StepsRecorded
+from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.steps import Steps, ended_call
 from protocols.tasks.stopping import WHY, Stopping
 from protocols.tasks.store import TaskStore
@@ -99,7 +100,7 @@ class Consequences:
         elif change.what == ANEW:
             self._clear(task, change.state, now)
             record = StepsRecorded(now.wall_ns, task.id, (), True, change.state)
-            self._outbox.persist(record, is_copied=task.is_copied)
+            self._outbox.record(task, record)
         elif not task.envelope.is_workflow:
             self._clear(task, None, now)
 
@@ -120,7 +121,7 @@ class Consequences:
         steps.awaited = (PLACE,)
         self._store.steps_bytes += steps.size
         record = StepsRecorded(now.wall_ns, task.id, tuple(kept))
-        self._outbox.persist(record, is_copied=task.is_copied)
+        self._outbox.record(task, record)
 
     def _over(self, task: Task, steps: Steps | None, now: Now) -> None:
         """A task has ended: whoever called it is told, and what is below it stops."""
@@ -128,17 +129,16 @@ class Consequences:
             parent = self._store.tasks.get(parent_id) if place else None
             if parent is not None and parent.state in UNDECIDED and parent.steps is not None:
                 step = parent.steps.by_place.get(place)
-                # A dead letter that was redriven ends once more, and its step does not. A parent
-                # that was kept alone may have given way to its copy, which has other steps.
+                # A dead letter that was redriven ends once more, and its step does not.
                 if step is not None and step.state == OPEN and step.child == task.id:
                     self._open_steps.end(parent, ended_call(step, task, now.wall_ns), now)
         if steps is not None:
             self._close(task, steps)
-        if task.state == DEAD and not task.is_copied:
+        if task.state == DEAD:
             self._promotion.want_later(task)  # somebody may have it redriven
         if task.state != DONE:
             self._stopping.stop_below(task.id, WHY[task.state])
-        elif not task.is_copied:
+        elif task.partition == LOCAL:
             for child_id in self._store.children.get(task.id, ()):
                 child = self._store.tasks.get(child_id)
                 if child is not None and child.state in UNDECIDED:

@@ -9,38 +9,33 @@ members, and closes steps.
 
 import random
 from collections.abc import Callable, Iterable
-from typing import NamedTuple
 
-from protocols.errors import Malformed
 from protocols.identity import Keyring
 from protocols.machine import SECOND_NS, Now
 from protocols.signals import MemberDown, MemberUp, PeerBarred
-from protocols.tasks import commands
 from protocols.tasks.answers import Answers
 from protocols.tasks.attempts import Attempts
 from protocols.tasks.breakers import OPEN, Breakers
 from protocols.tasks.budgets import Budgets
 from protocols.tasks.cache import Cache
-from protocols.tasks.cancelling import Cancellation, judged, own
+from protocols.tasks.cancelling import Cancellation
 from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.consequences import Consequences
-from protocols.tasks.copying import CustodianOutbox
-from protocols.tasks.events import BreakerChanged, CancelAnswered
+from protocols.tasks.events import BreakerChanged
 from protocols.tasks.exclusive import Exclusion, waits_for
 from protocols.tasks.firing import Firing
-from protocols.tasks.following import Followers
+from protocols.tasks.followers import Followers
+from protocols.tasks.following import Following
+from protocols.tasks.forwarded import Forwarded
 from protocols.tasks.gate import Gate
 from protocols.tasks.gatekeeper import Gatekeeper
+from protocols.tasks.ids import Ids
 from protocols.tasks.keeping import Keeping
+from protocols.tasks.key_claims import KeyClaims
+from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import (
     ASK,
-    CancelTask,
-    ExportWanted,
-    FindTask,
-    KeeperWanted,
-    MessageGiven,
-    MoveWanted,
-    TaskFound,
 )
 from protocols.tasks.open_steps import OpenSteps
 from protocols.tasks.outcomes import Outcomes
@@ -50,15 +45,16 @@ from protocols.tasks.parameters import (
     TaskParameters,
 )
 from protocols.tasks.placement import Pools
-from protocols.tasks.promoting import Promotion
 from protocols.tasks.queries import Queries, awaits
 from protocols.tasks.questions import Questions
 from protocols.tasks.redrive import Redrives
 from protocols.tasks.registers import Registers
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.run_requests import RunRequests
-from protocols.tasks.schedule import is_schedule
 from protocols.tasks.schedule_control import ScheduleControl
 from protocols.tasks.scheduler import Pool
+from protocols.tasks.shared_children import SharedChildren
 from protocols.tasks.skills import Compile
 from protocols.tasks.stopping import Stopping
 from protocols.tasks.store import TaskStore
@@ -66,12 +62,10 @@ from protocols.tasks.submission import Submissions
 from protocols.tasks.task import (
     CANCELLED,
     DEAD,
-    DONE,
     EXPIRED,
     RUNNING,
     UNDECIDED,
     WAITING,
-    Ids,
     Task,
 )
 from protocols.tasks.telling import Telling
@@ -85,82 +79,60 @@ LATE_NS = SECOND_NS
 """A timer that comes so much too late tells that this process was stopped."""
 
 
-class Means(NamedTuple):
-    """What all custodians of a peer stand on; see `Tasks`."""
-
-    keyring: Keyring
-    trust: Trust
-    boot: int
-    parameters: TaskParameters
-    catalogue: Catalogue
-    compile_schema: Compile
-    rng: random.Random
-    may_submit: Callable[[str], bool]
-    """Whether a handler of that task, or a client ("") may have more accepted here."""
-    holds: Callable[[bytes, str, int], bool]
-    """Whether an attempt is held at this peer, for the custodian of that name."""
-    cache: Cache
-
-
 class Custodian:
-    """Tasks of which this peer is the custodian: its own, or those of one shard taken over.
-
-    Attributes:
-        serial: tells the custodians of one process apart.
-        ahead_ns: how far the clock of its records is ahead of this peer's: that of the peer whose
-            shard it is.
-    """
+    """The tasks of the partitions that this peer leads, and those of its local store."""
 
     def __init__(
         self,
-        means: "Means",
+        keyring: Keyring,
+        trust: Trust,
+        boot: int,
+        parameters: TaskParameters,
+        catalogue: Catalogue,
+        leaders: Leaders,
+        following: Following,
+        cache: Cache,
+        compile_schema: Compile,
+        rng: random.Random,
+        may_submit: Callable[[str], bool],
         outbox: CustodianOutbox,
-        serial: int = 0,
-        shard: bytes = b"",
-        listeners: dict[bytes, None] | None = None,
     ) -> None:
-        """Takes what it stands on, and whom it speaks through.
-
-        Of a shard taken over also whose it is, and the `listeners` (see `Pools`).
-        """
-        keyring, trust, boot, parameters, catalogue, compile_schema, rng = means[:7]
-        self._keyring = keyring
-        self._me = me = keyring.peer
-        self._name = shard or me
-        self._holds = means.holds
+        """`may_submit` says whether more is accepted for a task's handler, or a client ("")."""
+        me = keyring.peer
         self._parameters = parameters
         self._catalogue = catalogue
-        self._listeners = listeners
+        self._leaders = leaders
         self.outbox = self._outbox = outbox
-        self.serial = serial
-        self.ahead_ns = 0
-        self._boots = {member.peer: member.boot for member in catalogue.members.values()}
+        self._boots: dict[bytes, int] = {}
         self._patience: dict[Pool, int] = {}
         self._sweep_at = NEVER
+        self.left: list[Task] = []
+        """Undecided tasks that have left, whose ends a client of this peer waits for."""
         drawn = rng.getrandbits(64)
-        self.store = store = TaskStore(parameters)
-        self.followers = Followers(store, outbox)
+        self.store = store = TaskStore(parameters, outbox.changed)
+        self.questions = Questions(store, outbox)
+        self.partitions = partitions = LedPartitions(leaders, store, self.questions, outbox)
+        self.followers = Followers(partitions, outbox)
         self.timers = timers = Timers()
         self.breakers = breakers = Breakers()
-        self.pools = pools = Pools(me, parameters, outbox, breakers, catalogue, rng, listeners)
-        self.exclusion = exclusion = Exclusion(
-            me, boot, drawn, pools.dirty, outbox, store.tasks, serial
-        )
+        self.pools = pools = Pools(me, parameters, outbox, breakers, catalogue, rng)
+        self.exclusion = exclusion = Exclusion(me, boot, drawn, pools.dirty, outbox, store.tasks)
         self.gate = gate = Gate(exclusion, pools.dirty, outbox)
         self.outcomes = outcomes = Outcomes(
             parameters, store, exclusion, gate, catalogue, breakers, timers, outbox, rng
         )
-        self.questions = Questions(store, outbox)
-        self.promotion = promotion = Promotion(store, self.questions, outbox)
+        self.promotion = promotion = Promotion(leaders, store, self.questions, outbox)
         self.versions = Versions(catalogue, pools, outbox)
         self.attempts = Attempts(
             parameters, store, pools, breakers, exclusion, gate, outcomes,
-            WorkflowOutcomes(store, outcomes, self.versions, outbox), catalogue, timers, promotion,
+            WorkflowOutcomes(store, outcomes, self.versions, outbox), catalogue, timers, leaders,
+            promotion,
             outbox,
         )  # fmt: skip
+        ids = Ids(me, boot, drawn)
         self.submissions = Submissions(
-            parameters, Ids(me, boot, drawn), store, pools, gate, outcomes, promotion, timers,
-            catalogue, outbox, means.may_submit,
+            parameters, ids, leaders, store, pools, gate, outcomes, promotion, timers,
+            catalogue, outbox, may_submit,
         )  # fmt: skip
         self.redrives = Redrives(
             store, pools, gate, exclusion, outcomes, self.submissions, promotion, catalogue, outbox
@@ -174,17 +146,22 @@ class Custodian:
         self.consequences = Consequences(
             store, outcomes, open_steps, self.stopping, withdrawals, promotion, outbox
         )
-        registers = Registers(serial, rng, outbox)
-        firing = Firing(store, gate, registers, self.submissions, outcomes, promotion)
-        self._schedules = ScheduleControl(
-            gate, firing, self.submissions.checks, catalogue, outcomes, promotion, outbox
+        registers = Registers(rng, outbox)
+        firing = Firing(store, gate, registers, self.submissions, outcomes)
+        self.schedules = ScheduleControl(
+            gate, firing, self.submissions.checks, catalogue, outcomes, outbox
         )
         self.gatekeeper = Gatekeeper(
             store, pools, gate, outcomes, registers,
             Budgets(store, gate, registers, self.attempts, self.submissions),
-            firing, means.cache,
+            firing, cache,
         )  # fmt: skip
-        self._run_requests = RunRequests(catalogue, self.versions, self.open_steps, outbox)
+        self.run_requests = RunRequests(catalogue, self.versions, self.open_steps, outbox)
+        self.shared = SharedChildren(store, outcomes, self.stopping, following)
+        self.claims = KeyClaims(leaders, ids, store, partitions, self.shared, rng, outbox)
+        self.forwarded = Forwarded(
+            catalogue, leaders, store, partitions, self.claims, self.submissions, outbox, may_submit
+        )
         self.keeping = Keeping(
             parameters,
             store,
@@ -192,60 +169,14 @@ class Custodian:
             open_steps,
             withdrawals,
             telling,
+            leaders,
+            self.claims,
             promotion,
             self.gatekeeper,
             outbox,
         )
-        self.queries = Queries(me, store, outcomes, breakers, catalogue, pools.decisions, outbox)
+        self.queries = Queries(me, store, leaders, breakers, catalogue, pools.decisions)
         self.answers = Answers(keyring, trust, store, open_steps, compile_schema, outbox)
-
-    def clock(self, now: Now) -> Now:
-        """The time by the clock of its records, by which deadlines and all else are due."""
-        return Now(now.monotonic_ns, now.wall_ns + self.ahead_ns) if self.ahead_ns else now
-
-    # Cancelling.
-
-    def cancel(self, command: commands.CancelTasks, now: Now) -> None:
-        """Somebody at this peer cancels a task that is here."""
-        task = self.store.tasks[command.task]
-        if task.is_copied:
-            self._outbox.rests_on_copies()
-        self.cancel_task(task, own(self._keyring, command, now), now)
-        self._outbox.emit(CancelAnswered(command.request, command.task, task.state))
-
-    def asked(self, link: bytes, message: FindTask | CancelTask, now: Now) -> None:
-        """A member asks for a task, or wants it cancelled."""
-        task = self.store.tasks.get(message.task)
-        if task is None and self.is_unsure:
-            return
-        if task is not None and isinstance(message, CancelTask):
-            try:
-                cancellation = judged(self._keyring, link, message)
-            except Malformed as error:
-                self._outbox.blame(link, str(error))
-                return
-            self.cancel_task(task, cancellation, now)
-        self._outbox.send(link, TaskFound(message.request, self.queries.shown(task, now)))
-
-    def run_wanted(self, link: bytes, message: ExportWanted | MoveWanted, now: Now) -> None:
-        """A member asks for the history of a run, or wants it moved to another version."""
-        task = self.store.tasks.get(message.task)
-        if task is not None or not self.is_unsure:
-            self._run_requests.answer(link, message, task, now)
-
-    def keeper_wanted(self, link: bytes, message: KeeperWanted) -> None:
-        """A member asks whether a question, or a task, is kept here."""
-        found = self.questions.keeper(message)
-        if found.task or not self.is_unsure:
-            self._outbox.send(link, found)
-
-    def message_given(self, link: bytes, message: MessageGiven, now: Now) -> None:
-        """A member brings a message for a task. For a schedule, that is a request to change it."""
-        task = self.store.tasks.get(message.task)
-        if task is not None and is_schedule(task):
-            self._schedules.message(task, link, message, now)
-        else:
-            self.answers.message(link, message, now)
 
     def cancel_task(self, task: Task, cancellation: Cancellation, now: Now) -> None:
         """Cancels a task, unless it has ended, and all that is below it."""
@@ -259,33 +190,12 @@ class Custodian:
         else:
             self.stopping.stop_below(task.id, "its parent was cancelled")
 
-    def cancel_children(self, parent: str, reason: str) -> None:
-        """An attempt here was stopped: what its handler submitted by itself stops with it.
-
-        What is a step of its task is its custodian's business.
-        """
-        task = self.store.tasks.get(parent)
-        if task is None or task.state not in (*UNDECIDED, DONE):
-            self.stopping.stop_below(parent, reason)
-        else:
-            self.stopping.stop_unnamed(parent, reason)
-
-    # Copied tasks, which another peer may keep: see `shards.py`.
-
-    @property
-    def is_unsure(self) -> bool:
-        """Whether what is not here may be a task of this peer's shard that others keep now.
-
-        Whoever keeps it for another is sure: it speaks for what was copied alone.
-        """
-        return self.store.is_partial and self._listeners is None
-
-    def leave(self, tasks: Iterable[Task]) -> list[str]:
-        """These are kept elsewhere from now on; returns those that had not ended."""
-        left: list[str] = []
+    def leave(self, tasks: Iterable[Task]) -> None:
+        """These are another peer's from now on."""
         for task in tasks:
             if task.state in UNDECIDED:
-                left.append(task.id)
+                if task.is_watched:
+                    self.left.append(task)
                 self.exclusion.left(task)
                 self.outcomes.leave(task)
                 if task.steps is not None:
@@ -294,37 +204,25 @@ class Custodian:
                             self.questions.closed(task, step)
                 self.pools.touch(task.pool)
             self.store.leave(task)
-            self.followers.forget(task.id)
-        return left
+
+    def restored(self, tasks: list[Task], now: Now) -> None:
+        """These tasks have been restored: their attempts are adopted, or lost with their peers."""
+        flights: dict[bytes, list[Task]] = {}
+        for task in tasks:
+            if task.current is not None:
+                flights.setdefault(task.current.peer, []).append(task)
+            if task.state == DEAD or (task.state in UNDECIDED and not task.is_awaited):
+                self.promotion.want_later(task)
+        for peer, out in flights.items():
+            if self._catalogue.is_gone(peer):
+                self.attempts.lost(out, peer, "its peer is gone", False, now)
+            else:
+                self.attempts.adopt(peer, out)
+        self.open_steps.restored(tasks, now)
+        self.stopping.restored(tasks, now)
+        self.shared.restored(tasks, now.monotonic_ns)
 
     # Members.
-
-    def heard(self, peer: bytes) -> None:
-        """A worker's peer speaks to this one as the keeper of a shard: it may be given tasks."""
-        if self._listeners is None or peer in self._listeners:
-            return
-        self._listeners[peer] = None
-        if len(self._listeners) > 2 * MEMBERS_LIMIT:
-            del self._listeners[next(iter(self._listeners))]
-        for pool in self.pools.peer_up(peer):
-            self.pools.touch(pool)
-
-    def restored(self, now: Now) -> None:
-        """All records are read: attempts at processes that are gone are lost."""
-        for peer, flights in tuple(self.store.flights.items()):
-            if self._catalogue.is_gone(peer):
-                self.attempts.peer_lost(peer, "its peer is gone", False, now)
-            elif peer == self._me:
-                lost = [task for task in flights if self._has_ended_here(task)]
-                self.attempts.lost(lost, peer, "its peer was started again", False, now)
-        self.open_steps.restored(now)
-        self.stopping.restored(now)
-
-    def _has_ended_here(self, task: Task) -> bool:
-        """Whether an attempt that an earlier custodian sent to this very peer is not there."""
-        attempt = task.current
-        assert attempt is not None, "one-attempt-out: in flight without an attempt"
-        return attempt.is_restored and not self._holds(self._name, task.id, attempt.number)
 
     def peer_up(self, member: MemberUp, now: Now) -> None:
         """A member; with a higher boot its earlier process is gone."""
@@ -333,8 +231,6 @@ class Custodian:
         if len(self._boots) > 2 * MEMBERS_LIMIT:
             del self._boots[next(iter(self._boots))]
         if before is not None and member.boot > before:
-            if self._listeners is not None:
-                self._listeners.pop(member.peer, None)
             self.pools.peer_down(member.peer)
             self.attempts.peer_lost(member.peer, "its peer was started again", True, now)
         for pool in self.pools.peer_up(member.peer):
@@ -387,17 +283,40 @@ class Custodian:
                 self._give_up_direct(pool, now)
         self.breakers.wake(mono)
         self.pools.wake(mono)
-        if self.submissions.due <= mono:
-            self.submissions.specs_changed(now)
 
     def _give_up_direct(self, pool: Pool, now: Now) -> None:
         for task in list(pool.queue.upcoming()):
             self.outcomes.end(task, DEAD, "PeerGone", "the peer it is for is gone", now, None)
 
-    def end_step(self, now: Now) -> None:
+    def end_step(self, now: Now) -> bool:
+        """Closes a step, and commits what it has changed. Answers whether tasks were frozen."""
+        mono, has_frozen = now.monotonic_ns, False
+        self._settle(now)
+        frozen = self.promotion.move(mono)
+        while self.promotion.has_moved:
+            has_frozen = has_frozen or bool(frozen)
+            self.leave(frozen)
+            self.keeping.keys_changed(now)
+            self._settle(now)
+            if self.partitions.has_changes:
+                self.partitions.end_step()
+            self.promotion.written()
+            frozen = self.promotion.move(mono)
+        self.claims.end_step(mono)
+        if self.partitions.has_changes:
+            self.partitions.end_step()
+        if self._sweep_at == NEVER:
+            self._sweep_at = self.attempts.sweep_at(mono)
+        return has_frozen
+
+    def _settle(self, now: Now) -> None:
         """Writes and tells what was settled, and binds what can be bound."""
         mono = now.monotonic_ns
         attempts = self.attempts
+        if self.claims.has_news:
+            self.claims.has_news = False
+            self.keeping.keys_changed(now)
+        self.shared.end_step(now)
         self.consequences.follow(now)
         if self.gate.touched or self.gatekeeper.due <= mono:
             self._hold_to_bounds(now)
@@ -423,9 +342,6 @@ class Custodian:
                 self.pools.vacate(slots, count)
             attempts.vacated.clear()
         self.exclusion.end_step(now)
-        self.promotion.end_step(mono)
-        if self._sweep_at == NEVER:
-            self._sweep_at = attempts.sweep_at(mono)
 
     def _hold_to_bounds(self, now: Now) -> None:
         """Tasks that end at the gate have consequences, and these bring others there."""
@@ -439,10 +355,9 @@ class Custodian:
     def _tell_ended(self) -> None:
         self.outcomes.has_ended = False
         mark = self._outbox.mark()
-        self.followers.ended(self.outcomes.flush())
-        self._outbox.alone_since(mark)
-        if self._outbox.is_open:
-            self.followers.ended(self.outcomes.flush(is_copied=True))
+        self.followers.ended(self.outcomes.flush(is_local=True))
+        self._outbox.local_since(mark)
+        self.followers.ended(self.outcomes.flush(is_local=False))
 
     def _tell_breakers(self, now: int) -> None:
         changed = tuple(self.breakers.changed)
@@ -477,7 +392,7 @@ class Custodian:
         """When `wake` is wanted."""
         least = min(
             self._sweep_at, self.timers.next(), self.pools.deadline(),
-            self.breakers.deadline(), self.exclusion.due, self.submissions.due,
+            self.breakers.deadline(), self.exclusion.due, self.claims.deadline(),
             self.open_steps.deadline(), self.stopping.deadline(), self.keeping.deadline(),
             self.promotion.deadline(), 0 if self.gate.touched else self.gatekeeper.due,
         )  # fmt: skip
@@ -499,6 +414,7 @@ class Custodian:
         self.questions.check()
         self._outbox.check()
         self.promotion.check()
+        self.partitions.check()
         self.pools.check(self.store.tasks.values())
 
 

@@ -9,11 +9,11 @@ Invariants:
 """
 
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Container
 
-from protocols.machine import SECOND_NS, Now
-from protocols.tasks.keepers import NamingOutbox
+from protocols.machine import Now
 from protocols.tasks.messages import BATCH_LIMIT, Outcome, Results
+from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import (
     MESSAGE_BYTES,
     NEVER,
@@ -23,8 +23,6 @@ from protocols.tasks.parameters import (
 )
 
 OUTCOME_BYTES = 96
-AWAY_MOST_NS = 512 * SECOND_NS
-"""How seldom results go again to a peer that keeps the shard of another."""
 
 
 class _Batch:
@@ -54,7 +52,7 @@ class _Batch:
 class Delivery:
     """Sends results, again and again until they are acknowledged."""
 
-    def __init__(self, boot: int, parameters: TaskParameters, outbox: NamingOutbox) -> None:
+    def __init__(self, boot: int, parameters: TaskParameters, outbox: TaskOutbox) -> None:
         self._parameters = parameters
         self._outbox = outbox
         # Numbers grow over restarts, so that a late acknowledgement of an
@@ -146,34 +144,32 @@ class Delivery:
             self._recent.popitem(last=False)
         return done
 
-    def about(self, numbers: tuple[int, ...], attempts: set[tuple[str, int]]) -> tuple[int, ...]:
-        """Those of the batches that hold results of these attempts alone."""
-        known = [(number, self._batches.get(number)) for number in numbers]
-        return tuple(
-            number
-            for number, batch in known
-            if batch is not None
-            and all((outcome.task, outcome.attempt) in attempts for outcome in batch.outcomes)
-        )
+    def take_back(self, custodian: bytes, attempts: Container[tuple[str, int]]) -> list[Outcome]:
+        """Takes the results of these attempts out of their batches: another peer wants them."""
+        taken: list[Outcome] = []
+        for batch in [each for each in self._batches.values() if each.custodian == custodian]:
+            mine = [each for each in batch.outcomes if (each.task, each.attempt) in attempts]
+            taken += mine
+            if len(mine) == len(batch.outcomes):
+                self._remove(batch)
+            elif mine:
+                size = sum([outcome.size + OUTCOME_BYTES for outcome in mine])
+                others = [
+                    each for each in batch.outcomes if (each.task, each.attempt) not in attempts
+                ]
+                batch.outcomes, batch.size = tuple(others), batch.size - size
+                self._count -= len(mine)
+                self._bytes -= size
+        return taken
 
-    def is_unheeded(self, custodian: bytes, for_ns: int = 0) -> bool:
-        """Whether all that a custodian has not acknowledged was sent to it more than once.
-
-        `for_ns`: and for so long at least, since somebody was last heard to lead its shard.
-        """
+    def is_unheeded(self, custodian: bytes, for_ns: int) -> bool:
+        """Whether all that a custodian has not acknowledged has been sent to it for this long."""
         batches = self._batches.values()
         return all(batch.waited > for_ns for batch in batches if batch.custodian == custodian)
 
     def recent(self, custodian: bytes, task: str, attempt: int) -> Outcome | None:
         """How an attempt ended whose result was acknowledged lately."""
         return self._recent.get((custodian, task, attempt))
-
-    def kept(self, tasks: frozenset[str]) -> Iterator[tuple[bytes, Outcome, int]]:
-        """How attempts at these ended whose custodians have not acknowledged it, and when."""
-        for batch in self._batches.values():
-            for outcome in batch.outcomes:
-                if outcome.task in tasks:
-                    yield batch.custodian, outcome, batch.born
 
     def hurry(self, custodian: bytes, now: int) -> None:
         """The custodian is back, or asks: what it has not acknowledged goes out again."""
@@ -190,10 +186,7 @@ class Delivery:
         least = NEVER
         for batch in self._batches.values():
             if batch.next_at <= now:
-                # Whoever keeps a shard for another may not know some of these tasks, and does
-                # not say that it has them: they wait for the peer itself.
-                is_away = self._outbox.is_away(batch.custodian)
-                most = AWAY_MOST_NS if is_away else self._parameters.resend_most_ns
+                most = self._parameters.resend_most_ns
                 batch.waited += batch.pause
                 batch.pause = min(batch.pause * 2 or self._parameters.resend_first_ns, most)
                 batch.next_at = now + batch.pause

@@ -126,11 +126,12 @@ class _Asker:
     """One attempt here, and what it has its custodian keep."""
 
     __slots__ = (
-        "asked", "children", "counts", "custodian", "key", "look_at", "pause", "spare", "waiting",
+        "asked", "children", "counts", "custodian", "key", "look_at", "origin", "pause", "spare",
+        "waiting",
     )  # fmt: skip
 
     def __init__(self, job: HeldJob) -> None:
-        self.custodian = job.custodian
+        self.custodian, self.origin = job.custodian, job.origin
         self.key = job.key
         self.asked: dict[int, _Errand] = {}
         self.waiting: dict[str, list[_Errand]] = {}
@@ -321,14 +322,14 @@ class Errands:
 
     def _accepted(self, asker: _Asker, errand: _Errand, steps: list[StepTold], now: int) -> None:
         tasks = tuple([step.task for step in steps])
-        self._outbox.emit(ChildrenAccepted(errand.request, tasks, asker.custodian))
+        self._outbox.emit(ChildrenAccepted(errand.request, tasks, asker.origin))
         is_open = [step.task for step in steps if step.state == OPEN]
         if is_open:
-            self._following.add(asker.custodian, is_open, now)
+            self._following.add(asker.origin, is_open, asker.custodian, now, is_known=True)
             asker.children += is_open
         if len(is_open) < len(steps):
             ended = [child_of(step) for step in steps if step.state != OPEN]
-            self._outbox.emit(ChildrenSettled(tuple(ended), asker.custodian))
+            self._outbox.emit(ChildrenSettled(tuple(ended), asker.origin))
 
     def _ended(self, asker: _Asker, steps: tuple[StepTold, ...]) -> None:
         for step in steps:
@@ -367,7 +368,7 @@ class Errands:
 
         What a handler that returned had left running may still await its children.
         """
-        if status not in FINISHED and job.keeps_steps:
+        if status not in FINISHED:
             self._over[job.key] = None
             if len(self._over) > OVER_LIMIT:
                 self._over.popitem(last=False)
@@ -375,7 +376,7 @@ class Errands:
         if asker is None:
             return
         if status != "ok":
-            self._following.drop(asker.custodian, asker.children)
+            self._following.drop(asker.origin, asker.children)
         why = StepsTold(*job.key, 0, refusal=STOPPED, message="the attempt that asked has ended")
         for errand in asker.asked.values():
             self._forget(errand)
@@ -396,13 +397,24 @@ class Errands:
     def custodian_up(self, peer: bytes, now: int) -> None:
         """A custodian is back: it is asked at once what it has not answered, and what is open."""
         for asker in self._askers.values():
-            if asker.custodian != peer:
-                continue
-            for errand in asker.asked.values():
-                errand.pause = self._parameters.resend_first_ns
-                errand.next_at = self._due = now
-            if asker.waiting:
-                self._look_later(asker, now, 0)
+            if asker.custodian == peer:
+                self._hurry(asker, now)
+
+    def adopted(self, job: HeldJob, before: bytes, now: int) -> None:
+        """A job reports to another custodian now, which is asked at once for all that is open."""
+        asker = self._askers.pop((before, *job.key), None)
+        if asker is not None:
+            self._askers[job.custodian, *job.key] = asker
+            asker.custodian = job.custodian
+            self._following.moved(asker.children, job.custodian)
+            self._hurry(asker, now)
+
+    def _hurry(self, asker: _Asker, now: int) -> None:
+        for errand in asker.asked.values():
+            errand.pause = self._parameters.resend_first_ns
+            errand.next_at = self._due = now
+        if asker.waiting:
+            self._look_later(asker, now, 0)
 
     def _look_later(self, asker: _Asker, now: int, pause: int) -> None:
         asker.pause = pause

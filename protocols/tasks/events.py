@@ -3,6 +3,7 @@
 import msgspec
 
 from protocols.tasks.bounds import Amounts
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
     NIL,
     JobKey,
@@ -15,7 +16,10 @@ from protocols.tasks.messages import (
 
 
 class TasksAccepted(msgspec.Struct, frozen=True, tag="tasks.accepted"):
-    """The tasks of one request are on disk here; ids in the order of the request."""
+    """The tasks of one request are on disk; ids in the order of the request.
+
+    `request` is 0 unless they are in the local store for a client of this peer.
+    """
 
     request: int
     tasks: tuple[str, ...]
@@ -30,12 +34,10 @@ class TasksAccepted(msgspec.Struct, frozen=True, tag="tasks.accepted"):
     tracestate: str = ""
     copies: int = 1
     """On how many disks they are."""
-    shard: bytes = b""
-    """Whose tasks they are, where another peer than that keeps them: docs/protocols/custody.md."""
 
 
 class SubmissionRefused(msgspec.Struct, frozen=True, tag="tasks.submission-refused"):
-    """A submission that was parked until its skill's spec is here is refused after all.
+    """A submission that has waited for its skill's spec, or for leaders, is refused after all.
 
     The fields are those of `Refused`; `index` names the offending task, -1 where none is.
     """
@@ -71,20 +73,17 @@ class TasksSettled(msgspec.Struct, frozen=True, tag="tasks.settled"):
     """Tasks that ended, results on disk."""
 
     settled: tuple[Settled, ...]
-    shard: bytes = b""
-    """Whose tasks they are, where another peer than that keeps them: docs/protocols/custody.md."""
 
 
 class ChildrenAccepted(msgspec.Struct, frozen=True, tag="tasks.children-accepted"):
-    """What was submitted here is on another custodian's disk; ids in the order of the request.
-
-    Those that are "" are this peer's to accept: `TasksAccepted` or `SubmissionRefused` follows.
-    """
+    """What was submitted here has been accepted by its leaders; ids in the order of the request."""
 
     request: int
     tasks: tuple[str, ...]
     custodian: bytes = b""
-    """That of the handler's own task; `ChildrenSettled` of the same one tells their ends."""
+    """For a handler, the peer that sent its job; `ChildrenSettled` of the same tells their ends."""
+    copies: int = 1
+    """On how many disks they are."""
 
 
 class ChildrenSettled(msgspec.Struct, frozen=True, tag="tasks.children-settled"):
@@ -92,7 +91,7 @@ class ChildrenSettled(msgspec.Struct, frozen=True, tag="tasks.children-settled")
 
     settled: tuple[Settled, ...]
     custodian: bytes = b""
-    """Who keeps them: of one key each custodian may keep a task, under one id."""
+    """As in `ChildrenAccepted`; empty where clients await them."""
 
 
 class StepAnswered(msgspec.Struct, frozen=True, tag="tasks.step-answered"):
@@ -170,8 +169,6 @@ class QuestionOpened(msgspec.Struct, frozen=True, tag="tasks.question-opened"):
     asked_wall_ns: int
     due_wall_ns: int
     """When nobody can answer any more; 0 for never."""
-    shard: bytes = b""
-    """Whose task it is, where another peer than that keeps it: docs/protocols/custody.md."""
 
 
 class StepEnded(msgspec.Struct, frozen=True, tag="tasks.step-ended"):
@@ -183,8 +180,6 @@ class StepEnded(msgspec.Struct, frozen=True, tag="tasks.step-ended"):
     state: str
     by: str = ""
     """Who answered a question."""
-    shard: bytes = b""
-    """Whose task it is, where another peer than that keeps it: docs/protocols/custody.md."""
 
 
 class QuestionsListed(msgspec.Struct, frozen=True, tag="tasks.questions-listed"):
@@ -197,6 +192,8 @@ class QuestionsListed(msgspec.Struct, frozen=True, tag="tasks.questions-listed")
     questions: tuple[QuestionView, ...]
     left: int = 0
     silent: tuple[bytes, ...] = ()
+    unavailable: tuple[int, ...] = ()
+    """The partitions for which no leader has answered."""
 
 
 class GivenAnswered(msgspec.Struct, frozen=True, tag="tasks.given-answered"):
@@ -215,8 +212,6 @@ class AttemptsFailed(msgspec.Struct, frozen=True, tag="tasks.attempts-failed"):
     peer: bytes
     attempts: tuple[tuple[str, int, str, str, bool], ...]
     """(task, attempt, status, message, retried)."""
-    shard: bytes = b""
-    """Whose tasks they are, where another peer than that keeps them: docs/protocols/custody.md."""
 
 
 class AttemptsStarted(msgspec.Struct, frozen=True, tag="tasks.attempts-started"):
@@ -226,8 +221,6 @@ class AttemptsStarted(msgspec.Struct, frozen=True, tag="tasks.attempts-started")
     lot: str
     skill: str
     attempts: tuple[JobKey, ...]
-    shard: bytes = b""
-    """Whose tasks they are, where another peer than that keeps them: docs/protocols/custody.md."""
 
 
 class RanAttempt(msgspec.Struct, frozen=True):
@@ -361,8 +354,8 @@ class TaskView(msgspec.Struct, frozen=True):
     breakers: tuple["BreakerView", ...] = ()
     """Those of its skill, and `claims` what was decided of its offers: where one task is told."""
     claims: tuple["ClaimsDecided", ...] = ()
-    shard: bytes = b""
-    """The peer that accepted it, where that does not keep it: docs/protocols/custody.md."""
+    partition: int = LOCAL
+    """The partition that has it, or -1 while it is in its peer's local store."""
     result_bytes: int = 0
     elapsed_us: int = 0
     """How long the attempt that decided it ran."""
@@ -396,10 +389,12 @@ class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):
 
     request: int
     view: TaskView | None
+    unavailable: str = ""
+    """Why nobody can say whether the task exists; empty where that is known."""
 
 
 class TasksListed(msgspec.Struct, frozen=True, tag="tasks.listed"):
-    """The answer to `ListTasks`: tasks of this custodian, newest first, without their values.
+    """The answer to `ListTasks`: tasks, newest first, without their values.
 
     `silent` are custodians that were asked too, and have not answered.
     """
@@ -409,16 +404,12 @@ class TasksListed(msgspec.Struct, frozen=True, tag="tasks.listed"):
     silent: tuple[bytes, ...] = ()
     left: int = 0
     """Older ones, which are not told."""
-
-
-class TasksLeft(msgspec.Struct, frozen=True, tag="tasks.left"):
-    """Another peer keeps these now: whoever awaits them here asks for their ends everywhere."""
-
-    tasks: tuple[str, ...]
+    unavailable: tuple[int, ...] = ()
+    """The partitions for which no leader has answered."""
 
 
 class TasksAttached(msgspec.Struct, frozen=True, tag="tasks.attached"):
-    """The answer to `AttachTasks`; those that are settled come as `TasksSettled` right after."""
+    """The answer to `AttachTasks`; the ends of those that have ended come right after."""
 
     request: int
     unknown: tuple[str, ...]
@@ -431,15 +422,15 @@ class TasksRedriven(msgspec.Struct, frozen=True, tag="tasks.redriven"):
     tasks: tuple[str, ...]
     refused: tuple[tuple[str, str], ...]
     silent: tuple[bytes, ...] = ()
-    """Custodians that were asked too, and have not answered."""
+    """Members that have not answered."""
+    unavailable: tuple[int, ...] = ()
+    """The partitions for which no leader has answered."""
 
 
 class TasksResumed(msgspec.Struct, frozen=True, tag="tasks.resumed"):
     """These tasks had ended, and go on because the workflow that called them was redriven."""
 
     tasks: tuple[str, ...]
-    shard: bytes = b""
-    """Whose tasks they are, where another peer than that keeps them: docs/protocols/custody.md."""
 
 
 class RunAnswered(msgspec.Struct, frozen=True, tag="tasks.run-answered"):
@@ -448,6 +439,8 @@ class RunAnswered(msgspec.Struct, frozen=True, tag="tasks.run-answered"):
     request: int
     answer: RunAnswer | None
     silent: tuple[bytes, ...] = ()
+    unavailable: str = ""
+    """Why nobody can say whether the task exists; empty where that is known."""
 
 
 class CancelAnswered(msgspec.Struct, frozen=True, tag="tasks.cancel-answered"):
@@ -456,12 +449,14 @@ class CancelAnswered(msgspec.Struct, frozen=True, tag="tasks.cancel-answered"):
     request: int
     task: str
     state: str
+    unavailable: str = ""
+    """Why nobody can say whether the task exists; empty where that is known."""
 
 
 class Drained(msgspec.Struct, frozen=True, tag="tasks.drained"):
     """After `Drain`: nothing runs here and every result is acknowledged.
 
-    `undecided` tasks of this custodian go on when it is started again.
+    `undecided` tasks of its local store go on when it is started again.
     """
 
     undecided: int

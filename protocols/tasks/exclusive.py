@@ -50,9 +50,6 @@ from protocols.tasks.task import (
 LEASE_AGAIN_NS = SECOND_NS
 """A question that nobody answered is asked again, and others are asked."""
 LEASE_PREFIX = "tasks/"
-SERIAL_SHIFT = 40
-"""The upper bits of a question's number say which custodian of this process asked."""
-
 RELEASES_LIMIT = 1024
 RELEASE_TRIES = 5
 
@@ -62,7 +59,6 @@ class Exclusion:
 
     Attributes:
         due: when `wake` is wanted.
-        ahead_ns: how far the wall clock that it is told is ahead of this peer's own.
     """
 
     def __init__(
@@ -73,17 +69,13 @@ class Exclusion:
         dirty: dict[Pool, None],
         outbox: TaskOutbox,
         tasks: Mapping[str, Task],
-        serial: int = 0,
     ) -> None:
-        """Takes who asks; `boot` and `drawn` keep holders apart over restarts and old disks.
-
-        `serial` keeps custodians of one process apart: the log's answers name it.
-        """
+        """Takes who asks; `boot` and `drawn` keep holders apart over restarts and old disks."""
         self._dirty = dirty
         self._outbox = outbox
         self._tasks = tasks
         self._whose = f"{me.hex()}/{boot}.{drawn:x}"
-        self._counter = serial << SERIAL_SHIFT
+        self._counter = 0
         self._queues: dict[str, deque[Task]] = {}
         self._wanting: dict[str, None] = {}
         """Keys that tasks wait for while no task here has them."""
@@ -97,11 +89,6 @@ class Exclusion:
         self._unsure: dict[tuple[bytes, int], int] = {}
         """Batches of results, and how many in each are not confirmed yet."""
         self.due = NEVER
-        self.ahead_ns = 0
-
-    def _own(self, now: Now) -> Now:
-        """The time by this peer's own wall clock, which log time follows."""
-        return Now(now.monotonic_ns, now.wall_ns - self.ahead_ns)
 
     # Tasks come and go.
 
@@ -359,7 +346,7 @@ class Exclusion:
         if lease.verb == ACQUIRE:
             self._acquired(lease, command, now)
         elif command.is_done:
-            lease.granted(command.token, command.ends_ms, self._own(now))
+            lease.granted(command.token, command.ends_ms, now)
             lease.why = ""
             attempt = lease.task.current
             if lease.state == CONFIRMING:
@@ -393,7 +380,7 @@ class Exclusion:
             lease.pause = min(2 * lease.pause, HELD_MOST_NS) if is_held else HELD_FIRST_NS
             lease.why = command.text
             return
-        lease.granted(command.token, command.ends_ms, self._own(now))
+        lease.granted(command.token, command.ends_ms, now)
         lease.why = ""
         if lease.until <= now.monotonic_ns:
             # By this clock it has ended already: better wait than run on it.

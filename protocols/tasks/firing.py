@@ -22,7 +22,6 @@ from protocols.machine import SECOND_NS, Now
 from protocols.tasks.bounds import SCHEDULE_QUEUE_LIMIT, QueuedRun, ScheduleState
 from protocols.tasks.gate import Gate
 from protocols.tasks.outcomes import Outcomes
-from protocols.tasks.promoting import Promotion
 from protocols.tasks.registers import Register, Registers
 from protocols.tasks.schedule import Schedule, current_schedule, state_of
 from protocols.tasks.store import TaskStore
@@ -77,14 +76,12 @@ class Firing:
         registers: Registers,
         submissions: Submissions,
         outcomes: Outcomes,
-        promotion: Promotion,
     ) -> None:
         self._store = store
         self._gate = gate
         self._registers = registers
         self._submissions = submissions
         self._outcomes = outcomes
-        self._promotion = promotion
 
     def fire(self, task: Task, now: Now) -> int:
         """Submits what is due; returns the wall time to look again, 0 where it has ended."""
@@ -130,6 +127,7 @@ class Firing:
         for _ in range(BURST):
             state = state_of(task)
             task.due_wall = due = 0 if state.is_paused else _next_due(task, schedule, now)
+            self._store.touch(task)
             task.waits_for = "somebody to resume it" if state.is_paused else "its time"
             is_blocked = schedule.overlap != "allow" and self.is_running(state)
             queued = next((run for run in state.queue if run.trigger or not state.is_paused), None)
@@ -159,7 +157,7 @@ class Firing:
 
     def _start(self, task: Task, schedule: Schedule, run: QueuedRun, now: Now) -> bool:
         """Submits the task of a run; returns False while the skill's spec is being fetched."""
-        started = self._submissions.call((schedule.run_spec(task, run),), now)
+        started = self._submissions.call(task, (schedule.run_spec(task, run),), now)
         if started is not None:
             self._gate.note(task, fired=task.account.fired + 1)
             self._change(task, last_task=started[0])
@@ -167,7 +165,6 @@ class Firing:
 
     def _change(self, task: Task, **changes: Any) -> None:
         self._gate.note(task, schedule=msgspec.structs.replace(state_of(task), **changes))
-        self._promotion.want(task)
 
 
 def _next_due(task: Task, schedule: Schedule, now: Now) -> int:

@@ -1,283 +1,376 @@
-"""How tasks end that one peer keeps and another one awaits. See docs/protocols/runs.md.
+"""Follows tasks that somebody at this peer awaits, wherever they are, until they have ended.
 
-`Followers` are a custodian's: peers that are told when a task ends. `Following` is the other
-half: tasks of any custodian that somebody at this peer awaits. What is told may be lost, and a
-custodian forgets its followers when it restarts, so whoever awaits a task asks again: now and
-then, and at once when the custodian is back.
+Each task is asked for at the peer that last said that it has it. While that peer is silent, or
+after it has denied having the task, the leader of the task's partition is asked. If the leader does
+not know the task either, it may be in a member's local store, so all members are asked, and then
+the leader once more, because the task may have been imported meanwhile. Only then is it unknown.
+
+Questions carry a round number. A leader's "unknown" counts only if it was asked for after the last
+thing that was learnt about the task.
 
 Invariants:
-    followed-until-told: a task is awaited until its end came, and told once.
+    followed-until-told: a task is followed until its end has come, and each awaiter is told once.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
-from types import MappingProxyType
+from collections.abc import Iterable
 
 import msgspec
 
-from protocols.tasks.commands import AwaitTasks
-from protocols.tasks.copying import CustodianOutbox
-from protocols.tasks.events import ChildrenSettled, Settled
-from protocols.tasks.jobs import HANDED, PARKED
-from protocols.tasks.keepers import UNSURE_NS, NamingOutbox
-from protocols.tasks.messages import (
-    BATCH_LIMIT,
-    LATER,
-    NIL,
-    OPEN,
-    FollowTasks,
-    TaskEnd,
-    TasksEnded,
-)
-from protocols.tasks.outcomes import told_of
-from protocols.tasks.parameters import MESSAGE_BYTES, NEVER, TaskParameters
-from protocols.tasks.store import TaskStore
-from protocols.tasks.task import CANCELLED, SETTLED
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.commands import AttachTasks, TaskSpec
+from protocols.tasks.events import ChildrenSettled, Settled, TasksAttached
+from protocols.tasks.ids import LOCAL, was_drawn_for_local_store
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.messages import BATCH_LIMIT, LATER, NIL, OPEN, FollowTasks, TaskEnd, TasksEnded
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.task import CANCELLED, FAILED, SETTLED
 
-FOLLOWERS_LIMIT = 262_144
-"""Tasks and peers that are told of them; whoever is not told for that finds out by asking."""
 AWAITED_LIMIT = 262_144
-"""Tasks of all custodians that are awaited here; beyond, nothing more is submitted."""
-ANSWER_BYTES = 8 * 1024 * 1024
-"""Results in the answer to one question, above which the others are told as `LATER`."""
-UNKNOWN = "LostTrack"
-"""The kind of error of a task that its custodian does not know any more."""
+"""Tasks that are followed here; beyond that, nothing more is submitted."""
+SPECS_BYTES = 64 * 1024 * 1024
+"""Inputs that are kept so that calls on the fast path can be submitted again."""
+BUSY_RETRY_NS = 100 * MILLISECOND_NS
+CLIENTS = b""
+CUSTODIAN = b"\0"
+"""Who awaits a task: clients, this peer's custodian, or else handlers, by their job's origin."""
+LOST_TRACK = "LostTrack"
+"""The kind of error of a task that nobody knows any more."""
 LEFT = "Left"
 """The kind of error of a task that goes on, while nobody here awaits it any more."""
-END_BYTES = 128
-NOTHING: Mapping[str, TaskEnd] = MappingProxyType({})
-GOES_ON = (OPEN, HANDED, PARKED)
-"""What is said of a task that has not ended: by its custodian, or by whoever runs it."""
 
 
-class Followers:
-    """Whom this custodian tells how its tasks end."""
+class _Followed:
+    """One task.
 
-    def __init__(self, store: TaskStore, outbox: CustodianOutbox) -> None:
-        self._store = store
-        self._outbox = outbox
-        self._peers: dict[str, tuple[bytes, ...]] = {}
-        self._count = 0
+    Attributes:
+        awaiters: How many calls of each awaiter wait for it.
+        peer: Who last said that it has the task, or no bytes.
+        claimed_by: The partition that has claimed its id, or `LOCAL` if none is known to have.
+        round: Answers to earlier rounds say nothing of whether it exists.
+        spec: What it takes to submit it again, and when it was first submitted.
+        is_searched: All members have been asked since anybody last had it.
+    """
 
-    def add(self, peer: bytes, task: str) -> None:
-        """A peer is to be told how an undecided task ends."""
-        peers = self._peers.get(task, ())
-        if peer not in peers and self._count < FOLLOWERS_LIMIT:
-            self._peers[task] = (*peers, peer)
-            self._count += 1
+    __slots__ = ("awaiters", "claimed_by", "is_searched", "peer", "round", "spec")
 
-    def has(self, peer: bytes, task: str) -> bool:
-        """Whether a peer is to be told how a task ends."""
-        return peer in self._peers.get(task, ())
-
-    def asked(
-        self,
-        peer: bytes,
-        message: FollowTasks,
-        known: Mapping[str, TaskEnd] = NOTHING,
-        is_sure: bool = True,
-    ) -> None:
-        """A peer asks: it is told at once what there is to say, and later the rest.
-
-        `known` is what can be said of tasks that others keep. Unless this custodian `is_sure`,
-        nothing is said of those that it does not know.
-        """
-        ends: list[TaskEnd] = []
-        size = 0
-        for task_id in message.tasks:
-            task = self._store.tasks.get(task_id)
-            if task is not None and task.is_copied:
-                self._outbox.rests_on_copies()
-            if task is None:
-                if is_sure or task_id in known:
-                    ends.append(known.get(task_id) or TaskEnd(task_id, ""))
-            elif task.state not in SETTLED:
-                self.add(peer, task_id)
-                ends.append(TaskEnd(task_id, OPEN))
-            elif size and size + len(task.value) > ANSWER_BYTES:
-                ends.append(TaskEnd(task_id, LATER))
-            else:
-                size += len(task.value)
-                ends.append(end_of(told_of(task)))
-        self._tell(peer, ends)
-
-    def ended(self, settled: Sequence[Settled]) -> None:
-        """Tasks of this custodian ended."""
-        if not self._peers:
-            return
-        ends: dict[bytes, list[TaskEnd]] = {}
-        for one in settled:
-            peers = self._peers.pop(one.task, ())
-            self._count -= len(peers)
-            for peer in peers:
-                ends.setdefault(peer, []).append(end_of(one))
-        for peer, mine in ends.items():
-            self._tell(peer, mine)
-
-    def forget(self, task: str) -> None:
-        """Another peer keeps a task now: whoever follows it asks that one."""
-        self._count -= len(self._peers.pop(task, ()))
-
-    def _tell(self, peer: bytes, ends: list[TaskEnd]) -> None:
-        batch: list[TaskEnd] = []
-        size = 0
-        for end in ends:
-            end_size = len(end.value) + len(end.error_message) + END_BYTES
-            if batch and (size + end_size > MESSAGE_BYTES or len(batch) >= BATCH_LIMIT):
-                self._outbox.send(peer, TasksEnded(tuple(batch)))
-                batch, size = [], 0
-            batch.append(end)
-            size += end_size
-        if batch:
-            self._outbox.send(peer, TasksEnded(tuple(batch)))
-
-    def check(self) -> None:
-        """Asserts that the count is one, and that nobody waits for what has ended."""
-        assert self._count == sum(map(len, self._peers.values())), (
-            "followed-until-told: followers are counted wrong"
-        )
+    def __init__(self, round_: int) -> None:
+        self.awaiters: dict[bytes, int] = {}
+        self.peer = b""
+        self.claimed_by = LOCAL
+        self.round = round_
+        self.spec: tuple[TaskSpec, int] | None = None
+        self.is_searched = False
 
 
-class _Awaited:
-    """What is awaited of one custodian, and when it is asked again."""
+class _Attaching(msgspec.Struct):
+    """A command that is answered once it is known which of its tasks exist."""
 
-    __slots__ = ("ask_at", "denied_at", "tasks")
-
-    def __init__(self, ask_at: int) -> None:
-        self.tasks: dict[str, int] = {}
-        """And by how many calls each."""
-        self.ask_at = ask_at
-        self.denied_at = NEVER
-        """When it first said that it does not know one, since it was last heard to be back."""
+    request: int
+    undecided: dict[str, None]
+    due: int
+    unknown: list[str] = []
+    ends: list[Settled] = []
 
 
 class Following:
-    """The tasks of others that somebody at this peer awaits."""
+    """The tasks that somebody at this peer awaits.
 
-    def __init__(self, parameters: TaskParameters, outbox: NamingOutbox) -> None:
+    Attributes:
+        for_custodian: Ends that this peer's custodian has yet to take.
+        lost: Calls on the fast path that have to be submitted again, and when they first were.
+    """
+
+    def __init__(
+        self, parameters: TaskParameters, catalogue: Catalogue, leaders: Leaders, outbox: TaskOutbox
+    ) -> None:
         self._parameters = parameters
+        self._catalogue = catalogue
+        self._leaders = leaders
         self._outbox = outbox
-        self._awaited: dict[bytes, _Awaited] = {}
-        self._count = 0
-        self._ask_at = NEVER
+        self._tasks: dict[str, _Followed] = {}
+        self._to_ask: dict[str, None] = {}
+        self._unanswered: dict[str, None] = {}
+        self._searches: dict[str, tuple[set[bytes], int]] = {}
+        """By task: the members that have not answered yet, and until when they may."""
+        self._attaching: list[_Attaching] = []
+        self._round = 1
+        self._specs_bytes = 0
+        self._retry_at = self._poll_at = NEVER
+        self.for_custodian: list[Settled] = []
+        self.lost: list[tuple[TaskSpec, int]] = []
 
     @property
     def is_full(self) -> bool:
         """Whether so much is awaited already that nothing more should be submitted."""
-        return self._count >= AWAITED_LIMIT
+        return len(self._tasks) >= AWAITED_LIMIT
 
-    def add(self, custodian: bytes, tasks: Iterable[str], now: int) -> None:
-        """These are awaited; their custodian knows that."""
-        awaited = self._awaited.get(custodian)
-        if awaited is None:
-            awaited = self._awaited[custodian] = _Awaited(now + self._parameters.resend_most_ns)
-            self._ask_at = min(self._ask_at, awaited.ask_at)
-        before = len(awaited.tasks)
+    def has_room_for(self, size: int) -> bool:
+        """Return whether inputs of this size can be kept for submitting them again."""
+        return self._specs_bytes + size <= SPECS_BYTES
+
+    # What is awaited.
+
+    def add(
+        self, awaiter: bytes, tasks: Iterable[str], peer: bytes, now: int, is_known: bool = False
+    ) -> None:
+        """Await tasks that a peer has, if any is known to. `is_known`: it knows that already."""
         for task in tasks:
-            awaited.tasks[task] = awaited.tasks.get(task, 0) + 1
-        self._count += len(awaited.tasks) - before
+            followed = self._tasks.get(task)
+            if followed is None:
+                followed = self._tasks[task] = _Followed(self._round)
+            followed.awaiters[awaiter] = followed.awaiters.get(awaiter, 0) + 1
+            followed.peer = peer or followed.peer
+            if not is_known:
+                self._to_ask[task] = None
+        if self._poll_at == NEVER:
+            self._poll_at = now + self._parameters.resend_most_ns
 
-    def drop(self, custodian: bytes, tasks: Iterable[str]) -> None:
-        """These calls await nothing any more; whoever was to be told is told so."""
-        awaited = self._awaited.get(custodian)
-        if awaited is None:
-            return
+    def keep_spec(self, task: str, spec: TaskSpec, submitted_at: int) -> None:
+        """Have a task that is awaited submitted again if its leader is lost with it."""
+        followed = self._tasks[task]
+        if followed.spec is None:
+            followed.spec = (spec, submitted_at)
+            self._specs_bytes += len(spec.input)
+
+    def attach(self, command: AttachTasks, now: int) -> None:
+        """Find the tasks of a command, and follow those that exist.
+
+        Raises:
+            Refused: Too many tasks are followed already.
+        """
+        if len(self._tasks) + len(command.tasks) > AWAITED_LIMIT:
+            raise Refused("Busy", "too many tasks are awaited at this peer", BUSY_RETRY_NS)
+        due = now + self._parameters.unavailable_ns
+        self._attaching.append(_Attaching(command.request, dict.fromkeys(command.tasks), due))
+        self.add(CLIENTS, command.tasks, b"", now)
+
+    def drop(self, awaiter: bytes, tasks: Iterable[str]) -> None:
+        """Stop awaiting tasks for some calls, and tell whoever waited in them."""
         left: list[Settled] = []
         for task in tasks:
-            calls = awaited.tasks.get(task, 0)
-            if calls > 1:
-                awaited.tasks[task] = calls - 1
-            elif calls:
-                del awaited.tasks[task]
-                self._count -= 1
-                text = "the attempt that awaited it has ended"
-                left.append(Settled(task, CANCELLED, NIL, LEFT, text, 0, False, b"", -1, 0))
-        if not awaited.tasks:
-            del self._awaited[custodian]
+            followed = self._tasks.get(task)
+            if followed is None or awaiter not in followed.awaiters:
+                continue
+            followed.awaiters[awaiter] -= 1
+            if not followed.awaiters[awaiter]:
+                del followed.awaiters[awaiter]
+                left.append(failure(task, CANCELLED, LEFT, "the attempt that awaited it has ended"))
+            if not followed.awaiters:
+                self._forget(task)
         if left:
-            self._outbox.emit(ChildrenSettled(tuple(left), custodian))
+            self._outbox.emit(ChildrenSettled(tuple(left), awaiter))
 
-    def add_again(self, command: AwaitTasks, now: int) -> None:
-        """These are to be told once more, or how they end after all."""
-        self.add(command.custodian, command.tasks, now)
-        self._ask(command.custodian, command.tasks)
+    def _forget(self, task: str) -> _Followed:
+        followed = self._tasks.pop(task)
+        for waiting in (self._to_ask, self._unanswered, self._searches):
+            waiting.pop(task, None)
+        if followed.spec is not None:
+            self._specs_bytes -= len(followed.spec[0].input)
+        return followed
+
+    # What peers say.
 
     def told(self, link: bytes, message: TasksEnded, now: int) -> None:
-        """A custodian says how tasks stand."""
-        awaited = self._awaited.get(link)
-        if awaited is None:
-            return
-        settled: list[Settled] = []
+        """Take what a peer says of tasks."""
+        ends: dict[bytes, list[Settled]] = {}
         for end in message.ends:
-            if end.state in GOES_ON or end.task not in awaited.tasks:
+            followed = self._tasks.get(end.task)
+            if followed is None or not self._is_asked(link, end.task, followed, now):
                 continue
-            if not end.state and (
-                self._outbox.is_away(link) or not self._outbox.is_sure(link, now)
-            ):
-                continue  # another one may have it: the shard's own peer alone, or a holder
-            if not end.state and self._outbox.is_held(link):
-                # A wiped disk counts its starts anew, so its restart may have gone unnoticed.
-                awaited.denied_at = min(awaited.denied_at, now)
-                if now < awaited.denied_at + UNSURE_NS:
-                    continue
-            if end.state not in ("", LATER, *SETTLED):
+            if not end.state:
+                self._denied(link, end.task, followed, message.round, ends, now)
+            elif end.state in SETTLED:
+                self._ended(settled_of(end), ends)
+            elif end.state in (OPEN, LATER):
+                self._found(link, end.task, followed, end.state == LATER)
+            else:
                 self._outbox.blame(link, "an end of a task that is none")
+        for task, partition in message.moved:
+            followed = self._tasks.get(task)
+            if followed is None or not self._is_asked(link, task, followed, now):
                 continue
-            if end.state == LATER:
-                awaited.ask_at = self._ask_at = now
-                continue
-            del awaited.tasks[end.task]
-            self._count -= 1
-            settled.append(settled_of(end))
-        if not awaited.tasks:
-            del self._awaited[link]
-        if settled:
-            self._outbox.emit(ChildrenSettled(tuple(settled), link))
+            if partition >= 0 and partition != followed.claimed_by:
+                followed.claimed_by = partition
+                self._ask_anew(task, followed)
+            self._lacks(link, task, followed)
+        for awaiter, settled in ends.items():
+            if awaiter == CUSTODIAN:
+                self.for_custodian += settled
+            else:
+                self._outbox.emit(ChildrenSettled(tuple(settled), awaiter))
 
-    def custodian_up(self, peer: bytes, now: int) -> None:
-        """A custodian is back: it may have forgotten who awaits what."""
-        awaited = self._awaited.get(peer)
-        if awaited is not None:
-            awaited.ask_at = self._ask_at = now
-            awaited.denied_at = NEVER
+    def _is_asked(self, link: bytes, task: str, followed: _Followed, now: int) -> bool:
+        if link == followed.peer or task in self._searches:
+            return True
+        return link == self._leaders.of(self._partition(task, followed), now)
+
+    def _partition(self, task: str, followed: _Followed) -> int:
+        is_claimed = followed.claimed_by != LOCAL
+        return followed.claimed_by if is_claimed else self._leaders.partition_of(task)
+
+    def _found(self, link: bytes, task: str, followed: _Followed, has_ended: bool) -> None:
+        followed.peer, followed.is_searched = link, False
+        self._unanswered.pop(task, None)
+        self._searches.pop(task, None)
+        if has_ended:
+            self._to_ask[task] = None
+        for attaching in self._attaching:
+            attaching.undecided.pop(task, None)
+
+    def _ended(self, end: Settled, ends: dict[bytes, list[Settled]]) -> None:
+        awaiters = self._forget(end.task).awaiters
+        for attaching in self._attaching:
+            if attaching.undecided.pop(end.task, True) is None:
+                attaching.ends.append(end)
+                awaiters.pop(CLIENTS, None)
+        for awaiter in awaiters:
+            ends.setdefault(awaiter, []).append(end)
+
+    def _lacks(self, link: bytes, task: str, followed: _Followed) -> None:
+        """Take note that a peer does not have a task."""
+        if link == followed.peer:
+            followed.peer = b""
+            self._ask_anew(task, followed)
+        elif task in self._searches:
+            silent, _ = self._searches[task]
+            silent.discard(link)
+            if not silent:
+                del self._searches[task]
+                self._ask_anew(task, followed)
+
+    def _ask_anew(self, task: str, followed: _Followed) -> None:
+        followed.round = self._round
+        self._to_ask[task] = None
+
+    def _denied(
+        self,
+        link: bytes,
+        task: str,
+        followed: _Followed,
+        round_: int,
+        ends: dict[bytes, list[Settled]],
+        now: int,
+    ) -> None:
+        """Take a leader's word that its partition has no such task."""
+        if link == followed.peer or task in self._searches:
+            self._lacks(link, task, followed)
+        elif round_ < followed.round or (followed.peer and self._catalogue.is_here(followed.peer)):
+            return
+        elif followed.spec is not None:
+            self.lost.append(followed.spec)
+            self._forget(task)
+        elif followed.peer or (was_drawn_for_local_store(task) and self._catalogue.away()):
+            return  # The peer whose local store has it may come back.
+        elif not followed.is_searched and self._catalogue.members:
+            followed.is_searched = True
+            due = now + self._parameters.lookup_ns
+            self._searches[task] = (set(self._catalogue.members), due)
+            self._to_ask[task] = None
+        else:
+            self._unknown(task, ends)
+
+    def _unknown(self, task: str, ends: dict[bytes, list[Settled]]) -> None:
+        for attaching in self._attaching:
+            if attaching.undecided.pop(task, True) is None:
+                attaching.unknown.append(task)
+                awaiters = self._tasks[task].awaiters
+                if (others := awaiters.pop(CLIENTS, 0) - 1) > 0:
+                    awaiters[CLIENTS] = others
+        text = "no peer knows it any more: it was forgotten, or lost with the only disk that had it"
+        self._ended(failure(task, FAILED, LOST_TRACK, text), ends)
+
+    # Members and leaders change.
+
+    def ask_again(self, peer: bytes = b"", partition: int = LOCAL) -> None:
+        """Ask at once for the tasks of a peer that came or went, or of a new leader's partition."""
+        for task, followed in self._tasks.items():
+            is_there = not followed.peer or followed.peer == peer
+            if is_there or self._partition(task, followed) == partition:
+                self._to_ask[task] = self._unanswered[task] = None
+
+    def moved(self, tasks: Iterable[str], peer: bytes) -> None:
+        """Ask a peer for tasks that it has, such as the children of a job that it has adopted."""
+        for task in tasks:
+            followed = self._tasks.get(task)
+            if followed is not None:
+                followed.peer = peer
+                self._to_ask[task] = None
+
+    # Asking.
+
+    def end_step(self, now: int) -> None:
+        """Send the questions that are due, and answer the commands that can be answered."""
+        if self._to_ask:
+            self._ask(now)
+        if not self._attaching:
+            return
+        for done in [each for each in self._attaching if not each.undecided or each.due <= now]:
+            self._attaching.remove(done)
+            self._outbox.emit(TasksAttached(done.request, tuple(done.unknown)))
+            if done.ends:
+                self._outbox.emit(ChildrenSettled(tuple(done.ends)))
+
+    def _ask(self, now: int) -> None:
+        questions: dict[tuple[bytes, int], list[str]] = {}
+        for task in self._to_ask:
+            followed = self._tasks[task]
+            for member in sorted(self._searches[task][0]) if task in self._searches else ():
+                questions.setdefault((member, LOCAL), []).append(task)
+            is_there = self._catalogue.is_here(followed.peer)
+            if is_there:
+                questions.setdefault((followed.peer, LOCAL), []).append(task)
+            if task not in self._searches and (not is_there or task in self._unanswered):
+                partition = self._partition(task, followed)
+                leader = self._leaders.of(partition, now)
+                if leader and leader != followed.peer:
+                    questions.setdefault((leader, partition), []).append(task)
+        self._unanswered |= self._to_ask
+        self._to_ask = {}
+        for (peer, partition), tasks in questions.items():
+            for at in range(0, len(tasks), BATCH_LIMIT):
+                batch = tuple(tasks[at : at + BATCH_LIMIT])
+                self._outbox.send(peer, FollowTasks(batch, partition, self._round))
+        self._round += 1
+        self._retry_at = min(self._retry_at, now + self._parameters.resend_first_ns)
 
     def wake(self, now: int) -> None:
-        """Asks again what is due."""
-        if self._ask_at > now:
-            return
-        for custodian, awaited in self._awaited.items():
-            if awaited.ask_at <= now:
-                awaited.ask_at = now + self._parameters.resend_most_ns
-                self._ask(custodian, tuple(awaited.tasks))
-        self._ask_at = min((each.ask_at for each in self._awaited.values()), default=NEVER)
-
-    def _ask(self, custodian: bytes, tasks: tuple[str, ...]) -> None:
-        for at in range(0, len(tasks), BATCH_LIMIT):
-            self._outbox.send(custodian, FollowTasks(tasks[at : at + BATCH_LIMIT]))
+        """Ask again for what got no answer, and now and then for everything."""
+        if self._retry_at <= now:
+            self._retry_at = NEVER
+            for task in [task for task, (_, due) in self._searches.items() if due <= now]:
+                del self._searches[task]
+                self._ask_anew(task, self._tasks[task])
+            self._to_ask |= self._unanswered
+        if self._poll_at <= now:
+            self._poll_at = now + self._parameters.resend_most_ns if self._tasks else NEVER
+            self._to_ask |= dict.fromkeys(self._tasks)
 
     def deadline(self) -> int:
-        """When `wake` is wanted."""
-        return self._ask_at if self._awaited else NEVER
+        """Return when `wake` is wanted."""
+        if not self._tasks:
+            return NEVER
+        due = min(self._poll_at, self._retry_at if self._unanswered else NEVER)
+        return min(due, *[each.due for each in self._attaching]) if self._attaching else due
 
     def check(self) -> None:
-        """Asserts that the count is one, and that no custodian is kept for nothing."""
-        assert all(awaited.tasks for awaited in self._awaited.values()), (
-            "followed-until-told: a custodian of nothing is asked"
+        """Assert that no task is followed for nobody, and that the sum of bytes is right."""
+        assert all(each.awaiters for each in self._tasks.values()), (
+            "followed-until-told: a task is followed for nobody"
         )
-        assert self._count == sum(len(awaited.tasks) for awaited in self._awaited.values()), (
-            "followed-until-told: what is awaited is counted wrong"
+        specs = [each.spec[0] for each in self._tasks.values() if each.spec is not None]
+        assert self._specs_bytes == sum([len(spec.input) for spec in specs]), (
+            "followed-until-told: the bytes are wrong"
         )
 
 
-def end_of(settled: Settled) -> TaskEnd:
-    """A task's end, as other peers are told of it."""
-    end = TaskEnd(*msgspec.structs.astuple(settled))
-    # Nothing at all would break the message that it is put into.
-    return end if len(end.value) else msgspec.structs.replace(end, value=NIL)
+def failure(task: str, state: str, kind: str, message: str) -> Settled:
+    """Return the end of a task as this peer reports it where no leader does."""
+    return Settled(task, state, NIL, kind, message, 0, False, b"", -1, 0)
 
 
 def settled_of(end: TaskEnd) -> Settled:
-    """A task's end, as those who await it are told."""
-    if end.state:
-        return Settled(*msgspec.structs.astuple(end))
-    text = "the peer that kept it does not know it any more: it was put back to an older copy"
-    return Settled(end.task, "failed", NIL, UNKNOWN, text, 0, False, b"", -1, 0)
+    """Return a task's end as those who await it are told."""
+    return Settled(*msgspec.structs.astuple(end))

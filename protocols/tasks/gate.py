@@ -13,9 +13,10 @@ import msgspec
 
 from protocols.machine import Now
 from protocols.tasks.bounds import UNUSED
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.events import TaskLimited
 from protocols.tasks.exclusive import Exclusion
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import DONE, StepsTold, StepsWanted, StepTold
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.records import AccountsRecorded
@@ -88,7 +89,7 @@ class Gate:
 
     def keeps(self, task: Task) -> bool:
         """Whether a task goes on, and does so here."""
-        return task.state in UNDECIDED and (self._outbox.is_open or not task.is_copied)
+        return task.state in UNDECIDED
 
     def note(self, task: Task, **changes: Any) -> None:
         """Changes a task's account; that is written with this step."""
@@ -104,10 +105,11 @@ class Gate:
         """Records the accounts that have changed."""
         if not self._unwritten:
             return
-        for is_copied in (False, True):
-            accounts = [(t.id, t.account) for t in self._unwritten if t.is_copied == is_copied]
-            if accounts:
-                self._outbox.persist(AccountsRecorded(tuple(accounts)), is_copied=is_copied)
+        accounts = [(t.id, t.account) for t in self._unwritten if t.partition == LOCAL]
+        if accounts:
+            self._outbox.persist(AccountsRecorded(tuple(accounts)))
+        for task in self._unwritten:
+            self._outbox.touch(task)
         self._unwritten.clear()
 
     def check(self) -> None:
@@ -148,6 +150,4 @@ class Request:
 
     def _tell(self, told: StepsTold) -> None:
         self.task.waits_for = ""
-        if self.task.is_copied:
-            self._outbox.rests_on_copies()
         self._outbox.send(self._link, told)

@@ -21,10 +21,8 @@ from protocols.tasks.parameters import (
     LEASE_MARGIN_NS,
     LEASE_TTL_MS,
     NEVER,
-    TERM,
 )
 from protocols.tasks.skills import SkillSpec
-from protocols.tasks.task import KEYED_ID_LENGTH
 
 QUEUED, HANDED, PARKED, RETURNING, ENDED = "queued", "running", "parked", "returning", "ended"
 SHORT_US = 1_000
@@ -51,9 +49,9 @@ class HeldJob:
     """One attempt that this peer holds for a custodian."""
 
     __slots__ = (
-        "custodian", "deadline", "due", "handed_at", "hosted", "is_alone", "is_begun", "is_direct",
-        "is_resubmittable", "is_stopped", "is_suspect", "job", "keeps_steps", "key", "lease_until",
-        "lot", "size", "state", "taken_at", "time_up",
+        "custodian", "deadline", "due", "handed_at", "hosted", "is_begun", "is_direct",
+        "is_stopped", "is_suspect", "job", "key", "lease_until",
+        "lot", "origin", "size", "state", "taken_at", "term", "time_up",
     )  # fmt: skip
 
     def __init__(
@@ -67,6 +65,10 @@ class HeldJob:
     ) -> None:
         now = at.monotonic_ns
         self.custodian = custodian
+        """The peer that it reports to, which changes when another one adopts it."""
+        self.origin = custodian
+        """The peer that sent it, under whose name the agents know it."""
+        self.term = job.term
         self.key = key
         self.job: Job | None = job
         self.hosted = hosted
@@ -83,15 +85,9 @@ class HeldJob:
         self.taken_at = now
         self.handed_at = 0
         self.state = QUEUED
-        self.is_alone = job.term <= TERM
-        """Its custodian kept it alone when it sent it, and in no shard."""
-        self.is_resubmittable = not job.parent and len(job.task) == KEYED_ID_LENGTH
-        """A client submitted the task with a key, so it can submit it again at another peer."""
         self.is_begun = False
         self.is_stopped = False
         self.is_suspect = job.is_suspect
-        self.keeps_steps = job.steps > 0
-        """Its custodian keeps what its handler starts; else this peer does."""
 
 
 class Hosted:

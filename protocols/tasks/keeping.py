@@ -14,19 +14,25 @@ import msgspec
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.commands import TaskSpec
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.gate import Request
 from protocols.tasks.gatekeeper import Gatekeeper
+from protocols.tasks.ids import LOCAL, keyed_id
+from protocols.tasks.key_claims import Claim, KeyClaims
+from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import (
     AWAIT,
     BATCH_LIMIT,
     BEGIN,
     CALL,
     COMPENSATING,
+    CONFLICT,
     LIMIT,
     NIL,
     NOTE,
     OPEN,
+    PENDING,
+    SHARED,
     SPEND,
     WITHDRAW,
     Call,
@@ -40,10 +46,10 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.open_steps import OpenSteps
 from protocols.tasks.parameters import NEVER, PAGE_BYTES, WANTED_LIMIT, TaskParameters
-from protocols.tasks.promoting import Promotion
 from protocols.tasks.records import KeptStep, StepsRecorded
+from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.steps import (
-    LOCAL,
+    OWN_FUNCTION,
     Body,
     Steps,
     body_of,
@@ -57,14 +63,18 @@ from protocols.tasks.steps import (
     withdrawal_of,
 )
 from protocols.tasks.store import TaskStore
-from protocols.tasks.submission import InputRefused, Submissions
-from protocols.tasks.task import SETTLED, Task, keyed_id
+from protocols.tasks.submission import InputRefused, Submissions, key_conflict
+from protocols.tasks.task import SETTLED, Task
 from protocols.tasks.telling import Telling
 from protocols.tasks.withdrawals import Withdrawals
 
 DRAINING_MS = 1_000
 Wanted = tuple[bytes, str, int, int]
 """Who asked for steps, for which attempt, and under which number."""
+
+
+class _KeysUndecided(Exception):
+    """The partition of a call's key has yet to say whose the key is."""
 
 
 class Keeping:
@@ -78,6 +88,8 @@ class Keeping:
         open_steps: OpenSteps,
         withdrawals: Withdrawals,
         telling: Telling,
+        leaders: Leaders,
+        claims: KeyClaims,
         promotion: Promotion,
         gatekeeper: Gatekeeper,
         outbox: CustodianOutbox,
@@ -88,11 +100,15 @@ class Keeping:
         self._open_steps = open_steps
         self._withdrawals = withdrawals
         self._telling = telling
+        self._leaders = leaders
+        self._claims = claims
         self._promotion = promotion
         self._gatekeeper = gatekeeper
         self._outbox = outbox
         self._parked: dict[Wanted, tuple[StepsWanted, int]] = {}
         """Requests that wait for a skill's spec, and until when."""
+        self._claiming: dict[Wanted, StepsWanted] = {}
+        """Requests that wait for the partitions of their keys."""
 
     # What attempts want.
 
@@ -116,6 +132,10 @@ class Keeping:
             if places is None:
                 self._park(key, message, now)
                 return
+        except _KeysUndecided:
+            # Beyond the limit nothing is lost: the worker asks again until it is answered.
+            if len(self._claiming) < WANTED_LIMIT:
+                self._claiming[key] = message
         except Refused as refused:
             index = refused.index if isinstance(refused, InputRefused) else -1
             self._refuse(link, message, refused, index)
@@ -157,16 +177,12 @@ class Keeping:
             return None
         if attempt.number != number or attempt.peer != link:
             return None
-        if task.is_copied:
-            self._outbox.rests_on_copies()
         return task
 
     def _supersede(self, link: bytes, message: StepsWanted | HistoryWanted, now: Now) -> None:
         task = self._store.tasks.get(message.task)
-        if task is None and self._store.may_lack(now.monotonic_ns):
-            return  # another custodian of this shard may have it
-        if task is not None and task.is_copied:
-            self._outbox.rests_on_copies()
+        if task is None and self._store.may_lack(message.task, now.monotonic_ns):
+            return  # its new leader is about to adopt the attempt
         text = "another attempt has taken over, or the task has ended"
         self._refuse(link, message, Refused("Superseded", text), -1)
 
@@ -204,6 +220,12 @@ class Keeping:
     def specs_changed(self, now: Now) -> None:
         """A spec came, or time passed: requests that wait are looked at again."""
         for (link, _, _, _), (message, _) in tuple(self._parked.items()):
+            self.wanted(link, message, now)
+
+    def keys_changed(self, now: Now) -> None:
+        """A claim was decided, or tasks were replicated: calls with keys are looked at again."""
+        waiting, self._claiming = self._claiming, {}
+        for (link, _, _, _), message in waiting.items():
             self.wanted(link, message, now)
 
     def wake(self, now: Now) -> None:
@@ -294,8 +316,8 @@ class Keeping:
     def _check_room(
         self, task: Task, steps: Steps, fresh: dict[str, tuple[int, Step, Body]]
     ) -> None:
-        if task.is_copied and self._outbox.is_full:
-            raise busy("the disks that hold copies of tasks are slow")
+        if task.partition != LOCAL and self._outbox.is_full:
+            raise busy("the disks of the replicas are slow")
         size = sum(len(step.body) for _, step, _ in fresh.values())
         parameters = self._parameters
         if self._store.steps_bytes + size > parameters.histories_bytes:
@@ -321,20 +343,43 @@ class Keeping:
         Raises:
             Refused: nothing was accepted.
         """
-        indexes: list[int] = []
-        specs: list[TaskSpec] = []
-        for index, step, body in fresh.values():
-            if isinstance(body, Call):
-                if body.key:
-                    self._check_circle(index, task, body.key)
-                indexes.append(index)
-                specs.append(_spec_of(task, step, body))
-        if not specs:
+        calls = [(i, step, body) for i, step, body in fresh.values() if isinstance(body, Call)]
+        if not calls:
             return []
+        claims = [self._claim(index, task, call, now) for index, _, call in calls]
+        if any(claim is not None and claim.verdict == PENDING for claim in claims):
+            raise _KeysUndecided
+        specs = [_spec_of(task, step, call) for _, step, call in calls]
+        for at, claim in enumerate(claims):
+            if claim is not None and claim.verdict == SHARED:
+                shared, stand_in = claim.wanted.task, claim.wanted.stand_in
+                specs[at] = msgspec.structs.replace(
+                    specs[at], key="", id=stand_in, stands_for=shared
+                )
         try:
-            return self._submissions.call(tuple(specs), now)
+            children = self._submissions.call(task, tuple(specs), now)
         except InputRefused as refused:
-            raise InputRefused(indexes[refused.index], refused.kind, refused.message) from None
+            raise InputRefused(calls[refused.index][0], refused.kind, refused.message) from None
+        for claim in filter(None, claims) if children is not None else ():
+            self._claims.used(task.partition, claim.wanted.task)
+        return children
+
+    def _claim(self, index: int, task: Task, call: Call, now: Now) -> Claim | None:
+        """Returns the claim that a call needs before its child may be accepted, if it needs one."""
+        if not call.key:
+            return None
+        self._check_circle(index, task, call.key)
+        if self._leaders.is_standalone:
+            return None
+        if task.partition == LOCAL:
+            self._promotion.want(task)
+            raise _KeysUndecided
+        child = keyed_id(task.envelope.space, call.key)
+        claim = self._claims.claim(task.partition, child, call, now.monotonic_ns)
+        if claim is not None and claim.verdict == CONFLICT:
+            self._claims.used(task.partition, child)
+            raise key_conflict(index, call.key)
+        return claim
 
     def _check_circle(self, index: int, task: Task, key: str) -> None:
         """Refuses a call of what waits for the caller, or is the caller."""
@@ -379,7 +424,6 @@ class Keeping:
         for kept in recorded:
             steps.put(kept)
             child = self._store.tasks[kept.child]
-            self._promotion.tie(task, child)
             if child.state in SETTLED:
                 steps.put(ended_call(kept, child, child.settled_wall))
         for _, step, body in fresh.values():
@@ -395,8 +439,9 @@ class Keeping:
             self._store.steps_bytes += steps.size - before
         if recorded:
             record = StepsRecorded(wall, task.id, tuple(recorded))
-            self._outbox.persist(record, is_copied=task.is_copied)
+            self._outbox.record(task, record)
         task.advance(fresh)
+        self._outbox.touch(task)
         if task.envelope.is_workflow:
             return
         if len(steps.ended) > self._parameters.steps or (
@@ -420,7 +465,7 @@ class Keeping:
 
 def _check_same(index: int, step: Step, kind: str, label: str) -> None:
     """Refuses a step at a place where another stands."""
-    is_same = kind == step.kind or (kind in LOCAL and step.kind in LOCAL)
+    is_same = kind == step.kind or (kind in OWN_FUNCTION and step.kind in OWN_FUNCTION)
     if not is_same or label != step.label:
         text = (
             f"{kind} {label!r} stands at {step.place}, and now {step.kind} {step.label!r} is wanted"

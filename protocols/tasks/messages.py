@@ -10,12 +10,12 @@ import msgspec
 
 from mesh.limits import VALUE_LIMIT
 from protocols.tasks.bounds import Amounts, Duration, Terms
+from protocols.tasks.ids import LOCAL
 from protocols.trace_context import TRACESTATE_LIMIT
 from protocols.wire import (
     CountField,
     Message,
     NameField,
-    PeerIdField,
     SignatureField,
     TextField,
 )
@@ -35,6 +35,15 @@ FingerprintField = Annotated[bytes, msgspec.Meta(max_length=512)]
 PLACES_LIMIT = 50_000
 Places = Annotated[tuple[PlaceField, ...], msgspec.Meta(max_length=PLACES_LIMIT)]
 WARNINGS_LIMIT = 8
+PARTITIONS_LIMIT = 256
+PartitionField = Annotated[int, msgspec.Meta(ge=0, lt=PARTITIONS_LIMIT)]
+AskedField = Annotated[int, msgspec.Meta(ge=LOCAL, lt=PARTITIONS_LIMIT)]
+"""The partition whose leader the receiver is taken for; `LOCAL` asks for whatever it has."""
+LedField = Annotated[tuple[PartitionField, ...], msgspec.Meta(max_length=PARTITIONS_LIMIT)]
+"""The partitions that an answer covers."""
+NOT_HERE, UNKNOWN, PENDING, GRANTED, SHARED, CONFLICT = range(-1, -7, -1)
+VerdictField = Annotated[int, msgspec.Meta(ge=CONFLICT, lt=PARTITIONS_LIMIT)]
+"""What a peer says of an id: the partition that has claimed it, or one of the numbers above."""
 
 
 class WorkflowProgress(msgspec.Struct, frozen=True, array_like=True):
@@ -138,6 +147,7 @@ COMPENSATED = "compensated"
 SUSPECT = "suspect"
 LEASE_OVER = "lease-over"
 RETURNED = "returned"
+NOT_HELD = "not-held"
 
 
 class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
@@ -146,7 +156,7 @@ class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
     `reason`: ``no-slot`` | ``no-skill`` | ``busy`` | ``sick`` | ``suspect`` (it has another
     suspect of poison now) | ``lease-over`` (by its clock the attempt's lease has ended) |
     ``returned`` (it had not begun when its custodian wanted it back, or another custodian has an
-    attempt of that task and number there).
+    attempt of that task and number there) | ``not-held`` (the answer to `Adopt`).
     """
 
     lot: Annotated[str, msgspec.Meta(max_length=64)]
@@ -255,6 +265,17 @@ class ReclaimJobs(Message, frozen=True, array_like=True, tag="tasks.reclaim"):
     jobs: Annotated[tuple[JobKey, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
 
 
+class Adopt(Message, frozen=True, array_like=True, tag="tasks.adopt"):
+    """The sender has taken over these attempts, and wants to hear of them from now on.
+
+    A worker ignores it for a job that has a later term. It answers with `Beat`, and with
+    `Rejected` for those that it does not hold, which it will then never begin.
+    """
+
+    term: CountField
+    jobs: Annotated[tuple[JobKey, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+
+
 class Progress(Message, frozen=True, array_like=True, tag="tasks.progress"):
     """What a running handler says of itself: a fraction in millionths, and a text."""
 
@@ -278,14 +299,28 @@ class SkillDescribed(Message, frozen=True, array_like=True, tag="tasks.described
 
 
 class FindTask(Message, frozen=True, array_like=True, tag="tasks.find"):
-    """Who knows this task?"""
+    """Asks for a task; answered by `TaskFound` or `Redirect`."""
 
     request: CountField
     task: TaskId
+    partition: AskedField = LOCAL
+
+
+class Redirect(Message, frozen=True, array_like=True, tag="tasks.redirect"):
+    """The answer of a peer that has done nothing, because it does not have the task.
+
+    `partition` is the one that has claimed the id; `UNKNOWN` if the partition that was asked has no
+    such task; `NOT_HERE` if the peer does not lead it; or `PENDING` if it should be asked again.
+    With a `task`, the one that was named stands for that one.
+    """
+
+    request: CountField
+    partition: VerdictField
+    task: Annotated[str, msgspec.Meta(max_length=64)] = ""
 
 
 class TaskFound(Message, frozen=True, array_like=True, tag="tasks.found"):
-    """The custodian's encoded `TaskView`; empty where it does not know the task."""
+    """The custodian's encoded `TaskView`."""
 
     request: CountField
     view: Annotated[bytes, msgspec.Meta(max_length=INPUT_LIMIT + 64 * 1024)]
@@ -294,7 +329,7 @@ class TaskFound(Message, frozen=True, array_like=True, tag="tasks.found"):
 class CancelTask(Message, frozen=True, array_like=True, tag="tasks.cancel-task"):
     """A client of another peer asks the custodian to cancel a task; with `force`, without undo.
 
-    The rest says who does, as in `AnswerGiven`; peers of an older release leave it out.
+    The rest says who does, as in `AnswerGiven`.
     """
 
     request: CountField
@@ -303,6 +338,7 @@ class CancelTask(Message, frozen=True, array_like=True, tag="tasks.cancel-task")
     """An encoded `Cancelled`."""
     signature: Annotated[bytes, msgspec.Meta(max_length=64)] = b""
     force: bool = False
+    partition: AskedField = LOCAL
 
 
 # What an attempt has its custodian keep: docs/protocols/runs.md.
@@ -456,13 +492,14 @@ class FollowTasks(Message, frozen=True, array_like=True, tag="tasks.follow"):
     """How do these end? The custodian says so when they do; sent again until it did."""
 
     tasks: Annotated[tuple[TaskId, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+    partition: AskedField = LOCAL
+    round: CountField = 0
 
 
 class TaskEnd(msgspec.Struct, frozen=True, array_like=True):
-    """How a task ended. `state` is "" where it is not known here, `OPEN` where it goes on.
+    """How a task ended. `state` is "" where its partition has none, `OPEN` where it goes on.
 
-    Also `LATER`: it has ended, and is told when it is asked for again; and from peers that do not
-    keep it, but have an attempt at it: ``running``, or ``parked`` where that awaits a child.
+    With `LATER` it has ended, and is told when it is asked for again.
     """
 
     task: TaskId
@@ -481,9 +518,14 @@ class TasksEnded(Message, frozen=True, array_like=True, tag="tasks.followed"):
     """The answer to `FollowTasks`: at once for what has ended or is not known, later for others."""
 
     ends: Annotated[tuple[TaskEnd, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+    round: CountField = 0
+    moved: Annotated[
+        tuple[tuple[TaskId, VerdictField], ...], msgspec.Meta(max_length=BATCH_LIMIT)
+    ] = ()
+    """Tasks that are not here, each as `Redirect` would have it."""
 
 
-# What people and clients want of runs, wherever these are kept: `questions.py`, `reaching.py`.
+# What people and clients want of runs, wherever these are kept: `questions.py`, `requests/`.
 
 QUESTIONS_LIMIT = 1000
 """Questions in one `QuestionsFound`."""
@@ -529,14 +571,14 @@ class QuestionsFound(Message, frozen=True, array_like=True, tag="tasks.questions
     request: CountField
     questions: Annotated[tuple[QuestionView, ...], msgspec.Meta(max_length=QUESTIONS_LIMIT)]
     left: CountField = 0
+    partitions: LedField = ()
 
 
 class KeeperWanted(Message, frozen=True, array_like=True, tag="tasks.keeper"):
-    """Is this question here, or this task? One of the two is empty."""
+    """Is this question here?"""
 
     request: CountField
     question: QuestionId
-    task: Annotated[str, msgspec.Meta(max_length=64)]
 
 
 class KeeperFound(Message, frozen=True, array_like=True, tag="tasks.keeper-found"):
@@ -545,6 +587,7 @@ class KeeperFound(Message, frozen=True, array_like=True, tag="tasks.keeper-found
     request: CountField
     task: Annotated[str, msgspec.Meta(max_length=64)]
     place: Annotated[str, msgspec.Meta(max_length=128)] = ""
+    partitions: LedField = ()
 
 
 class Answered(Message, frozen=True, array_like=True, tag="tasks.answered"):
@@ -585,6 +628,8 @@ class AnswerGiven(Message, frozen=True, array_like=True, tag="tasks.answer"):
     signature: SignatureField
     credential: Annotated[bytes, msgspec.Meta(max_length=CREDENTIAL_LIMIT)]
     """Of the peer that signed: it names its roles."""
+    task: TaskId
+    partition: AskedField = LOCAL
 
 
 class MessageGiven(Message, frozen=True, array_like=True, tag="tasks.message"):
@@ -596,6 +641,7 @@ class MessageGiven(Message, frozen=True, array_like=True, tag="tasks.message"):
     """The same again is the same message."""
     name: NameField
     value: msgspec.Raw
+    partition: AskedField = LOCAL
 
 
 class GivenTaken(Message, frozen=True, array_like=True, tag="tasks.given-taken"):
@@ -608,16 +654,7 @@ class GivenTaken(Message, frozen=True, array_like=True, tag="tasks.given-taken")
     """Whose answer counts."""
 
 
-# Tasks of peers that are away, and of all peers: docs/protocols/custody.md.
-
-
-class InShard(Message, frozen=True, array_like=True, tag="tasks.in-shard"):
-    """A message to or from the custodian of a shard, where that is not the shard's own peer."""
-
-    shard: PeerIdField
-    term: CountField
-    message: msgspec.Raw
-    """Encoded: any other of these kinds."""
+# Lists and redrives, which concern all partitions: `requests/surveys.py`.
 
 
 class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -663,6 +700,7 @@ class TasksTold(Message, frozen=True, array_like=True, tag="tasks.listed"):
     views: Annotated[tuple[msgspec.Raw, ...], msgspec.Meta(max_length=1000)]
     skip: CountField = 0
     left: CountField = 0
+    partitions: LedField = ()
 
 
 REDRIVEN_LIMIT = 10_000
@@ -687,6 +725,7 @@ class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
     refused: Annotated[
         tuple[tuple[TaskId, TextField], ...], msgspec.Meta(max_length=REDRIVEN_LIMIT)
     ] = ()
+    partitions: LedField = ()
 
 
 # The history and the version of one run: `run_requests.py`.
@@ -699,6 +738,7 @@ class ExportWanted(Message, frozen=True, array_like=True, tag="tasks.export"):
     task: TaskId
     after: CountField = 0
     with_sensitive: bool = False
+    partition: AskedField = LOCAL
 
 
 class MoveWanted(Message, frozen=True, array_like=True, tag="tasks.move"):
@@ -709,6 +749,7 @@ class MoveWanted(Message, frozen=True, array_like=True, tag="tasks.move"):
     version: VersionField
     revision: NameField
     is_dry_run: bool = False
+    partition: AskedField = LOCAL
 
 
 class RunSummary(msgspec.Struct, frozen=True, array_like=True):
@@ -755,6 +796,104 @@ class RunAnswer(Message, frozen=True, array_like=True, tag="tasks.run-answer"):
     page: HistoryPage | None = None
 
 
+# Tasks on their way into a partition: `forwarded.py`, `imports.py`, `key_claims.py`.
+
+
+class SubmitBatch(Message, frozen=True, array_like=True, tag="tasks.submit"):
+    """A client's tasks for one partition; answered by `SubmitAnswer` or `Redirect`."""
+
+    request: CountField
+    partition: AskedField
+    specs: msgspec.Raw
+    """An encoded list of `commands.TaskSpec`."""
+    is_awaited: bool = False
+    """They may stay on the fast path: the sender submits them again if they are lost."""
+    is_dry_run: bool = False
+
+
+class SubmitAnswer(Message, frozen=True, array_like=True, tag="tasks.submitted"):
+    """The tasks are on so many disks, or would be after a dry run. With none, nothing happened.
+
+    Attributes:
+        index: The task that a `refusal` is about, or -1.
+        moved: The indexes of tasks that belong elsewhere, each as `Redirect` would have it.
+    """
+
+    request: CountField
+    copies: CountField = 0
+    refusal: NameField = ""
+    message: TextField = ""
+    retry_ms: Annotated[int, msgspec.Meta(ge=-1, le=2**40)] = -1
+    index: Annotated[int, msgspec.Meta(ge=-1, le=2**40)] = -1
+    moved: Annotated[
+        tuple[tuple[CountField, VerdictField], ...], msgspec.Meta(max_length=BATCH_LIMIT)
+    ] = ()
+
+
+IMPORT_CHUNK_BYTES = 2 * 1024 * 1024
+
+
+class ImportChunk(Message, frozen=True, array_like=True, tag="tasks.import"):
+    """A part of an encoded list of `records.Frozen`, which has `size` bytes in all."""
+
+    number: CountField
+    partition: PartitionField
+    offset: CountField
+    size: CountField
+    data: Annotated[bytes, msgspec.Meta(max_length=IMPORT_CHUNK_BYTES)]
+
+
+class ImportProgress(Message, frozen=True, array_like=True, tag="tasks.imported"):
+    """The leader has so many bytes of an import. If those are all, the import is committed."""
+
+    number: CountField
+    partition: PartitionField
+    offset: CountField
+
+
+class KeyClaim(msgspec.Struct, frozen=True, array_like=True):
+    """The id of a keyed call, what it is called with, and the id that its stand-in would have."""
+
+    task: TaskId
+    fingerprint: FingerprintField
+    stand_in: TaskId
+
+
+class ClaimKeys(Message, frozen=True, array_like=True, tag="tasks.claim-keys"):
+    """The partition `claimant` wants to keep the tasks of these ids, or else to share them."""
+
+    partition: PartitionField
+    claimant: PartitionField
+    claims: Annotated[tuple[KeyClaim, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+
+
+class ClaimsAnswer(Message, frozen=True, array_like=True, tag="tasks.keys-claimed"):
+    """For each claim its id, its stand-in, and `GRANTED`, `SHARED`, `CONFLICT` or a redirect."""
+
+    claimant: PartitionField
+    verdicts: Annotated[
+        tuple[tuple[TaskId, TaskId, VerdictField], ...], msgspec.Meta(max_length=BATCH_LIMIT)
+    ]
+
+
+ClaimsField = Annotated[tuple[tuple[TaskId, CountField], ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+"""Ids, and the nonces of their forwarding rows."""
+
+
+class VerifyClaims(Message, frozen=True, array_like=True, tag="tasks.verify-claims"):
+    """Asks a partition whether it still needs these claims."""
+
+    claimant: PartitionField
+    claims: ClaimsField
+
+
+class ClaimsUnused(Message, frozen=True, array_like=True, tag="tasks.claims-unused"):
+    """The partition has neither these tasks nor claims for them under way."""
+
+    claimant: PartitionField
+    claims: ClaimsField
+
+
 # Between peers, whichever custodians they have: `cache.py`, `streams.py`.
 
 
@@ -798,11 +937,18 @@ class PartsTold(Message, frozen=True, array_like=True, tag="tasks.parts-told"):
     is_replay: bool
 
 
+AboutOne = FindTask | CancelTask | ExportWanted | MoveWanted | MessageGiven | AnswerGiven
+"""Requests about one task, which go to its partition."""
+AboutAll = TasksWanted | RedriveWanted | QuestionsWanted | KeeperWanted
+"""Requests that go to all members."""
+
 KINDS = (
     Assign, Rejected, Results, ResultsAck, Beat, Parked, CancelJobs, Progress,
     DescribeSkill, SkillDescribed, FindTask, TaskFound, CancelTask, Extended, ReclaimJobs,
     StepsWanted, HistoryWanted, StepsTold, FollowTasks, TasksEnded,
     QuestionsWanted, QuestionsFound, KeeperWanted, KeeperFound, AnswerGiven, MessageGiven,
-    GivenTaken, InShard, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
+    GivenTaken, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
+    Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress,
+    ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused,
 )  # fmt: skip

@@ -8,6 +8,7 @@ Invariants:
 """
 
 import heapq
+from collections.abc import Collection
 
 import msgspec
 
@@ -16,15 +17,15 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.attempts import Attempts
 from protocols.tasks.bounds import call_digest
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.events import StepEnded
 from protocols.tasks.messages import ASK, DONE, NIL, OPEN, RECEIVE, SLEEP, Question, Step
 from protocols.tasks.outcomes import Outcomes
 from protocols.tasks.parameters import MAIL_LIMIT, NEVER, TaskParameters
 from protocols.tasks.people import PEOPLE
-from protocols.tasks.promoting import Promotion
 from protocols.tasks.questions import Questions
 from protocols.tasks.records import KeptStep, StepsRecorded
+from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.steps import MAIL, Body, body_of, busy, steps_of
 from protocols.tasks.store import TaskStore
 from protocols.tasks.task import FAILED, UNDECIDED, WAITING, Task
@@ -122,6 +123,7 @@ class OpenSteps:
         assert steps is not None, "one-step-a-place: a task without steps ends one"
         before = steps.size
         steps.put(step)
+        self._outbox.touch(task)
         self._store.steps_bytes += steps.size - before
         if steps.asked is not None and step.place in steps.asked:
             steps.asked.discard(step.place)
@@ -192,7 +194,7 @@ class OpenSteps:
         self.end(task, ended, now)
         task.advance((ended.place,))
         record = StepsRecorded(now.wall_ns, task.id, (ended, *more))
-        self._outbox.persist(record, is_copied=task.is_copied)
+        self._outbox.record(task, record)
         self.close(task, ended, ended.state)
 
     def close(self, task: Task, step: KeptStep, state: str) -> None:
@@ -205,8 +207,6 @@ class OpenSteps:
         task = self._store.tasks.get(task_id)
         if task is None:
             raise Refused("UnknownTask", f"no task {task_id[:64]} is kept here")
-        if task.is_copied:
-            self._outbox.rests_on_copies()
         if task.state not in UNDECIDED:
             raise Refused("Ended", f"the task {task_id} has ended: {task.state}")
         return task
@@ -262,11 +262,9 @@ class OpenSteps:
         task = self._store.tasks.get(task_id)
         if task is None or task.steps is None:
             return False
-        known = task.steps.mail.get(message_id) or task.steps.taken.get(message_id)
+        known = task.steps.letter_by_id(message_id)
         if known is None:
             return False
-        if task.is_copied:
-            self._outbox.rests_on_copies()
         if known.label != name or known.fingerprint not in (b"", digest):
             raise Refused(
                 "KeyConflict",
@@ -286,7 +284,7 @@ class OpenSteps:
         self._store.steps_bytes += steps.size - before
         if receiver is None:
             record = StepsRecorded(now.wall_ns, task.id, (letter,))
-            self._outbox.persist(record, is_copied=task.is_copied)
+            self._outbox.record(task, record)
             return
         ended = msgspec.structs.replace(
             receiver, state=DONE, value=letter.value, ended_wall_ns=now.wall_ns, due_wall_ns=0,
@@ -352,14 +350,14 @@ class OpenSteps:
         """A step of the machine ends: `deadline` counts from here."""
         self._looked = now
 
-    def restored(self, now: Now) -> None:
+    def restored(self, tasks: Collection[Task], now: Now) -> None:
         """All records are read: clocks run, and questions are open."""
         self._looked = now
-        for task in self._store.tasks.values():
+        for task in tasks:
             if task.state in UNDECIDED and task.steps is not None:
                 for place in task.steps.open:
                     self._time(task, task.steps.by_place[place], now)
-        self._questions.restored()
+        self._questions.restored(tasks)
 
     def check(self) -> None:
         """Asserts what is said on top, and what `steps.py` does."""

@@ -14,10 +14,12 @@ class TaskOutbox(outbox.Outbox):
         forsaken: peers that were revoked; bounded, the first makes room.
     """
 
-    __slots__ = ("forsaken",)
+    __slots__ = ("_requests", "forsaken")
 
-    def __init__(self) -> None:
+    def __init__(self, boot: int = 0) -> None:
         super().__init__()
+        # Numbers grow over restarts, so that a late answer is for nobody.
+        self._requests = boot << 32
         self.forsaken: dict[bytes, None] = {}
 
     def send(
@@ -26,6 +28,11 @@ class TaskOutbox(outbox.Outbox):
         """A message to one peer, unless it was revoked."""
         if to not in self.forsaken:
             super().send(to, message, prompt=prompt, ahead=ahead)
+
+    def next_request(self) -> int:
+        """Return a number for a request to another peer."""
+        self._requests += 1
+        return self._requests
 
     def forsake(self, peer: bytes) -> None:
         """From now on nothing is said to a peer."""

@@ -23,7 +23,7 @@ from mesh.limits import DURATION_LIMIT_MS
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.breakers import Breakers
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.events import (
     AttemptsFailed,
     CacheHit,
@@ -34,6 +34,7 @@ from protocols.tasks.events import (
 )
 from protocols.tasks.exclusive import Exclusion
 from protocols.tasks.gate import Gate
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
     ANEW,
     AWAY,
@@ -112,7 +113,7 @@ class Change(NamedTuple):
 
 
 class _Ended:
-    """What ended in this step: of tasks that are kept alone, or of copied ones."""
+    """What ended in this step: of local tasks, or of replicated ones."""
 
     __slots__ = ("ended_wall", "endings", "ends", "failed", "settled", "settled_wall", "timed")
 
@@ -152,8 +153,10 @@ class Outcomes:
         self._rng = rng
         self._suspicions = Suspicions(parameters)
         self._crashed: dict[Task, tuple[str, str]] = {}
-        self._alone = _Ended()
-        self._copied = _Ended()
+        self._local = _Ended()
+        self._replicated = _Ended()
+        self.stand_ins: list[Task] = []
+        """Those that have begun to wait for the tasks that they stand for."""
         self.has_ended = False
         """Whether there is anything to `flush`."""
         self.changed: list[Change] = []
@@ -161,7 +164,10 @@ class Outcomes:
 
     def _ended_as(self, task: Task) -> _Ended:
         self.has_ended = True
-        return self._copied if task.is_copied else self._alone
+        if task.partition == LOCAL:
+            return self._local
+        self._outbox.touch(task)
+        return self._replicated
 
     # The task is over.
 
@@ -251,7 +257,7 @@ class Outcomes:
         if status != steps.status:
             task.steps, steps.status = steps, status
             record = StepsRecorded(now.wall_ns, task.id, (), status=status)
-            self._outbox.persist(record, is_copied=task.is_copied)
+            self._outbox.record(task, record)
 
     def warn(self, task: Task, warnings: Iterable[str], now: Now) -> None:
         """Add to the warnings of a workflow; the newest are kept."""
@@ -282,6 +288,21 @@ class Outcomes:
         task.move(WAITING)
         task.pool.delayed += 1
         self.changed.append(Change(task, PUT, None))
+
+    def wait_for_shared(self, task: Task) -> None:
+        """A stand-in waits for the task that it stands for, and joins no queue."""
+        task.move(WAITING)
+        task.pool.delayed += 1
+        self.stand_ins.append(task)
+
+    def end_like(self, task: Task, end: Settled, now: Now) -> None:
+        """A stand-in ends as the task that it stands for has."""
+        if end.state != DONE:
+            self.end(task, end.state, end.error_kind, end.error_message, now, None)
+            return
+        task.incomplete = end.incomplete
+        task.error_kind, task.error_message = end.error_kind, end.error_message
+        self._done_without_attempt(task, end.value.copy(), end.confidence, now)
 
     def answered(self, task: Task, step: KeptStep, now: Now) -> None:
         """People have answered a task, or did not in time."""
@@ -358,8 +379,6 @@ class Outcomes:
 
     def tell_again(self, task: Task) -> None:
         """Somebody asks how a task ended."""
-        if task.is_copied:
-            self._outbox.rests_on_copies()
         self._ended_as(task).settled.append(told_of(task))
 
     # Only the attempt is.
@@ -501,6 +520,7 @@ class Outcomes:
         """The backoff is over, or a step has ended that it waits for."""
         assert task.state == WAITING, "one-place: only a task that waits is due"
         task.due_wall = 0
+        self._outbox.touch(task)
         task.pool.delayed -= 1
         task.move(ACCEPTED)
         self._gate.enter(task, True)
@@ -605,13 +625,12 @@ class Outcomes:
 
     # Steps, and restarts.
 
-    def flush(self, is_copied: bool = False) -> tuple[Settled, ...]:
+    def flush(self, is_local: bool) -> tuple[Settled, ...]:
         """Records and tells all that ended since the last call, of one kind, and returns it."""
-        ended, outbox = self._copied if is_copied else self._alone, self._outbox
-        if ended.ends:
-            record = EndsRecorded(ended.settled_wall, tuple(ended.ends))
-            outbox.persist(record, is_copied=is_copied)
-            ended.ends.clear()
+        ended, outbox = self._local if is_local else self._replicated, self._outbox
+        if ended.ends and is_local:
+            outbox.persist(EndsRecorded(ended.settled_wall, tuple(ended.ends)))
+        ended.ends.clear()
         if ended.timed:
             outbox.emit(TasksTimed(tuple(ended.timed)))
             ended.timed.clear()
@@ -619,10 +638,9 @@ class Outcomes:
         if settled:
             outbox.emit(TasksSettled(settled))
             ended.settled.clear()
-        if ended.endings:
-            endings = AttemptsEnded(ended.ended_wall, tuple(ended.endings))
-            outbox.persist(endings, is_copied=is_copied)
-            ended.endings.clear()
+        if ended.endings and is_local:
+            outbox.persist(AttemptsEnded(ended.ended_wall, tuple(ended.endings)))
+        ended.endings.clear()
         if ended.failed:
             for peer, told in ended.failed.items():
                 outbox.emit(AttemptsFailed(peer, tuple(told)))
@@ -632,6 +650,9 @@ class Outcomes:
     def wait_on(self, task: Task, now: Now) -> bool:
         """Whether a task that is restored waits: for steps, or for its next attempt to be due."""
         steps = task.steps
+        if task.envelope.stands_for:
+            self.wait_for_shared(task)
+            return True
         if task.envelope.skill == PEOPLE:
             if steps is None:
                 self.put_to_people(task)

@@ -9,7 +9,7 @@ NEVER = 1 << 62
 """A monotonic instant that does not come."""
 
 TERM = 1
-"""The term of tokens of tasks that their custodian keeps alone; those of shards are higher."""
+"""The term of attempts at tasks of a local store; those of partitions are higher."""
 LOOKUPS_LIMIT = 1024
 """Questions to other peers that wait for an answer."""
 PARKED_SUBMISSIONS_LIMIT = 64
@@ -91,6 +91,7 @@ class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):
     results_bytes: int = 256 * 1024 * 1024
     results_age_ns: int = 24 * 3600 * SECOND_NS
     lookup_ns: int = 2 * SECOND_NS
+    unavailable_ns: int = 10 * SECOND_NS
     describe_ns: int = 2 * SECOND_NS
     describe_again_ns: int = 250 * MILLISECOND_NS
     direct_patience_ns: int = 30 * SECOND_NS

@@ -26,7 +26,7 @@ claimed, and all together no more than is offered; a claimed place takes one tas
 
 import hashlib
 import random
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from protocols.signals import SlotsLost, SlotsRecalled, SlotsReturned, SlotsWanted, SlotsWon
@@ -71,15 +71,8 @@ class Pools:
         breakers: Breakers,
         catalogue: Catalogue,
         rng: random.Random,
-        listeners: Mapping[bytes, None] | None = None,
     ) -> None:
-        """Takes what the custodian has.
-
-        `listeners` are the peers that know of one that keeps the shard of another: nothing is
-        placed at others, nor by auction or board, where everybody acts in their own name.
-        """
         self._me = me
-        self._listeners = listeners
         self._parameters = parameters
         self._outbox = outbox
         self._breakers = breakers
@@ -97,8 +90,6 @@ class Pools:
         """The pool for tasks with this envelope."""
         strategy = envelope.strategy
         placing = strategy if strategy in (LEAST_LOADED, BOARD) else ""
-        if self._listeners is not None and not envelope.to:
-            placing = LEAST_LOADED
         return self.get(envelope.skill, envelope.version, envelope.to, envelope.requires, placing)
 
     def get(
@@ -126,9 +117,7 @@ class Pools:
                 key, self._me, parameters, breakers, catalogue, self._rng, self._decided
             )
         if key[4] == LEAST_LOADED:
-            return LeastLoadedPool(
-                key, target_us, breakers, self._catalogue, self._rng, self._listeners
-            )
+            return LeastLoadedPool(key, target_us, breakers, self._catalogue, self._rng)
         return Pool(key, target_us, breakers, self._me)
 
     def spread(self) -> list[Pool]:
@@ -240,7 +229,7 @@ class Pools:
 
     def open_direct(self, pool: Pool) -> None:
         """Gives a direct pool its slots, if it has none."""
-        if pool.to and not pool.slots and (self._listeners is None or pool.to in self._listeners):
+        if pool.to and not pool.slots:
             pool.hold("", pool.to, DIRECT_SLOTS, 0)
 
     # Demand.
@@ -381,12 +370,10 @@ class LeastLoadedPool(Pool):
         breakers: Breakers,
         catalogue: Catalogue,
         rng: random.Random,
-        listeners: Mapping[bytes, None] | None,
     ) -> None:
         super().__init__(key, target_us, breakers)
         self._catalogue = catalogue
         self._rng = rng
-        self._listeners = listeners
 
     def fill(self, now: int) -> Iterator[tuple[Slots, list[Task]]]:
         """Yields tasks for peers, as the load decides; the caller binds them before going on."""
@@ -419,8 +406,6 @@ class LeastLoadedPool(Pool):
         """How many more tasks each host that can work may have."""
         rooms: dict[Slots, int] = {}
         for peer in self._catalogue.able(self.skill, self.version, self.requires):
-            if self._listeners is not None and peer not in self._listeners:
-                continue
             slots = self.slots.get(("", peer)) or self.hold("", peer, DIRECT_SLOTS, 0)
             room = min(self._room(slots, now), BATCH_LIMIT)
             if room > 0:

@@ -1,33 +1,28 @@
 """What is asked of a custodian about its tasks; nothing is changed by it.
 
-What is shown of copied tasks has to count first: see `copying.py`. Tasks of other custodians are
-found by `searching.py`.
+Clients reach the custodian that has a task through `requests/`.
 """
 
 import heapq
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import islice
 from operator import attrgetter
 
 import msgspec
 
 from protocols.machine import Now
-from protocols.tasks import commands
 from protocols.tasks.breakers import CLOSED, FAULTS_LEAST, OPEN, Breakers
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.copying import CustodianOutbox
 from protocols.tasks.events import (
     AttemptView,
     BreakerView,
     ClaimsDecided,
     ScheduleView,
     StepView,
-    TaskLookedUp,
-    TasksAttached,
-    TasksListed,
     TaskView,
 )
 from protocols.tasks.exclusive import waits_for
+from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import (
     ASK,
     BEGIN,
@@ -41,7 +36,6 @@ from protocols.tasks.messages import (
     TasksTold,
     TasksWanted,
 )
-from protocols.tasks.outcomes import Outcomes
 from protocols.tasks.parameters import (
     CHILDREN_LIMIT,
     HISTORY_LIMIT,
@@ -56,7 +50,7 @@ from protocols.tasks.schedule import current_schedule, is_schedule, state_of
 from protocols.tasks.selecting import run_of, selected
 from protocols.tasks.steps import is_undo, size_of
 from protocols.tasks.store import TaskStore
-from protocols.tasks.task import ACCEPTED, DONE, SETTLED, UNDECIDED, Attempt, Task
+from protocols.tasks.task import ACCEPTED, DONE, UNDECIDED, Attempt, Task
 
 AWAITED = {
     CALL: "the call of",
@@ -81,51 +75,21 @@ class Queries:
         self,
         me: bytes,
         store: TaskStore,
-        outcomes: Outcomes,
+        leaders: Leaders,
         breakers: Breakers,
         catalogue: Catalogue,
         decisions: Mapping[str, ClaimsDecided],
-        outbox: CustodianOutbox,
     ) -> None:
         """Takes, beside the usual, what was decided of claims from the blackboard, by lot."""
         self._me = me
         self._store = store
-        self._outcomes = outcomes
+        self._leaders = leaders
         self._breakers = breakers
         self._catalogue = catalogue
         self._decisions = decisions
-        self._outbox = outbox
 
-    def attach(self, command: commands.AttachTasks) -> None:
-        """Tells the ends of tasks again; what is undecided will be told when it ends."""
-        unknown: list[str] = []
-        settled: list[Task] = []
-        for task_id in command.tasks:
-            task = self._store.tasks.get(task_id)
-            if task is None:
-                unknown.append(task_id)
-            elif task.state in SETTLED:
-                settled.append(task)
-        self._outbox.emit(TasksAttached(command.request, tuple(unknown)))
-        for task in settled:
-            self._outcomes.tell_again(task)
-
-    def tell_again(self, tasks: Iterable[str]) -> None:
-        """Tells the ends of those of this custodian's tasks that have ended."""
-        for task_id in tasks:
-            task = self._store.tasks[task_id]
-            if task.state in SETTLED:
-                self._outcomes.tell_again(task)
-
-    def list(self, command: commands.ListTasks) -> None:
-        """Tells this custodian's tasks, newest first."""
-        limit = max(0, min(command.limit, LISTED_LIMIT))
-        first, count = self._first(limit, command)
-        views = tuple([self._listed(task, command.only) for task in first])
-        self._outbox.emit(TasksListed(command.request, views, (), count - len(views)))
-
-    def told(self, link: bytes, message: TasksWanted) -> None:
-        """A peer asks for this custodian's tasks: it is told a page."""
+    def listed(self, message: TasksWanted) -> TasksTold:
+        """A page of this custodian's tasks, newest first."""
         views: list[msgspec.Raw] = []
         size = 0
         skip = min(message.skip, LISTED_EVERYWHERE_LIMIT)
@@ -140,17 +104,17 @@ class Queries:
             if size > TOLD_BYTES:
                 break
         left = count - skip - len(views)
-        self._outbox.send(link, TasksTold(message.request, tuple(views), skip, max(0, left)))
+        return TasksTold(message.request, tuple(views), skip, max(0, left))
 
-    def _first(
-        self, limit: int, wanted: commands.ListTasks | TasksWanted
-    ) -> tuple[Sequence[Task], int]:
+    def _first(self, limit: int, wanted: TasksWanted) -> tuple[Sequence[Task], int]:
         """So many of the tasks that are wanted, and how many those are in all."""
         only, states = wanted.only, wanted.states
         if only is not None and only.run:
             tasks = run_of(self._store, only.run)
             return tasks[:limit], len(tasks)
-        tasks = [*reversed(self._store.tasks.values())]
+        tasks = [
+            task for task in reversed(self._store.tasks.values()) if not task.envelope.stands_for
+        ]
         if "scheduling" in states:
             tasks = [task for task in tasks if is_schedule(task)]
         elif states:
@@ -167,23 +131,16 @@ class Queries:
         has_steps = only is not None and only.run and task.steps is not None
         return msgspec.structs.replace(view, steps=_steps_of(task)) if has_steps else view
 
-    def look_up(self, command: commands.LookUpTask, now: Now) -> None:
-        """Tells all of a task that is here."""
-        view = self._whole(self._store.tasks[command.task], now)
-        self._outbox.emit(TaskLookedUp(command.request, view))
-
-    def shown(self, task: Task | None, now: Now) -> bytes:
-        """A task as another peer is shown it; empty where it is not here."""
-        if task is None:
-            return b""
-        shown = self._whole(task, now)
+    def shown(self, task: Task, now: Now) -> bytes:
+        """A task as another peer is shown it."""
+        shown = self.whole(task, now)
         view = msgspec.msgpack.encode(shown)
         if len(view) > VIEW_LIMIT:
             short = msgspec.structs.replace(shown, history=(), steps=(), input=b"")
             view = msgspec.msgpack.encode(short)
         return view
 
-    def _whole(self, task: Task, now: Now) -> TaskView:
+    def whole(self, task: Task, now: Now) -> TaskView:
         """With what only its custodian can say of how it was placed."""
         view = self._view(task)
         lots = dict.fromkeys(attempt.lot for attempt in view.history)
@@ -197,13 +154,10 @@ class Queries:
         )
 
     def _view(self, task: Task, with_value: bool = True) -> TaskView:
-        if task.is_copied:
-            self._outbox.rests_on_copies()
-        view = view_of(task, self._me, self._store, with_value)
+        view = view_of(task, self._me, self._store, self._leaders, with_value)
         if missing := self._missing_host(task):
             view = msgspec.structs.replace(view, waits_for=missing)
-        shard = self._outbox.shard
-        return view if shard in (b"", self._me) else msgspec.structs.replace(view, shard=shard)
+        return view
 
     def _missing_host(self, task: Task) -> str:
         """That a task, or one of its calls, waits for a skill that nobody hosts; else empty."""
@@ -221,7 +175,9 @@ class Queries:
         return ""
 
 
-def view_of(task: Task, me: bytes, store: TaskStore, with_value: bool = True) -> TaskView:
+def view_of(
+    task: Task, me: bytes, store: TaskStore, leaders: Leaders, with_value: bool = True
+) -> TaskView:
     """All that its custodian knows of a task."""
     envelope = task.envelope
     children = tuple(store.children.get(task.id, ()))[:CHILDREN_LIMIT]
@@ -258,7 +214,8 @@ def view_of(task: Task, me: bytes, store: TaskStore, with_value: bool = True) ->
         step_count=0 if task.steps is None else len(task.steps),
         step_bytes=0 if task.steps is None else task.steps.size,
         steps=_steps_of(task) if with_value else (),
-        copies=store.copies_of(task),
+        copies=leaders.copies(task.partition),
+        partition=task.partition,
         cancelled_by=task.by,
         signature=task.signature,
         result_bytes=len(task.value) if task.state == DONE else 0,
@@ -293,6 +250,8 @@ def _schedule_of(task: Task) -> ScheduleView | None:
 
 def awaits(task: Task) -> str:
     """Which of its steps an undecided task waits for, in words; "" for none."""
+    if task.envelope.stands_for and task.state in UNDECIDED:
+        return f"the task {task.envelope.stands_for}, which has its key"
     awaited = _awaited(task)
     if not awaited:
         return "its undo steps" if task.ending is not None and task.state in UNDECIDED else ""

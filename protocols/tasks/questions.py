@@ -10,12 +10,12 @@ Invariants:
 """
 
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from itertools import islice
 
 import msgspec
 
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.events import QuestionOpened
 from protocols.tasks.messages import (
     ASK,
@@ -76,8 +76,10 @@ class Questions:
         self._closed: dict[str, tuple[str, str]] = {}
         self._untold: dict[str, None] = {}
         """Open ones of which whoever is to be told has not been told."""
-        self._told: dict[str, None] = {}
-        """The other open ones; before `restored`, all that an earlier life told of."""
+        self._told: dict[str, dict[str, None]] = {}
+        """The other open ones, by task."""
+        self._told_before: dict[str, None] = {}
+        """Until `restored`: those that an earlier leader, or an earlier process, told of."""
 
     # From whoever keeps the steps.
 
@@ -99,7 +101,10 @@ class Questions:
         question = question_id(task, step)
         if self._open.pop(question, None) is not None:
             self._untold.pop(question, None)
-            self._told.pop(question, None)
+            told = self._told.get(task.id, {})
+            told.pop(question, None)
+            if not told:
+                self._told.pop(task.id, None)
             self._remember(question, task.id, step.place)
 
     def _remember(self, question: str, task: str, place: str) -> None:
@@ -118,14 +123,14 @@ class Questions:
 
     # Restarts.
 
-    def restore(self, record: QuestionsToldRecorded) -> None:
-        """An earlier life told of these."""
-        self._told.update(dict.fromkeys(record.questions))
+    def restore(self, questions: Iterable[str]) -> None:
+        """An earlier leader, or an earlier process, told of these."""
+        self._told_before.update(dict.fromkeys(questions))
 
-    def restored(self) -> None:
-        """All records are read: the questions are among the steps of all tasks."""
-        told, self._told = self._told, {}
-        for task in self._store.tasks.values():
+    def restored(self, tasks: Iterable[Task]) -> None:
+        """These tasks have been restored: their questions are among their steps."""
+        told, self._told_before = self._told_before, {}
+        for task in tasks:
             for step in () if task.steps is None else task.steps.by_place.values():
                 if step.kind != ASK:
                     continue
@@ -134,16 +139,20 @@ class Questions:
                     self._remember(question, task.id, step.place)
                     continue
                 self._open[question] = (task.id, step.place)
-                (self._told if question in told else self._untold)[question] = None
+                if question in told:
+                    self._told.setdefault(task.id, {})[question] = None
+                else:
+                    self._untold[question] = None
 
-    def told_of(self, tasks: Iterable[Task]) -> Iterator[QuestionsToldRecorded]:
-        """Of which open questions of these tasks somebody was told: what `restore` takes."""
-        if not self._told:
-            return
-        ids = {task.id for task in tasks}
-        told = tuple(question for question in self._told if self._open[question][0] in ids)
-        if told:
-            yield QuestionsToldRecorded(told)
+    def told_at(self, task: Task) -> tuple[str, ...]:
+        """Of which open questions of a task somebody was told: what `restore` takes."""
+        return tuple(self._told.get(task.id, ()))
+
+    def told_before(self, task: Task) -> tuple[str, ...]:
+        """The same of a task that is being restored."""
+        steps = () if task.steps is None else task.steps.by_place.values()
+        asked = [question_id(task, step) for step in steps if step.kind == ASK]
+        return tuple([question for question in asked if question in self._told_before])
 
     # Telling of new ones.
 
@@ -154,56 +163,42 @@ class Questions:
 
     def told(self, questions: tuple[str, ...]) -> None:
         """Somebody was told of these."""
-        new = [each for each in dict.fromkeys(questions) if each in self._untold]
-        for question in new:
+        for question in [each for each in dict.fromkeys(questions) if each in self._untold]:
             del self._untold[question]
-            self._told[question] = None
-        for is_copied in (False, True):
-            tasks = self._store.tasks
-            mine = [each for each in new if tasks[self._open[each][0]].is_copied == is_copied]
-            if mine:
-                self._outbox.persist(QuestionsToldRecorded(tuple(mine)), is_copied=is_copied)
+            task = self._store.tasks[self._open[question][0]]
+            self._told.setdefault(task.id, {})[question] = None
+            self._outbox.record(task, QuestionsToldRecorded((question,)))
 
     # What peers ask, this one included.
 
-    def wanted(self, link: bytes, message: QuestionsWanted) -> None:
-        """A peer asks what is open here, or for one question."""
+    def wanted(self, message: QuestionsWanted) -> QuestionsFound:
+        """What is open here, or one question."""
         if message.question:
             found = self.find(message.question)
-            self._rest(found)
             views = () if found is None else (self._view(*found, is_whole=True),)
-            self._outbox.send(link, QuestionsFound(message.request, views))
-            return
+            return QuestionsFound(message.request, views)
         listed: list[QuestionView] = []
         size = 0
         for question in islice(self._open, min(message.limit, QUESTIONS_LIMIT)):
             found = self.find(question)
             assert found is not None, "open-questions: an open one is not here"
-            self._rest(found)
             view = self._view(*found)
             size += len(encode(view))
             if size > LIST_BYTES:
                 break
             listed.append(view)
         left = len(self._open) - len(listed)
-        self._outbox.send(link, QuestionsFound(message.request, tuple(listed), left))
+        return QuestionsFound(message.request, tuple(listed), left)
 
     def keeper(self, message: KeeperWanted) -> KeeperFound:
-        """Whether a question, or a task, is kept here."""
-        if message.question:
-            found = KeeperFound(message.request, *self._at(message.question))
-        else:
-            is_here = message.task in self._store.tasks
-            found = KeeperFound(message.request, message.task if is_here else "")
-        task = self._store.tasks.get(found.task)
-        if task is not None and task.is_copied:
-            self._outbox.rests_on_copies()
-        return found
-
-    def _rest(self, found: tuple[Task, KeptStep] | None) -> None:
-        """A question is shown as it stands."""
-        if found is not None and found[0].is_copied:
-            self._outbox.rests_on_copies()
+        """Where a question stands, if its task is here."""
+        task, place = self._at(message.question)
+        is_here = task in self._store.tasks
+        return (
+            KeeperFound(message.request, task, place)
+            if is_here
+            else KeeperFound(message.request, "")
+        )
 
     def find(self, question: str) -> tuple[Task, KeptStep] | None:
         """The task and the step behind an id, also of one that has ended; None where not here."""
@@ -251,4 +246,6 @@ class Questions:
             for place in task.steps.open
         )
         assert asked == len(self._open), "open-questions: one has no id"
-        assert len(self._told) + len(self._untold) == asked, "open-questions: told or not"
+        assert sum(map(len, self._told.values())) + len(self._untold) == asked, (
+            "open-questions: told or not"
+        )

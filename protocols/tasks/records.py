@@ -1,4 +1,4 @@
-"""What a custodian writes to its disk. A worker writes nothing.
+"""What a custodian writes to its journal, which is its local store. A worker writes nothing.
 
 Wall-clock nanoseconds throughout; monotonic time means nothing after a restart.
 """
@@ -41,6 +41,8 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     bounds: Bounds | None = None
     is_version_open: bool = False
     """Nobody hosted its skill when it was accepted, and its caller named no version."""
+    stands_for: str = ""
+    """The id of a task in another partition whose end it shares, instead of running."""
 
 
 class Accepted(msgspec.Struct, frozen=True, array_like=True):
@@ -290,10 +292,17 @@ class TasksKept(msgspec.Struct, frozen=True, array_like=True, tag="tasks.kept"):
     tasks: tuple[KeptTask, ...]
 
 
-class TasksCopiedRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.copied"):
-    """These tasks were written for this peer's shard, and are kept as they were, in doubt.
+class Frozen(msgspec.Struct, frozen=True, array_like=True):
+    """A task on its way into its partition, and its questions of which people were notified."""
 
-    `is_certain`: the shard has them, or they are kept alone after all: there is no doubt any more.
+    task: KeptTask
+    told: tuple[str, ...] = ()
+
+
+class TasksCopiedRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.copied"):
+    """These tasks are frozen as they are, to be imported into their partition.
+
+    With `is_certain` the partition has them, and they are deleted from the local store.
     """
 
     tasks: tuple[str, ...]
@@ -305,9 +314,3 @@ RECORDS = (
     TasksRedrivenRecorded, StepsRecorded, QuestionsToldRecorded, TasksCopiedRecorded,
     AccountsRecorded,
 )  # fmt: skip
-
-CopiedRecord = (
-    TasksRecorded | AttemptsRecorded | AttemptsEnded | EndsRecorded | TasksKept
-    | TasksRedrivenRecorded | StepsRecorded | QuestionsToldRecorded | AccountsRecorded
-)  # fmt: skip
-"""What the holders of a shard have of it."""

@@ -1,6 +1,6 @@
-"""A custodian's tasks from its records, and the records of a snapshot."""
+"""A custodian's tasks from its records or rows, and the records of a snapshot."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import chain, repeat
 
 import msgspec
@@ -9,9 +9,9 @@ from protocols.machine import Now
 from protocols.tasks.custodian import Custodian
 from protocols.tasks.exclusive import is_between_steps
 from protocols.tasks.fingerprints import fingerprint
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import DONE, NIL, OPEN
 from protocols.tasks.outcomes import OVER, Change
-from protocols.tasks.promoting import connected, kept_of, records_of_kept
 from protocols.tasks.records import (
     Accepted,
     AccountsRecorded,
@@ -20,6 +20,7 @@ from protocols.tasks.records import (
     Ending,
     EndsRecorded,
     Envelope,
+    Frozen,
     KeptStep,
     KeptTask,
     QuestionsToldRecorded,
@@ -29,12 +30,12 @@ from protocols.tasks.records import (
     TasksRecorded,
     TasksRedrivenRecorded,
 )
+from protocols.tasks.replication.snapshots import kept_of, records_of_kept
 from protocols.tasks.steps import MAIL, Steps, call_of, ended_call, steps_of
 from protocols.tasks.stopping import UNCLAIMED
 from protocols.tasks.submission import replace
 from protocols.tasks.task import (
     ACCEPTED,
-    LOST,
     OWN_STATUSES,
     RUNNING,
     SETTLED,
@@ -42,36 +43,24 @@ from protocols.tasks.task import (
     Task,
 )
 
-KEPT_PER_RECORD = 256
-KEPT_BYTES = 8 * 1024 * 1024
-"""Bytes of steps after which a record of a snapshot ends."""
-
 
 class Recovery:
-    """Applies records to a custodian, in the order in which they were written.
+    """Makes a custodian's tasks from the journal's records, from rows, or from an import.
 
-    Another peer may have written them, and lies perhaps: what makes no sense is left out.
-
-    One that has its shard back may be at work on tasks that it keeps alone. What the shard has of
-    such a task stands, and what was known here is set aside. But what the steps of a task that is
-    kept alone were told stays as it was, though they name another task now.
+    Another peer may have written rows and imports, and lies perhaps: what makes no sense is left
+    out. The custodian may be at work on other tasks meanwhile.
     """
 
     def __init__(self, custodian: Custodian, now: Now) -> None:
         self._custodian = custodian
         self._store = custodian.store
-        self._outbox = custodian.outbox
         self._now = now
-        self._is_copied = False
         self._restored: dict[Task, None] = {}
-        self._above: dict[Task, None] = {}
-        """Tasks at work here whose steps name what was set aside."""
         self._leaseless: list[Task] = []
         """Their attempts were out under a lease that is another task's now."""
 
-    def apply(self, record: msgspec.Struct, is_copied: bool = False) -> None:
-        """One record: of a shard, or of what this peer keeps alone."""
-        self._is_copied = is_copied
+    def apply(self, record: msgspec.Struct) -> None:
+        """One record of the journal, in the order in which they were written."""
         match record:
             case TasksRecorded():
                 for envelope, entries in record.groups:
@@ -100,7 +89,7 @@ class Recovery:
                         self._end_calls(task, record.wall_ns)
             case TasksRedrivenRecorded():
                 for one in record.tasks:
-                    task = self._find(one.task)
+                    task = self._store.tasks.get(one.task)
                     if task is not None and task.state in SETTLED and task.state != DONE:
                         self._store.reopen(task, one, Now(self._now.monotonic_ns, record.wall_ns))
             case StepsRecorded():
@@ -111,33 +100,28 @@ class Recovery:
                     self._put_steps(task, record)
             case AccountsRecorded():
                 for task_id, account in record.accounts:
-                    task = self._find(task_id)
+                    task = self._store.tasks.get(task_id)
                     if task is not None:
                         task.account = account
             case TasksKept():
                 for kept in record.tasks:
-                    self._restore_kept(kept)
+                    self.restore(kept, LOCAL)
             case QuestionsToldRecorded():
-                self._custodian.questions.restore(record)
+                self._custodian.questions.restore(record.questions)
             case TasksCopiedRecorded():
-                self._doubt(record)
-
-    def _find(self, task_id: str) -> Task | None:
-        """A task of the kind whose records these are."""
-        task = self._store.tasks.get(task_id)
-        return task if task is not None and task.is_copied == self._is_copied else None
+                self._freeze(record)
 
     def _undecided(self, task_id: str) -> Task | None:
-        task = self._find(task_id)
+        task = self._store.tasks.get(task_id)
         return task if task is not None and task.state not in SETTLED else None
 
     def _accept(self, envelope: Envelope, entry: Accepted, wall: int) -> None:
         """A task was accepted: for the first time, anew, or once more for somebody else."""
-        there = self._find(entry.task)
+        there = self._store.tasks.get(entry.task)
         asker = (envelope.parent, entry.place)
         if there is None or there.is_unasked:
             print_ = fingerprint(envelope.skill, entry.input) if entry.key else b""
-            self._add(envelope, entry, wall, print_)
+            self._add(envelope, entry, wall, print_, LOCAL)
         elif there.state not in SETTLED:
             self._store.ask(entry.task, asker)
         parent = self._undecided(envelope.parent) if entry.place else None
@@ -149,18 +133,18 @@ class Recovery:
             )
             parent.advance((entry.place,))
 
-    def _add(self, envelope: Envelope, entry: Accepted, wall: int, print_: bytes) -> Task:
+    def _add(
+        self, envelope: Envelope, entry: Accepted, wall: int, print_: bytes, partition: int
+    ) -> Task:
         pool = self._custodian.pools.of(envelope)
         # The input points into the whole record, which must not stay for one task's sake.
         task_input = msgspec.Raw(entry.input).copy()
         task = Task(
             entry.task, envelope, pool, task_input, entry.key, entry.weight_us, print_, wall
         )
-        task.is_copied, task.is_awaited = self._is_copied, entry.is_awaited
+        task.partition, task.is_awaited = partition, entry.is_awaited
         there = self._store.tasks.get(entry.task)
-        if there is not None and there.is_copied != self._is_copied:
-            self._set_aside(there)
-        elif there is not None and not there.is_unasked:
+        if there is not None and not there.is_unasked:
             self._forget(there)
         if entry.task in self._store.tasks:
             replace(self._store, task)
@@ -168,31 +152,6 @@ class Recovery:
             self._store.add(task)
         self._restored[task] = None
         return task
-
-    # Tasks of both kinds.
-
-    def _set_aside(self, task: Task) -> None:
-        """A task that is kept alone here is in the shard, too."""
-        self._custodian.promotion.in_doubt[task.id] = kept_of(task, self._store)
-        self._part(task)
-        for asker, place in self._store.askers.get(task.id, ()):
-            above = self._store.tasks.get(asker) if place else None
-            if above is not None:
-                self._above[above] = None
-        self._custodian.leave((task,))
-
-    def _part(self, task: Task) -> None:
-        """Steps that were told how a task ended keep that themselves: it makes room for another."""
-        for asker, place in self._store.askers.get(task.id, ()):
-            above = self._store.tasks.get(asker) if place else None
-            if above is None or above.steps is None:
-                continue
-            step = above.steps.by_place.get(place)
-            if step is not None and step.state != OPEN and not step.is_own:
-                before = above.steps.size
-                above.steps.change(_parted(step, task.value))
-                if above.state not in SETTLED:
-                    self._store.steps_bytes += above.steps.size - before
 
     def _forget(self, task: Task) -> None:
         """A task that was restored, and is in no queue yet, is not here after all."""
@@ -203,81 +162,22 @@ class Recovery:
         self._store.leave(task)
         self._restored.pop(task, None)
 
-    def _doubt(self, record: TasksCopiedRecorded) -> None:
-        """Tasks that were kept alone were written for the shard."""
-        doubts = self._custodian.promotion.in_doubt
-        known = [task for task in map(self._find, record.tasks) if task is not None]
+    def _freeze(self, record: TasksCopiedRecorded) -> None:
+        """Tasks left the local store for their partition, or have arrived there."""
+        store, questions = self._store, self._custodian.questions
+        known = [task for task in map(store.tasks.get, record.tasks) if task is not None]
         if record.is_certain:
             for task_id in record.tasks:
-                doubts.pop(task_id, None)
+                store.frozen.pop(task_id, None)
         else:
-            doubts |= {task.id: kept_of(task, self._store) for task in known}
+            for task in known:
+                if task.steps is not None:
+                    self._mend(task, task.steps)
+            store.frozen |= {
+                t.id: Frozen(kept_of(t, store), questions.told_before(t)) for t in known
+            }
         for task in known:
-            if record.is_certain:
-                self._part(task)
             self._forget(task)
-
-    def _resolve(self) -> None:
-        """This peer keeps its shard: what was in doubt is in there, or goes on alone."""
-        promotion = self._custodian.promotion
-        if not promotion.in_doubt or not self._outbox.is_open:
-            return
-        doubts, promotion.in_doubt = promotion.in_doubt, {}
-        alone: list[KeptTask] = []
-        over: list[KeptTask] = []
-        for task_id, kept in doubts.items():
-            there = self._store.tasks.get(task_id)
-            if there is None or (there.is_unasked and kept.end is None):
-                alone.append(self._parted(kept, doubts))
-            elif there.state in SETTLED and kept.end is None:
-                # Whoever awaited it here has not heard of its end.
-                self._custodian.outcomes.tell_again(there)
-            elif there.state not in SETTLED and kept.end is not None and not kept.end.is_unasked:
-                over.append(kept)
-            elif there.state not in SETTLED:
-                self._add_attempts(there, kept)
-        self._end_as_alone(over)
-        self._outbox.persist(TasksCopiedRecorded(tuple(doubts), is_certain=True))
-        self._is_copied = False
-        for record in records_of_kept(alone):
-            self._outbox.persist(record)
-            for kept in record.tasks:
-                there = self._store.tasks.get(kept.accepted.task)
-                task = self._restore_kept(kept)
-                if there is not None:
-                    promotion.want(task)
-
-    def _parted(self, kept: KeptTask, doubts: dict[str, KeptTask]) -> KeptTask:
-        """A task that goes on alone, though the shard may have others in the place of children."""
-        steps: list[KeptStep] = []
-        for step in kept.steps:
-            child = doubts.get(step.child) if step.child in self._store.tasks else None
-            is_told = step.state != OPEN and not step.is_own
-            if child is not None and child.end is not None and is_told:
-                step = _parted(step, child.end.value)
-            steps.append(step)
-        return msgspec.structs.replace(kept, steps=tuple(steps))
-
-    def _add_attempts(self, task: Task, kept: KeptTask) -> None:
-        """Attempts were sent while the task was kept alone: their results count, too."""
-        most = max([attempt.number for attempt in kept.history], default=0)
-        task.attempts_before += max(0, most - task.attempts)
-        task.attempts = max(most, task.attempts)
-        for one in kept.history:
-            if task.attempt(one.number, one.peer) is None:
-                attempt = Attempt(one.number, one.lot, one.peer, None, 0, one.started_wall_ns)
-                attempt.status, attempt.message = one.status or LOST, one.message
-                attempt.ended_wall, attempt.token = one.ended_wall_ns, one.token
-                # The newest of the shard stays the last one: it may be out.
-                task.history.insert(max(0, len(task.history) - 1), attempt)
-
-    def _end_as_alone(self, over: Iterable[KeptTask]) -> None:
-        """Tasks of the shard ended here while others might lead it, and that was told."""
-        self._is_copied = True
-        for record in records_of_kept(over):
-            self._outbox.persist(record, is_copied=True)
-            for kept in record.tasks:
-                self._restore_kept(kept)
 
     # Steps.
 
@@ -372,16 +272,19 @@ class Recovery:
             if not self._custodian.exclusion.restored(task, attempt, self._now.monotonic_ns):
                 self._leaseless.append(task)
 
-    def _restore_kept(self, kept: KeptTask) -> Task:
-        task = self._add(kept.envelope, kept.accepted, kept.accepted_wall_ns, kept.fingerprint)
+    def restore(self, kept: KeptTask, partition: int) -> Task:
+        """One task as a snapshot has it."""
+        task = self._add(
+            kept.envelope, kept.accepted, kept.accepted_wall_ns, kept.fingerprint, partition
+        )
+        task.attempts = max(task.attempts, kept.attempts_before)
         for one in kept.history:
             attempt = Attempt(one.number, one.lot, one.peer, None, 0, one.started_wall_ns)
             attempt.ended_wall, attempt.status = one.ended_wall_ns, one.status
             attempt.message, attempt.token = one.message, one.token
             task.history.append(attempt)
             task.attempts = max(task.attempts, one.number)
-        for asker in kept.askers:
-            self._store.ask(task.id, asker)
+        self._store.restore_askers(task.id, kept.askers)
         if kept.steps or kept.state != NIL or kept.status is not None:
             steps = task.steps = Steps()
             steps.clear(msgspec.Raw(kept.state).copy())
@@ -412,14 +315,14 @@ class Recovery:
         return task
 
     def finish(self) -> None:
-        """All records are read: tasks that are not out join their queues, and clocks run."""
+        """All is read: tasks that are not out join their queues, and clocks run."""
         custodian = self._custodian
-        self._resolve()
-        above = [task for task in self._above if self._store.tasks.get(task.id) is task]
-        for task in (*self._restored, *above):
+        # A shelf that was full has forgotten some already.
+        restored = [task for task in self._restored if self._store.tasks.get(task.id) is task]
+        for task in restored:
             if task.steps is not None:
                 self._mend(task, task.steps)
-        for task in self._restored:
+        for task in restored:
             if task.state == ACCEPTED and not custodian.outcomes.wait_on(task, self._now):
                 custodian.gate.enter(task)
             custodian.gate.touch(task)
@@ -428,11 +331,8 @@ class Recovery:
         for task in self._leaseless:
             if task in self._restored and task.current is not None:
                 custodian.outcomes.lost(task, "its lease ended", self._now)
-        for task in (*self._restored, *above):
-            for other in connected(task, self._store):
-                custodian.promotion.tie(task, other)
-        self._store.weigh_again()
-        custodian.restored(self._now)
+        self._store.weigh_again(restored)
+        custodian.restored(restored, self._now)
 
     def _mend(self, task: Task, steps: Steps) -> None:
         """Looks after the steps that name children, now that all are there that will be.
@@ -452,7 +352,7 @@ class Recovery:
                 continue
             self._store.ask(child.id, (task.id, step.place))
             if step.state == DONE and step.value == NIL and not step.is_own:
-                steps.change(msgspec.structs.replace(step, value=child.value))
+                steps.change(msgspec.structs.replace(step, value=child.value), is_stored=True)
             elif step.state == OPEN and child.state in SETTLED:
                 self._custodian.outcomes.changed.append(Change(child, OVER, None))
         steps.drop(gone)
@@ -460,21 +360,18 @@ class Recovery:
             self._store.steps_bytes += steps.size - before
 
 
-def kept_records(custodian: Custodian, is_copied: bool | None = None) -> Iterator[msgspec.Struct]:
-    """The tasks of a custodian, for a snapshot: copied ones, those that are kept alone, or all."""
+def kept_records(custodian: Custodian) -> Iterator[msgspec.Struct]:
+    """The local store of a custodian, for a snapshot of the journal."""
     store = custodian.store
-    if not is_copied:
-        for doubtful in records_of_kept(custodian.promotion.doubtful()):
-            yield doubtful
-            yield TasksCopiedRecorded(tuple(each.accepted.task for each in doubtful.tasks))
-    tasks = [task for task in store.tasks.values() if is_copied in (None, task.is_copied)]
-    yield from records_of_kept(kept_of(task, store) for task in tasks)
-    yield from custodian.questions.told_of(tasks)
-
-
-def _parted(step: KeptStep, value: msgspec.Raw) -> KeptStep:
-    """The step of a call that keeps the value of its child itself."""
-    return msgspec.structs.replace(step, value=value if step.state == DONE else NIL, is_own=True)
+    frozen = list(custodian.promotion.in_journal())
+    local = [task for task in store.tasks.values() if task.partition == LOCAL]
+    told = [each.told for each in frozen] + [custodian.questions.told_at(task) for task in local]
+    if any(told):
+        yield QuestionsToldRecorded(tuple(chain.from_iterable(told)))
+    if frozen:
+        yield from records_of_kept(each.task for each in frozen)
+        yield TasksCopiedRecorded(tuple(each.task.accepted.task for each in frozen))
+    yield from records_of_kept(kept_of(task, store) for task in local)
 
 
 def own(step: KeptStep) -> KeptStep:

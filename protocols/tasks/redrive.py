@@ -10,18 +10,18 @@ from collections.abc import Iterable
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.commands import RedriveTasks
-from protocols.tasks.copying import CustodianOutbox
-from protocols.tasks.events import TasksRedriven, TasksResumed
+from protocols.tasks.commit_outbox import CustodianOutbox
+from protocols.tasks.events import TasksResumed
 from protocols.tasks.exclusive import Exclusion
 from protocols.tasks.gate import Gate
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import REDRIVEN_LIMIT, RedriveTold, RedriveWanted
 from protocols.tasks.outcomes import REDRIVEN, Change, Outcomes
 from protocols.tasks.parameters import LOOKUPS_LIMIT
 from protocols.tasks.placement import Pools
-from protocols.tasks.promoting import Promotion, connected
 from protocols.tasks.records import Redriven, TasksRedrivenRecorded
 from protocols.tasks.redrive_plan import Objection, Plan
+from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.store import TaskStore
 from protocols.tasks.submission import Submissions
 from protocols.tasks.task import Task
@@ -64,25 +64,13 @@ class Redrives:
         self._done: dict[tuple[bytes, int, int], int] = {}
         """Requests that were carried out, by peer, boot and number: until when they may come."""
 
-    def redrive(self, command: RedriveTasks, now: Now) -> None:
-        """Somebody at this peer wants tasks redriven.
-
-        Raises:
-            Refused: too many at once for what may wait here; nothing has changed.
-        """
-        answer = self._redrive(self._wanted(command), command.raise_budget, now)
-        self._outbox.emit(TasksRedriven(command.request, *answer))
-
-    def redrive_for(self, link: bytes, message: RedriveWanted, now: Now) -> None:
-        """Another peer wants tasks redriven; asked twice, it is done once.
-
-        What goes to a shard's new custodian reaches the shard's own peer once more.
-        """
+    def redrive(self, link: bytes, message: RedriveWanted, now: Now) -> RedriveTold | None:
+        """A peer wants tasks redriven. Asked twice, it is done and answered once."""
         member, mono = self._catalogue.members.get(link), now.monotonic_ns
         asked = (link, 0 if member is None else member.boot, message.request)
         if mono < self._done.pop(asked, 0):
             self._done[asked] = mono + REMEMBERED_NS
-            return
+            return None
         wanted = self._wanted(message)[:REDRIVEN_LIMIT]
         try:
             redriven, refused = self._redrive(wanted, message.raise_budget, now)
@@ -92,13 +80,14 @@ class Redrives:
             self._done[asked] = mono + REMEMBERED_NS
             if len(self._done) > LOOKUPS_LIMIT:
                 del self._done[next(iter(self._done))]
-        self._outbox.send(link, RedriveTold(message.request, redriven, refused))
+        return RedriveTold(message.request, redriven, refused)
 
-    def _wanted(self, request: RedriveTasks | RedriveWanted) -> list[str]:
+    def _wanted(self, request: RedriveWanted) -> list[str]:
         if request.tasks:
             return list(request.tasks)
         failed = self._store.failed_workflows(request.skill) if request.with_failed else []
-        return self._store.dead_letters(request.skill) + failed
+        dead = map(self._store.tasks.__getitem__, self._store.dead_letters(request.skill))
+        return [task.id for task in dead if not task.envelope.stands_for] + failed
 
     def _redrive(self, wanted: Iterable[str], raise_budget: bool, now: Now) -> Answer:
         plan = Plan(self._store, self._catalogue, now.wall_ns)
@@ -109,8 +98,6 @@ class Redrives:
             if task is None:
                 refused.append((task_id, UNKNOWN_HERE))
                 continue
-            if task.is_copied:
-                self._outbox.rests_on_copies()
             try:
                 plan.add(task)
             except Objection as objection:
@@ -137,14 +124,13 @@ class Redrives:
             if task.steps is not None:
                 self._outcomes.changed.append(Change(task, REDRIVEN, task.steps))
             task.pool = self._pools.like(task)
-            self._gate.enter(task)
-        for is_copied in (False, True):
-            kind = tuple([entry for task, entry in entries.items() if task.is_copied == is_copied])
-            if kind:
-                self._outbox.persist(TasksRedrivenRecorded(now.wall_ns, kind), is_copied=is_copied)
+            if task.envelope.stands_for:
+                self._outcomes.wait_for_shared(task)
+            else:
+                self._gate.enter(task)
+        local = tuple([entry for task, entry in entries.items() if task.partition == LOCAL])
+        if local:
+            self._outbox.persist(TasksRedrivenRecorded(now.wall_ns, local))
         for task in entries:
-            for other in connected(task, self._store):
-                self._promotion.tie(task, other)
-            if not task.is_copied:
-                self._promotion.want_later(task)
+            self._promotion.want(task)
             self._submissions.resume(task, now)

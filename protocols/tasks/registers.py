@@ -16,8 +16,7 @@ import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import SwapAnswered, SwapAsked
-from protocols.tasks.copying import CustodianOutbox
-from protocols.tasks.exclusive import SERIAL_SHIFT
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.parameters import NEVER
 
 ANSWER_NS = 10 * SECOND_NS
@@ -75,8 +74,8 @@ class Register(ABC):
 class Registers:
     """The shared keys that one custodian uses."""
 
-    def __init__(self, serial: int, rng: random.Random, outbox: CustodianOutbox) -> None:
-        self._counter = serial << SERIAL_SHIFT
+    def __init__(self, rng: random.Random, outbox: CustodianOutbox) -> None:
+        self._counter = 0
         self._rng = rng
         self._outbox = outbox
         self._all: dict[str, Register] = {}
@@ -117,8 +116,6 @@ class Registers:
         self._counter += 1
         register.request, register.asked_at = self._counter, now
         self._asked[self._counter] = register
-        # What is given back must be on record as given, or the next custodian would do it again.
-        self._outbox.rests_on_copies()
         self._outbox.emit(SwapAsked(self._counter, register.key, register.value, wanted))
 
     def told(self, answer: SwapAnswered, now: int) -> None:

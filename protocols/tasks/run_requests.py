@@ -1,8 +1,8 @@
 """Answers requests to export the history of a run, and to move a run to another version.
 
 A move is a compare-and-set. The caller has replayed the history against the new code, and names the
-revision that it replayed. The answer leaves once the new version is on record, on a second disk too
-where the task is replicated. A request that comes twice is harmless.
+revision that it replayed. The answer leaves once the new version is committed. A request that
+comes twice is harmless.
 
 Invariants:
     moved-as-replayed: a run changes its version on request only while no attempt at it is out, and
@@ -12,7 +12,7 @@ Invariants:
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.exports import check_workflow, page_of, revision_of
 from protocols.tasks.messages import ExportWanted, MoveWanted, RunAnswer
 from protocols.tasks.open_steps import OpenSteps
@@ -20,8 +20,6 @@ from protocols.tasks.records import Envelope
 from protocols.tasks.task import ACCEPTED, RUNNING, UNDECIDED, WAITING, Task
 from protocols.tasks.versions import Versions
 
-UNKNOWN_TASK = "UnknownTask"
-"""The refusal of a custodian that does not keep the task."""
 MESSAGE_LIMIT = 4096
 
 
@@ -40,17 +38,11 @@ class RunRequests:
         self._versions = versions
         self._outbox = outbox
 
-    def answer(
-        self, link: bytes, wanted: ExportWanted | MoveWanted, task: Task | None, now: Now
-    ) -> None:
-        """Answer a member's request about a task, which is None if it is not kept here."""
+    def answer(self, link: bytes, wanted: ExportWanted | MoveWanted, task: Task, now: Now) -> None:
+        """Answer a member's request about a task."""
         answer = RunAnswer(wanted.request)
-        if task is not None and task.is_copied:
-            self._outbox.rests_on_copies()
         try:
-            if task is None:
-                answer = RunAnswer(wanted.request, UNKNOWN_TASK)
-            elif isinstance(wanted, ExportWanted):
+            if isinstance(wanted, ExportWanted):
                 answer = RunAnswer(wanted.request, page=page_of(task, wanted, self._catalogue))
             else:
                 self._move(task, wanted, now)

@@ -20,12 +20,11 @@ from protocols.tasks.bounds import (
 )
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.firing import Firing
 from protocols.tasks.gate import Gate
 from protocols.tasks.messages import ANSWER_LIMIT, GivenTaken, MessageGiven
 from protocols.tasks.outcomes import Outcomes
-from protocols.tasks.promoting import Promotion
 from protocols.tasks.schedule import Schedule, current_schedule, edited, schedule_of, state_of
 from protocols.tasks.submission import Checks
 from protocols.tasks.task import WAITING, Task
@@ -46,7 +45,6 @@ class ScheduleControl:
         checks: Checks,
         catalogue: Catalogue,
         outcomes: Outcomes,
-        promotion: Promotion,
         outbox: CustodianOutbox,
     ) -> None:
         self._gate = gate
@@ -54,13 +52,10 @@ class ScheduleControl:
         self._checks = checks
         self._catalogue = catalogue
         self._outcomes = outcomes
-        self._promotion = promotion
         self._outbox = outbox
 
     def message(self, task: Task, link: bytes, message: MessageGiven, now: Now) -> None:
         """Carries out a request for a schedule that has not ended, and answers its sender."""
-        if task.is_copied:
-            self._outbox.rests_on_copies()
         taken = GivenTaken(message.request)
         try:
             self._apply(task, message, now)
@@ -103,7 +98,6 @@ class ScheduleControl:
         if skips_past:
             self._gate.note(task, fired_wall_ns=max(task.account.fired_wall_ns, now.wall_ns))
         self._gate.write()
-        self._promotion.want(task)
         if task.state == WAITING:
             self._outcomes.due(task)
 

@@ -49,7 +49,7 @@ BUSY_NS = 100 * MILLISECOND_NS
 """After which a custodian may have room again for what it is to keep."""
 STEP_BYTES = 64
 """What a step that is told takes beside its texts and value."""
-LOCAL = (BEGIN, NOTE)
+OWN_FUNCTION = (BEGIN, NOTE)
 """Both are a function of the handler's own: begun, and ended."""
 _BODIES: dict[str, msgspec.msgpack.Decoder[Call | Noted | Question | int | None]] = {
     CALL: msgspec.msgpack.Decoder(Call),
@@ -76,11 +76,13 @@ class Steps:
         asked: open places that the current attempt has asked for; None before it asked for any.
         status: what else is known of a workflow.
         parts: what a workflow had yielded when it was last suspended.
+        changed: of a replicated task, the (place, is a message) whose rows are to be written, and
+            whether each has moved to the end of its order; None while no rows are kept.
     """
 
     __slots__ = (
-        "asked", "awaited", "by_place", "ended", "mail", "open", "parts", "size", "state", "status",
-        "taken",
+        "asked", "awaited", "by_place", "changed", "ended", "mail", "open", "parts", "size",
+        "state", "status", "taken",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -95,6 +97,14 @@ class Steps:
         self.asked: set[str] | None = None
         self.status = NO_STATUS
         self.parts: tuple[msgspec.Raw, ...] = ()
+        self.changed: dict[tuple[str, bool], bool] | None = None
+
+    def _moved(self, places: Iterable[str], is_letter: bool = False) -> None:
+        """Note that steps or messages are new, gone, or last in their order now."""
+        if self.changed is not None:
+            for place in places:
+                self.changed.pop((place, is_letter), None)
+                self.changed[place, is_letter] = True
 
     def __len__(self) -> int:
         return len(self.by_place)
@@ -108,20 +118,24 @@ class Steps:
             self.size -= size_of(before)
         self.by_place[place] = step
         self.size += size_of(step)
+        self._moved((place,))
         if step.state == OPEN:
             self.open[place] = None
         else:
             self.open.pop(place, None)
             self.ended.append(place)
 
-    def change(self, step: KeptStep) -> None:
+    def change(self, step: KeptStep, is_stored: bool = False) -> None:
         """Replace a step that has ended, leaving it where it is in the order of the history."""
+        if self.changed is not None and not is_stored:
+            self.changed.setdefault((step.place, False), False)
         self.size += size_of(step) - size_of(self.by_place[step.place])
         self.by_place[step.place] = step
 
     def drop(self, places: Iterable[str]) -> list[KeptStep]:
         """These steps are to be made anew, where they are asked for again."""
         dropped = [self.by_place.pop(place) for place in places]
+        self._moved([step.place for step in dropped])
         for step in dropped:
             self.size -= size_of(step)
             self.open.pop(step.place, None)
@@ -135,6 +149,7 @@ class Steps:
             self.mail, self.taken = {}, {}
         before = self.mail.pop(message.place, None) or self.taken.pop(message.place, None)
         self.size += size_of(message) - (size_of(before) if before is not None else 0)
+        self._moved((message.place,), is_letter=True)
         if message.state == OPEN:
             self.mail[message.place] = message
             if before is not None:
@@ -142,10 +157,13 @@ class Steps:
                 others = [each for each in self.mail.values() if each is not message]
                 letters = sorted((message, *others), key=lambda each: each.begun_wall_ns)
                 self.mail = {each.place: each for each in letters}
+                self._moved(self.mail, is_letter=True)
             return
         self.taken[message.place] = message
         if len(self.taken) > MAIL_LIMIT:
-            self.size -= size_of(self.taken.pop(next(iter(self.taken))))
+            oldest = self.taken.pop(next(iter(self.taken)))
+            self.size -= size_of(oldest)
+            self._moved((oldest.place,), is_letter=True)
 
     def put_parts(self, first: int, parts: Iterable[msgspec.Raw]) -> None:
         """Replace the parts of the stream from the number `first` on."""
@@ -156,6 +174,10 @@ class Steps:
     def letter(self, name: str) -> KeptStep | None:
         """The oldest message of a name that no step took."""
         return next((each for each in self.mail.values() if each.label == name), None)
+
+    def letter_by_id(self, message_id: str) -> KeptStep | None:
+        """The message of an id, whether or not a step took it."""
+        return self.mail.get(message_id) or self.taken.get(message_id)
 
     def receiver(self, name: str) -> KeptStep | None:
         """The oldest step that waits for a message of a name."""
@@ -177,6 +199,8 @@ class Steps:
             back = [msgspec.structs.replace(each, state=OPEN) for each in self.taken.values()]
             letters = sorted((*back, *self.mail.values()), key=lambda each: each.begun_wall_ns)
             self.mail, self.taken = {each.place: each for each in letters}, {}
+            self._moved(self.mail, is_letter=True)
+        self._moved(self.by_place)
         self.by_place, self.ended, self.open = {}, [], {}
         self.awaited, self.asked, self.parts = (), None, ()
         self.status = msgspec.structs.replace(NO_STATUS, warnings=self.status.warnings)

@@ -8,10 +8,11 @@ Invariants:
 """
 
 from collections import deque
+from collections.abc import Iterable
 
 from protocols.machine import Now
 from protocols.tasks.attempts import Attempts
-from protocols.tasks.following import Followers
+from protocols.tasks.followers import Followers
 from protocols.tasks.messages import DONE
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.steps import is_fresh
@@ -128,6 +129,7 @@ class Stopping:
             if not is_claimed:
                 before = steps.size
                 steps.drop(places)
+                self._store.touch(task)
                 self._store.steps_bytes += steps.size - before
                 self.leave(task.id, child, UNCLAIMED)
 
@@ -135,10 +137,10 @@ class Stopping:
         """When more are to be stopped: at once, where one step of the machine was not enough."""
         return self._looked_at if self.queue else NEVER
 
-    def restored(self, now: Now) -> None:
+    def restored(self, tasks: Iterable[Task], now: Now) -> None:
         """All records are read: what nobody asks for stops."""
         self._looked_at = now.monotonic_ns
-        for task in self._store.tasks.values():
+        for task in tasks:
             if task.current is not None and task.current.number > 1:
                 self._attempts.await_claims(task, now)
             if task.state not in (*UNDECIDED, DONE) and task.id in self._store.children:

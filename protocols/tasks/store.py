@@ -18,10 +18,11 @@ from itertools import chain
 
 import msgspec
 
-from protocols.machine import Now
+from protocols.machine import SECOND_NS, Now
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import CALL, DONE, OPEN
-from protocols.tasks.parameters import TERM, TaskParameters
-from protocols.tasks.records import KeptStep, Redriven, WorkflowStatus
+from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
 from protocols.tasks.scheduler import Pool
 from protocols.tasks.steps import Steps, ended_call
 from protocols.tasks.task import ACCEPTED, DEAD, FAILED, LEFT, RUNNING, SETTLED, UNDECIDED, Task
@@ -30,6 +31,8 @@ CLIENT = ("", "")
 """Asks for a task, and goes on asking."""
 Asker = tuple[str, str]
 """(task, place): of a step that names a child; the place is "" where no step does any more."""
+ADOPTION_NS = 5 * SECOND_NS
+"""How long a new leader may take to adopt the attempts that are out."""
 NOT_UNDONE = ("the undo step ", "its undo steps ")
 """How the warnings begin which say that work was not undone."""
 
@@ -99,21 +102,21 @@ class TaskStore:
     """Tasks by id, attempts out by peer, children by parent.
 
     Attributes:
-        term: of the shard, as long as its tasks are copied.
-        copies: on how many disks these are.
-        is_partial: tasks of the same shard may be elsewhere, so what is not here is not unknown:
-            copied ones while another peer leads the shard, or those that its own peer keeps alone.
-        partial_since: since when another peer may lead it, by the monotonic clock.
-        blank_until: until then this peer, whose disk may be empty or an older copy, may not
-            have heard yet that others hold its shard.
+        frozen: tasks that have left the local store, and are not known to be imported yet.
+        importing: the partitions to which such tasks are being sent.
+        reserved: the ids of stand-ins that may be made in a moment.
+        unsure_until: until then a worker may not have heard yet that another peer has adopted an
+            attempt, so a task that is not here may go on elsewhere.
     """
 
-    def __init__(self, parameters: TaskParameters) -> None:
+    def __init__(self, parameters: TaskParameters, changed: dict[str, int]) -> None:
+        """`changed` collects the replicated tasks whose rows are to be written."""
         self._parameters = parameters
-        self.term = TERM
-        self.copies = 1
-        self.is_partial = False
-        self.partial_since = self.blank_until = 0
+        self._changed = changed
+        self.frozen: dict[str, Frozen] = {}
+        self.importing: dict[int, None] = {}
+        self.reserved: dict[str, None] = {}
+        self.unsure_until = 0
         self.tasks: dict[str, Task] = {}
         self.open_tasks = 0
         self.open_bytes = 0
@@ -134,13 +137,22 @@ class TaskStore:
         self._dead_below: dict[Task, None] = {}
         """Dead letters that a step names."""
 
-    def may_lack(self, now: int) -> bool:
-        """Whether another custodian may have tasks of this one's that are not here."""
-        return self.is_partial or now < self.blank_until
+    def may_lack(self, task: str, now: int) -> bool:
+        """Whether another peer may be about to adopt the attempts at a task that is not here."""
+        return now < self.unsure_until or task in self.frozen
 
-    def copies_of(self, task: Task) -> int:
-        """On how many disks a task is."""
-        return self.copies if task.is_copied else 1
+    def may_have_moved(self, now: int) -> None:
+        """Tasks may have gone to another leader just now."""
+        self.unsure_until = max(self.unsure_until, now + ADOPTION_NS)
+
+    def touch(self, task: Task | None) -> None:
+        """A task has changed: if it is replicated, its rows are written with this step."""
+        if task is not None and task.partition != LOCAL:
+            self._changed[task.id] = task.partition
+
+    def replicate(self, task: Task, partition: int) -> None:
+        """A task of the local store belongs to a partition from now on."""
+        task.partition = self._changed[task.id] = partition
 
     def lineage(self, task: Task) -> dict[Task, None]:
         """A task and those above it, as far as they are here."""
@@ -154,6 +166,7 @@ class TaskStore:
     def add(self, task: Task) -> None:
         """A task was accepted."""
         self.tasks[task.id] = task
+        self.touch(task)
         self.open_tasks += 1
         self.open_bytes += task.size
         parent = task.envelope.parent
@@ -177,9 +190,17 @@ class TaskStore:
             if there is not None and there.state in SETTLED:
                 self._hold(there)
         askers[asker] = None
+        self.touch(self.tasks.get(task))
         if asker[0]:
             self.children.setdefault(asker[0], {})[task] = None
         return True
+
+    def restore_askers(self, task: str, askers: Iterable[Asker]) -> None:
+        """These ask for an undecided task that has just been restored."""
+        for asker in askers:
+            self.askers.setdefault(task, {})[asker] = None
+            if asker[0]:
+                self.children.setdefault(asker[0], {})[task] = None
 
     def unask(self, task: str, asker: Asker, goes_on: bool = False) -> bool:
         """A step names a task no more; answers whether it did, and was the last.
@@ -190,6 +211,7 @@ class TaskStore:
         if askers is None or asker not in askers:
             return False
         del askers[asker]
+        self.touch(self.tasks.get(task))
         if goes_on:
             askers[asker[0], ""] = None
         elif all(other != asker[0] for other, _ in askers):
@@ -251,6 +273,7 @@ class TaskStore:
         tasks = [ended]
         while tasks:
             task = tasks.pop()
+            self.touch(task)
             if self.is_named(task.id):
                 task.size = size_of(task)
                 if task.state == DEAD:
@@ -321,13 +344,14 @@ class TaskStore:
                     tasks.append(child)
         return len(seen) - 1, size
 
-    def weigh_again(self) -> None:
-        """After a restart all that is below a task is there at last."""
-        for shelf in (self._dead, self._runs):
-            for task, since in tuple(shelf.since.items()):
-                if task.steps is not None:
-                    shelf.take(task)
-                    shelf.put(task, since, self._below(task))
+    def weigh_again(self, restored: Iterable[Task]) -> None:
+        """All that is below these tasks is there at last."""
+        for task in restored:
+            shelf = self._shelf_of(task)
+            if task.steps is not None and task in shelf.since:
+                since = shelf.since[task]
+                shelf.take(task)
+                shelf.put(task, since, self._below(task))
 
     def forget_old(self, monotonic_ns: int) -> None:
         """Settled tasks beyond their age vanish."""
@@ -353,6 +377,7 @@ class TaskStore:
         self._dead_below.pop(task, None)
         if task in self._shelf_of(task).since:
             self._shelf_of(task).take(task)
+        self.touch(task)
         task.reopen(redriven.deadline_wall_ns, now.wall_ns)
         task.size = len(task.input)
         self.open_tasks += 1
@@ -425,6 +450,7 @@ class TaskStore:
                 unasked.append(child.id)
         self.steps_bytes -= steps.size
         steps.clear(state)
+        self.touch(task)
         self.steps_bytes += steps.size
         self.reshelve(ended, now)
         return unasked
@@ -435,7 +461,7 @@ class TaskStore:
         self._drop(task)
 
     def leave(self, task: Task) -> None:
-        """Another peer keeps a task from now on; one that is undecided has left its pool."""
+        """Another peer has a task from now on; one that is undecided has left its pool."""
         if task.state in UNDECIDED:
             self.open_tasks -= 1
             self.open_bytes -= task.size
@@ -462,6 +488,7 @@ class TaskStore:
 
     def _drop(self, task: Task) -> None:
         del self.tasks[task.id]
+        self.touch(task)
         if task.id in self.askers:
             for asker, _ in self.askers.pop(task.id):
                 self._disown(asker, task.id)

@@ -17,9 +17,9 @@ from protocols.tasks.events import PartsRead
 from protocols.tasks.messages import BATCH_LIMIT, INPUT_LIMIT, PartsTold, PartsWanted
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, PAGE_BYTES
-from protocols.tasks.shards import Shards
 from protocols.tasks.skills import fault_of
 from protocols.tasks.steps import busy
+from protocols.tasks.store import TaskStore
 from protocols.tasks.worker import Worker
 
 WAIT_NS = SECOND_NS
@@ -47,12 +47,12 @@ class Streams:
     """What handlers at one peer have yielded, and what readers there wait for."""
 
     def __init__(
-        self, me: bytes, catalogue: Catalogue, worker: Worker, shards: Shards, outbox: TaskOutbox
+        self, me: bytes, catalogue: Catalogue, worker: Worker, store: TaskStore, outbox: TaskOutbox
     ) -> None:
         self._me = me
         self._catalogue = catalogue
         self._worker = worker
-        self._shards = shards
+        self._store = store
         self._outbox = outbox
         self._sources: dict[str, _Source] = {}
         self._bytes = 0
@@ -131,8 +131,7 @@ class Streams:
 
     def _stored(self, task_id: str) -> _Source | None:
         """The parts of a workflow that is kept here and has no attempt out."""
-        custodian = self._shards.keeping(task_id)
-        task = None if custodian is None else custodian.store.tasks[task_id]
+        task = self._store.tasks.get(task_id)
         if task is None or task.current is not None or task.steps is None or not task.steps.parts:
             return None
         return _Source(task.attempts, STORED_TAKE, True, list(task.steps.parts))

@@ -1,8 +1,7 @@
 """From what a client submits to tasks in their queues: checked, written down, told.
 
-A submission is accepted whole or refused whole: `Checks` change nothing. One that names a
-skill whose spec is not here yet waits for it. A workflow's call of a skill that the mesh has
-known is accepted although nobody hosts it just now, and waits in its queue.
+A submission is accepted whole or refused whole: `Checks` change nothing. A workflow's call of a
+skill that the mesh has known is accepted although nobody hosts it just now, and waits in its queue.
 """
 
 from collections.abc import Callable
@@ -15,10 +14,12 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import NO_SKILL_TERMS, NO_TERMS, UNBOUND, Bounds, Budget
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks, TaskSpec
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.events import SubmissionRefused, TasksAccepted
 from protocols.tasks.fingerprints import fingerprint, matches_unsorted
 from protocols.tasks.gate import Gate
+from protocols.tasks.ids import LOCAL, Ids, hint_for, hint_of, keyed_id, with_hint
+from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import (
     INPUT_LIMIT,
     Question,
@@ -26,18 +27,16 @@ from protocols.tasks.messages import (
 from protocols.tasks.outcomes import Outcomes
 from protocols.tasks.parameters import (
     EXCLUSIVE_LIMIT,
-    NEVER,
-    PARKED_SUBMISSIONS_LIMIT,
     TaskParameters,
 )
 from protocols.tasks.people import KNOWN, PEOPLE, VERSION, question_of
 from protocols.tasks.placement import Pools
-from protocols.tasks.promoting import Promotion
 from protocols.tasks.records import (
     Accepted,
     Envelope,
     TasksRecorded,
 )
+from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.schedule import SCHEDULE, SCHEDULING, schedule_of
 from protocols.tasks.skills import (
     LABEL_LIMIT,
@@ -47,7 +46,7 @@ from protocols.tasks.skills import (
     fault_of_backoff,
 )
 from protocols.tasks.store import TaskStore
-from protocols.tasks.task import SETTLED, UNDECIDED, Ids, Task, keyed_id
+from protocols.tasks.task import SETTLED, Task
 from protocols.tasks.timers import Timers
 from protocols.trace_context import TRACESTATE_LIMIT, is_sampled
 
@@ -78,7 +77,7 @@ def refusal_of(request: int, refused: Refused) -> SubmissionRefused:
 
 
 class Planned(msgspec.Struct):
-    """One task to be: an id of its own where it has a key, else "" until it is accepted."""
+    """One task to be: its id, or "" where that is drawn when it is accepted."""
 
     task: str
     spec: TaskSpec
@@ -89,7 +88,8 @@ class Group(msgspec.Struct):
     """Tasks in a row that were submitted alike."""
 
     envelope: Envelope
-    known: KnownSkill
+    known: KnownSkill | None
+    """None for tasks that exist, and were not checked again."""
     tasks: list[Planned]
 
 
@@ -98,7 +98,7 @@ def _likeness(spec: TaskSpec) -> tuple[object, ...]:
         spec.skill, spec.version, spec.strategy, spec.to, spec.timeout_ms, spec.deadline_ms,
         spec.retries, spec.priority, spec.budget, spec.traceparent, spec.parent, spec.depth,
         spec.space, spec.principal, spec.requires, spec.submitter, spec.exclusive, spec.tracestate,
-        spec.backoff, spec.terms,
+        spec.backoff, spec.terms, spec.stands_for,
     )  # fmt: skip
 
 
@@ -109,6 +109,7 @@ class Submissions:
         self,
         parameters: TaskParameters,
         ids: Ids,
+        leaders: Leaders,
         store: TaskStore,
         pools: Pools,
         gate: Gate,
@@ -119,8 +120,8 @@ class Submissions:
         outbox: CustodianOutbox,
         may_submit: Callable[[str], bool],
     ) -> None:
-        self._parameters = parameters
-        self._ids = ids
+        self.ids = ids
+        self._leaders = leaders
         self._store = store
         self._pools = pools
         self._gate = gate
@@ -130,170 +131,131 @@ class Submissions:
         self._catalogue = catalogue
         self._outbox = outbox
         self.checks = Checks(parameters, store, catalogue, may_submit)
-        self._parked: dict[int, tuple[SubmitTasks, int]] = {}
-        """Submissions that wait for a skill's spec, and until when."""
-        self._parked_counter = 0
 
-    def submit(self, command: SubmitTasks, now: Now) -> None:
-        """Accepts a submission, or parks it until its skill's spec is here.
+    def accept_locally(
+        self, command: SubmitTasks, groups: list[Group], hint: str, now: Now
+    ) -> None:
+        """Accepts a client's submission in the local store, with ids that end with the hint."""
+        for task in map(self._store.tasks.get, self.accept(command, groups, LOCAL, now, hint)):
+            if task is not None:
+                task.is_watched = True
 
-        Raises:
-            Refused: nothing has changed.
-        """
-        planned = self.checks.plan(command, now)
-        if isinstance(planned, bytes):
-            if len(self._parked) >= PARKED_SUBMISSIONS_LIMIT:
-                raise Refused("Busy", "too many submissions wait for a skill", 100 * MILLISECOND_NS)
-            self._catalogue.want(planned, now.monotonic_ns)
-            self._parked_counter += 1
-            due = now.monotonic_ns + self._parameters.describe_ns
-            self._parked[self._parked_counter] = (command, due)
-            return
-        self._accept(command, planned, now)
-
-    def call(self, specs: tuple[TaskSpec, ...], now: Now) -> list[str] | None:
-        """Accepts what a handler calls, under the places that `specs` name.
+    def call(self, parent: Task, specs: tuple[TaskSpec, ...], now: Now) -> list[str] | None:
+        """Accepts, in a task's own partition, what its handler calls or what a schedule fires.
 
         Returns:
-            The children: new ones are asked for by these places, others are not yet. None where
-            a skill's spec is not here: it has been asked for.
+            The children: new ones are asked for by the places that `specs` name, others are not
+            yet. None where a skill's spec is not here: it has been asked for.
 
         Raises:
             Refused: nothing has changed.
         """
-        command = SubmitTasks(0, specs)
+        placed = [
+            msgspec.structs.replace(spec, id=self.id_below(parent, spec.space, spec.key))
+            if spec.key and not spec.place
+            else spec
+            for spec in specs
+        ]
+        command = SubmitTasks(0, tuple(placed))
         planned = self.checks.plan(command, now)
         if isinstance(planned, bytes):
             self._catalogue.want(planned, now.monotonic_ns)
             return None
-        return self._accept(command, planned, now)
+        return self.accept(command, planned, parent.partition, now, self.hint_below(parent))
 
-    def _is_copied(self, envelope: Envelope, is_awaited: bool) -> bool:
-        """Whether new tasks are copied at once, or kept alone at first."""
-        if not self._outbox.is_open or envelope.is_workflow:
-            return self._outbox.is_open
-        parent = self._store.tasks.get(envelope.parent)
-        if parent is not None and parent.state in UNDECIDED:
-            return parent.is_copied
-        return not is_awaited
+    def id_below(self, parent: Task, space: str, key: str) -> str:
+        """The id of a key that counts in one partition only, such as that of a schedule's run."""
+        return with_hint(keyed_id(space, key), self.hint_below(parent))
 
-    def _accept(self, command: SubmitTasks, groups: list[Group], now: Now) -> list[str]:
-        """Accepts what is checked, and returns the ids.
+    def hint_below(self, parent: Task) -> str:
+        """The hint that puts new ids where a task is, or where it will be once it is imported."""
+        if parent.partition != LOCAL:
+            return hint_for(parent.partition)
+        return "" if self._leaders.is_standalone else hint_of(parent.id)
+
+    def accept(
+        self, command: SubmitTasks, groups: list[Group], partition: int, now: Now, hint: str = ""
+    ) -> list[str]:
+        """Accepts what is checked in a partition that is led here, or locally; returns the ids.
 
         Raises:
-            Refused: the second disk is slow, and nothing has changed.
+            Refused: the replicas are slow, and nothing has changed.
         """
         ids: list[str] = []
         recorded: list[tuple[Envelope, tuple[Accepted, ...]]] = []
-        copied: list[tuple[Envelope, tuple[Accepted, ...]]] = []
-        wall = now.wall_ns
-        store, gate, outbox = self._store, self._gate, self._outbox
-        kinds = [self._is_copied(group.envelope, command.is_awaited) for group in groups]
-        is_alone = True not in kinds
-        if not is_alone and outbox.is_full:
-            raise Refused("Busy", "the disks that hold copies of tasks are slow", BUSY_RETRY_NS)
-        mark = outbox.mark()
-        for group, is_copied in zip(groups, kinds, strict=True):
+        store, outbox = self._store, self._outbox
+        if partition != LOCAL and outbox.is_full:
+            raise Refused("Busy", "the disks of the replicas are slow", BUSY_RETRY_NS)
+        mark, is_local = outbox.mark(), partition == LOCAL
+        for group in groups:
             envelope = group.envelope
             parent = store.tasks.get(envelope.parent) if envelope.parent else None
             is_awaited = command.is_awaited or (parent is not None and parent.is_awaited)
+            is_awaited = is_awaited and partition == LOCAL
             pool = self._pools.of(envelope)
-            pool.known = group.known
+            pool.known = group.known or pool.known
             entries: list[Accepted] = []
             for planned in group.tasks:
-                task_id, spec, is_fresh = planned.task, planned.spec, False
-                there: Task | None = None
-                if task_id:
-                    there = store.tasks.get(task_id)
-                    if there is not None and there.is_copied:
-                        is_alone = False
-                        outbox.rests_on_copies()
-                    if there is not None and not there.is_unasked:
-                        ids.append(task_id)
-                        if there.state in SETTLED:
-                            self._outcomes.tell_again(there)
-                            continue
-                        if self._join(there, spec):
-                            entry = Accepted(task_id, spec.input, spec.key, 0)
-                            (copied if there.is_copied else recorded).append((envelope, (entry,)))
-                            self._promotion.tie(there, parent)
-                        if is_copied:
-                            self._promotion.want(there)
-                        continue
-                else:
-                    task_id, is_fresh = self._ids.next(), True
-                task = Task(
-                    task_id, envelope, pool, spec.input, spec.key, spec.weight_us,
-                    planned.fingerprint, wall,
-                )  # fmt: skip
-                task.is_fresh, task.is_copied, task.is_awaited = is_fresh, is_copied, is_awaited
-                ids.append(task_id)
-                entries.append(
-                    Accepted(
-                        task_id, spec.input, spec.key, spec.weight_us, spec.place, is_awaited,
+                spec = planned.spec
+                entry: Accepted | None
+                there = store.tasks.get(planned.task) if planned.task else None
+                if there is None or there.is_unasked:
+                    task = Task(
+                        planned.task or self.ids.next(hint), envelope, pool, spec.input, spec.key,
+                        spec.weight_us, planned.fingerprint, now.wall_ns,
+                    )  # fmt: skip
+                    task.is_fresh, task.is_awaited = not planned.task, is_awaited
+                    task.partition = partition if there is None else there.partition
+                    self._add(task, spec, there is not None, now)
+                    entry = Accepted(
+                        task.id, spec.input, spec.key, spec.weight_us, spec.place, is_awaited,
                         spec.fingerprint,
-                    )
-                )  # fmt: skip
-                if there is None:
-                    store.add(task)
+                    )  # fmt: skip
                 else:
-                    if there.is_copied:
-                        self._promotion.want(task)
-                    replace(store, task)
-                if spec.place:
-                    store.ask(task_id, (spec.parent, spec.place))
-                if envelope.skill == PEOPLE:
-                    self._outcomes.put_to_people(task)
-                else:
-                    gate.enter(task)
-                if envelope.deadline_wall_ns:
-                    self._set_deadline(task, now)
+                    task, entry = there, self._joined(there, spec)
+                ids.append(task.id)
+                if task.partition != LOCAL:
+                    is_local = False
+                    continue
+                if entry is not None:
+                    entries.append(entry)
+                if not is_awaited or envelope.is_workflow:
+                    self._promotion.want(task)
             if entries:
-                (copied if is_copied else recorded).append((envelope, tuple(entries)))
-                self._pools.touch(pool)
-                if is_copied and parent is not None and parent.state in UNDECIDED:
-                    self._promotion.want(parent)
+                recorded.append((envelope, tuple(entries)))
+            self._pools.touch(pool)
         if recorded:
-            outbox.persist(TasksRecorded(wall, tuple(recorded)))
-        if copied:
-            outbox.persist(TasksRecorded(wall, tuple(copied)), is_copied=True)
-        skill = groups[0].envelope.skill if groups else ""
-        trace = groups[0].envelope.traceparent if groups else ""
-        parent_id = groups[0].envelope.parent if groups else ""
-        state = groups[0].envelope.tracestate if groups else ""
-        outbox.emit(
-            TasksAccepted(
-                command.request, tuple(ids), skill, trace[3:35], parent_id, trace[36:52],
-                is_sampled(trace), state, store.copies if all(kinds) and not is_alone else 1,
-            )
-        )  # fmt: skip
-        if is_alone:
-            outbox.alone_since(mark)
+            outbox.persist(TasksRecorded(now.wall_ns, tuple(recorded)))
+        outbox.emit(_accepted(command.request, ids, groups, self._leaders.copies(partition)))
+        if is_local:
+            outbox.local_since(mark)
         return ids
 
-    def _join(self, task: Task, spec: TaskSpec) -> bool:
-        """Somebody names a task that is there; answers whether that is to be remembered."""
-        if spec.place or (task.id not in self._store.askers and not task.envelope.parent):
-            return False
-        return self._store.ask(task.id, (spec.parent, ""))
+    def _add(self, task: Task, spec: TaskSpec, is_anew: bool, now: Now) -> None:
+        if is_anew:
+            replace(self._store, task)
+        else:
+            self._store.add(task)
+        if spec.place:
+            self._store.ask(task.id, (spec.parent, spec.place))
+        if task.envelope.stands_for:
+            self._outcomes.wait_for_shared(task)
+        elif task.envelope.skill == PEOPLE:
+            self._outcomes.put_to_people(task)
+        else:
+            self._gate.enter(task)
+        if task.envelope.deadline_wall_ns:
+            self._set_deadline(task, now)
 
-    def specs_changed(self, now: Now) -> None:
-        """A spec came, or time passed: submissions that wait are looked at again."""
-        for number, (command, due) in tuple(self._parked.items()):
-            try:
-                planned = self.checks.plan(command, now)
-                if isinstance(planned, bytes):
-                    if due > now.monotonic_ns:
-                        continue
-                    raise Refused(
-                        "UnknownSkill",
-                        "the peers that host it did not say what it takes; try again",
-                        self._parameters.describe_ns,
-                    )
-                self._accept(command, planned, now)
-            except Refused as refused:
-                self._outbox.emit(refusal_of(command.request, refused))
-            del self._parked[number]
+    def _joined(self, task: Task, spec: TaskSpec) -> Accepted | None:
+        """Somebody names a task that is there; returns what is to be recorded of that."""
+        if task.state in SETTLED:
+            self._outcomes.tell_again(task)
+            return None
+        if spec.place or (task.id not in self._store.askers and not task.envelope.parent):
+            return None
+        is_new = self._store.ask(task.id, (spec.parent, ""))
+        return Accepted(task.id, spec.input, spec.key, 0) if is_new else None
 
     def _set_deadline(self, task: Task, now: Now) -> None:
         remaining = task.envelope.deadline_wall_ns - now.wall_ns
@@ -305,10 +267,16 @@ class Submissions:
             self._set_deadline(task, now)
         self._pools.touch(task.pool)
 
-    @property
-    def due(self) -> int:
-        """When those that wait for a spec are to be looked at."""
-        return min(due for _, due in self._parked.values()) if self._parked else NEVER
+
+def _accepted(request: int, ids: list[str], groups: list[Group], copies: int) -> TasksAccepted:
+    if not groups:
+        return TasksAccepted(request, (), "", "", sampled=is_sampled(""))
+    first = groups[0].envelope
+    trace = first.traceparent
+    return TasksAccepted(
+        request, tuple(ids), first.skill, trace[3:35], first.parent, trace[36:52],
+        is_sampled(trace), first.tracestate, copies,
+    )  # fmt: skip
 
 
 class Checks:
@@ -337,11 +305,24 @@ class Checks:
         if len(specs) > self._parameters.batch_tasks:
             most = self._parameters.batch_tasks
             raise Refused("TooLarge", f"{len(specs)} tasks at once; submit at most {most}")
-        self._check_room(specs)
+        known = [self._existing(spec) for spec in specs] if command.again else [None] * len(specs)
+        self._check_room([spec for spec, there in zip(specs, known, strict=True) if there is None])
         groups: list[Group] = []
         batch: dict[str, bytes] = {}
         likeness: tuple[object, ...] = ()
         for index, spec in enumerate(specs):
+            there = known[index]
+            if there is not None:
+                # It needs no check, and its skill may just not be up again.
+                planned = (
+                    self._keyed(index, spec, batch) if spec.key else Planned(spec.id, spec, b"")
+                )
+                envelope = msgspec.structs.replace(there.envelope, parent=spec.parent)
+                if not groups or groups[-1].known is not None or groups[-1].envelope != envelope:
+                    groups.append(Group(envelope, None, []))
+                groups[-1].tasks.append(planned)
+                likeness = ()
+                continue
             like = _likeness(spec)
             if like != likeness:
                 likeness = like
@@ -350,6 +331,7 @@ class Checks:
                     return made
                 groups.append(made)
             group = groups[-1]
+            assert group.known is not None, "a task that is checked follows one that is not"
             if not 0 <= spec.weight_us <= NUMBER_LIMIT:
                 raise _refused(index, "InvalidInput", "its weight is out of range")
             if len(spec.input) > INPUT_LIMIT:
@@ -370,8 +352,12 @@ class Checks:
             if spec.key:
                 group.tasks.append(self._keyed(index, spec, batch))
             else:
-                group.tasks.append(Planned("", spec, b""))
+                group.tasks.append(Planned(spec.id, spec, b""))
         return groups
+
+    def _existing(self, spec: TaskSpec) -> Task | None:
+        there = self._store.tasks.get(spec.id or (spec.key and keyed_id(spec.space, spec.key)))
+        return None if there is None or there.is_unasked else there
 
     def question(self, index: int, question: Question) -> None:
         """Refuses what nobody could answer."""
@@ -379,9 +365,9 @@ class Checks:
         if fault:
             raise _refused(index, "InvalidInput", f"the schema of the answer: {fault}")
 
-    def _check_room(self, specs: tuple[TaskSpec, ...]) -> None:
+    def _check_room(self, specs: list[TaskSpec]) -> None:
         size = sum([len(spec.input) for spec in specs])
-        if self._store.has_room(len(specs), size):
+        if not specs or self._store.has_room(len(specs), size):
             return
         if size > self._parameters.pending_bytes:
             raise Refused("TooLarge", f"inputs of {size} bytes at once; submit fewer together")
@@ -392,7 +378,7 @@ class Checks:
         )
 
     def _keyed(self, index: int, spec: TaskSpec, batch: dict[str, bytes]) -> Planned:
-        task_id = keyed_id(spec.space, spec.key)
+        task_id = spec.id or keyed_id(spec.space, spec.key)
         print_ = fingerprint(spec.skill, spec.input)
         there = self._store.tasks.get(task_id)
         if there is None:
@@ -402,20 +388,16 @@ class Checks:
                 there.fingerprint, there.input, spec.skill, spec.input
             )
         if not is_same or len(spec.key) > KEY_LIMIT:
-            what = "is too long" if len(spec.key) > KEY_LIMIT else "belongs to another task"
-            raise _refused(
-                index, "KeyConflict",
-                f"the key {spec.key[:64]!r} {what}; use one key for one skill and input",
-            )  # fmt: skip
+            raise key_conflict(index, spec.key)
         return Planned(task_id, spec, print_)
 
     def _group(self, index: int, spec: TaskSpec, now: Now) -> Group | bytes:
-        if not self._may_submit(spec.parent):
+        parent = self._store.tasks.get(spec.parent)
+        if parent is not None and parent.partition == LOCAL and not self._may_submit(parent.id):
             raise Refused("Draining", "this peer is being stopped; submit to another one")
         if spec.strategy not in STRATEGIES:
             choice = ", ".join(STRATEGIES)
             raise _refused(index, "UnknownStrategy", f"{spec.strategy[:64]!r} is none of {choice}")
-        parent = self._store.tasks.get(spec.parent)
         most = _least(self._parameters.depth, 0 if parent is None else parent.bounds.deepest)
         if spec.depth > most:
             raise _refused(
@@ -541,6 +523,11 @@ class Checks:
         requires: tuple[str, ...],
         now: Now,
     ) -> Envelope:
+        if spec.stands_for:
+            return Envelope(
+                spec.skill, version, STRATEGIES[0], b"", 0, 0, 0, 0, 0, spec.traceparent,
+                spec.parent, spec.depth, spec.space, spec.principal, stands_for=spec.stands_for,
+            )  # fmt: skip
         deadline = now.wall_ns + spec.deadline_ms * MILLISECOND_NS if spec.deadline_ms else 0
         return Envelope(
             spec.skill,
@@ -607,6 +594,13 @@ def replace(store: TaskStore, task: Task) -> None:
     task.attempts = task.attempts_before = before.attempts
     store.replace(before)
     store.add(task)
+
+
+def key_conflict(index: int, key: str) -> InputRefused:
+    """The refusal of a key that is too long, or belongs to a task with another skill or input."""
+    what = "is too long" if len(key) > KEY_LIMIT else "belongs to another task"
+    text = f"the key {key[:64]!r} {what}; use one key for one skill and input"
+    return _refused(index, "KeyConflict", text)
 
 
 def _refused(index: int, kind: str, message: str) -> InputRefused:

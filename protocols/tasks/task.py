@@ -10,7 +10,6 @@ Invariants:
         its state changes only along the table of transitions.
 """
 
-import hashlib
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -18,6 +17,7 @@ import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import UNBOUND, UNUSED, Amounts, Bounds
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import NIL, SPENT, Outcome
 from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
 from protocols.tasks.records import End, Envelope
@@ -36,7 +36,7 @@ DEAD = "dead"
 CANCELLED = "cancelled"
 EXPIRED = "expired"
 LEFT = "left"
-"""Of a task that another peer keeps now: nothing that is still due here concerns it."""
+"""Of a task that another peer leads now: nothing that is still due here concerns it."""
 UNDECIDED = (ACCEPTED, RUNNING, WAITING)
 SETTLED = (DONE, FAILED, DEAD, CANCELLED, EXPIRED)
 WHY = {
@@ -44,7 +44,10 @@ WHY = {
     (ACCEPTED, DONE): "the result of an attempt given up before came after all; or the cache's",
     (ACCEPTED, FAILED): "its budget is at its end, or it is part of a loop",
     (ACCEPTED, DEAD): "its peer is gone for good",
-    (ACCEPTED, WAITING): "it is put to people, and no handler's; or its time has not come",
+    (
+        ACCEPTED,
+        WAITING,
+    ): "it is put to people, or stands for a shared task; or its time has not come",
     (DEAD, ACCEPTED): "somebody had the dead letter redriven",
     **{
         (state, ACCEPTED): "it was redriven, or the workflow that called it was"
@@ -72,8 +75,6 @@ RETRIED_STATUSES = ("failed", "timeout", CRASHED)
 OWN_STATUSES = ("failed", "timeout")
 """Ends that are an attempt's own: a plain handler's next one makes all its steps anew."""
 OUTCOME_STATUSES = (OK, *RETRIED_STATUSES, "rejected", "cancelled", SPENT)
-_BASE32 = bytes(b"abcdefghijklmnopqrstuvwxyz234567"[index & 31] for index in range(256))
-UNKEYED_ID_LENGTH, KEYED_ID_LENGTH = 16, 20
 LEASE_RENEW_NS = 3 * SECOND_NS
 SUSPENDED_RENEW_NS = 20 * SECOND_NS
 HELD_FIRST_NS, HELD_MOST_NS = 100 * MILLISECOND_NS, 2 * SECOND_NS
@@ -140,7 +141,8 @@ class Task:
 
     `current` is the attempt that is out, `history` all attempts, `current` included;
     `suspicions` are the peers at which an attempt may have ended its host.
-    `is_copied`: its records are those of a shard (`copying.py`); else it is kept alone.
+    `partition` is the one whose rows hold it, or `LOCAL` while it is in the local store.
+    `is_watched`: a client of this peer hears of its end from this custodian, and follows nobody.
     `is_awaited`: whoever submitted it has its input, and awaits its end.
     `is_fresh`: this very process made up the id, so it knows every attempt there ever was.
     Of any other task an earlier process may have given attempts that its disk forgot.
@@ -170,12 +172,13 @@ class Task:
         "input",
         "is_aside",
         "is_awaited",
-        "is_copied",
         "is_fresh",
         "is_unasked",
+        "is_watched",
         "key",
         "lease",
         "losses",
+        "partition",
         "pool",
         "producer",
         "progress",
@@ -215,7 +218,8 @@ class Task:
         self.state = ACCEPTED
         self.current: Attempt | None = None
         self.history: list[Attempt] = []
-        self.is_copied = False
+        self.partition = LOCAL
+        self.is_watched = False
         self.is_awaited = False
         self.is_fresh = False
         self.is_aside = False
@@ -305,40 +309,6 @@ class Task:
             if attempt.number == number and peer in (b"", attempt.peer):
                 return attempt
         return None
-
-
-class Ids:
-    """Makes the ids of tasks without key: a hash of peer, boot, a number drawn, and a counter.
-
-    The boot counter alone repeats where a disk is replaced by an older copy.
-    """
-
-    def __init__(self, me: bytes, boot: int, drawn: int) -> None:
-        self.__setstate__((me + boot.to_bytes(8, "big") + drawn.to_bytes(8, "big"), 0))
-
-    def __getstate__(self) -> tuple[bytes, int]:
-        return self._whose, self._counter
-
-    def __setstate__(self, state: tuple[bytes, int]) -> None:
-        self._whose, self._counter = state
-        self._prefix = hashlib.blake2b(
-            self._whose, digest_size=UNKEYED_ID_LENGTH, person=b"mesh task"
-        )
-
-    def next(self) -> str:
-        """An id that no task of any peer or boot has had."""
-        self._counter += 1
-        state = self._prefix.copy()
-        state.update(self._counter.to_bytes(8, "big"))
-        return state.digest().translate(_BASE32).decode()
-
-
-def keyed_id(space: str, key: str) -> str:
-    """The id of a task with an idempotency key, the same at every peer."""
-    name = space.encode()
-    body = len(name).to_bytes(4, "big") + name + key.encode()
-    digest = hashlib.blake2b(body, digest_size=KEYED_ID_LENGTH, person=b"mesh keyed task").digest()
-    return digest.translate(_BASE32).decode()
 
 
 class Lease:

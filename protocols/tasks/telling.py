@@ -7,8 +7,8 @@ Invariants:
 
 from collections.abc import Iterable
 
-from protocols.tasks.copying import CustodianOutbox
-from protocols.tasks.following import Followers
+from protocols.tasks.commit_outbox import CustodianOutbox
+from protocols.tasks.followers import Followers
 from protocols.tasks.messages import BATCH_LIMIT, OPEN, FollowTasks, StepsTold, StepTold
 from protocols.tasks.parameters import PAGE_BYTES
 from protocols.tasks.steps import told_bytes, told_of

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.placement import Pools
 from protocols.tasks.records import Envelope, StepsRecorded
 from protocols.tasks.skills import fault_of
@@ -69,7 +69,7 @@ class Versions:
         if envelope != task.envelope:
             self.assign(task, envelope)
             record = StepsRecorded(now.wall_ns, task.id, (), envelope=envelope)
-            self._outbox.persist(record, is_copied=task.is_copied)
+            self._outbox.record(task, record)
 
     def assign(self, task: Task, envelope: Envelope) -> None:
         """Give a task that is in no queue another envelope, and count it in that one's pool."""

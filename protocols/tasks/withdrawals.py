@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from protocols.machine import Now
 from protocols.tasks.attempts import Attempts
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.messages import ASK, BEGIN, DONE, NIL, OPEN, RECEIVE, SLEEP, UNDO
 from protocols.tasks.open_steps import OpenSteps
 from protocols.tasks.records import KeptStep, StepsRecorded
@@ -53,7 +53,7 @@ class Withdrawals:
                 letters += self._letter_of(task, step)
         if recorded:
             record = StepsRecorded(now.wall_ns, task.id, tuple(recorded))
-            self._outbox.persist(record, is_copied=task.is_copied)
+            self._outbox.record(task, record)
         for letter in letters:
             self._open_steps.deliver(task, letter, now)
 

@@ -8,6 +8,7 @@ Invariants:
         result is acknowledged or dropped for a named limit.
 """
 
+from collections import OrderedDict
 from collections.abc import Container, Iterable, Sized
 
 import msgspec
@@ -32,6 +33,7 @@ from protocols.tasks.jobs import (
     HANDED,
     PARKED,
     QUEUED,
+    RETURNING,
     HeldJob,
     Hosted,
     Occupancy,
@@ -39,14 +41,15 @@ from protocols.tasks.jobs import (
     lease_left_ns,
     lease_until,
 )
-from protocols.tasks.keepers import NamingOutbox
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     INPUT_LIMIT,
     LEASE_OVER,
     NIL,
+    NOT_HELD,
     RETURNED,
     SUSPECT,
+    Adopt,
     Assign,
     Beat,
     CancelJobs,
@@ -59,9 +62,8 @@ from protocols.tasks.messages import (
     ReclaimJobs,
     Rejected,
     ResultsAck,
-    StepsTold,
-    TaskEnd,
 )
+from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import (
     GRANTS_LIMIT,
     JOBS_BYTES_LIMIT,
@@ -76,14 +78,8 @@ from protocols.trace_context import is_sampled
 TRACE_AT = slice(3, 35)
 """The trace id in a W3C traceparent."""
 TEXT_LIMIT = 4096
-GREETINGS = 3
-"""How often a new keeper of a shard hears from here, in case a message is lost."""
-SHORT_NS = 50 * MILLISECOND_NS
-"""Attempts that were here for no longer were kept alone to their end."""
-HEIRS_NS = 10 * SECOND_NS
-"""Nobody will keep a shard any more that nobody has kept for so long."""
-STOPPED = ("cancelled", "timeout")
-"""How attempts end that were told to stop."""
+UNHEEDED_NS = 5 * SECOND_NS
+"""A draining peer waits this long for a leader to take the result of a replicated task."""
 Jobs = dict[tuple[str, int], HeldJob]
 
 
@@ -95,7 +91,7 @@ class Worker:
         me: bytes,
         boot: int,
         parameters: TaskParameters,
-        outbox: NamingOutbox,
+        outbox: TaskOutbox,
         errands: Errands,
     ) -> None:
         self._me = me
@@ -115,36 +111,27 @@ class Worker:
         self._spending = Spending(outbox)
         self._answers: dict[bytes, list[Outcome]] = {}
         self._parkings: dict[tuple[bytes, bool], list[JobKey]] = {}
-        self._greeted: dict[bytes, int] = {}
-        """Shards whose new keepers have yet to hear so many times from here."""
+        self._adopted: dict[tuple[bytes, str, int], HeldJob] = {}
+        """Jobs that report to another peer than sent them, by the name that the agents know."""
+        self._fences: OrderedDict[tuple[str, int], int] = OrderedDict()
+        """The terms in which attempts were adopted lately: no earlier leader may begin them."""
         self.is_draining = False
 
     def owes_nothing(self, members: Container[bytes]) -> bool:
         """Nothing runs here, and nobody who is there has a result to come.
 
-        Others are gone. What ended here for them they run again, should they come back.
+        Others are gone. What ended here for them they run again, should they come back. The result
+        of a replicated task is kept for a while in any case, because a new leader may adopt it.
         """
-        return all(
-            (custodian not in members or self._is_unkept(custodian))
-            and all(job.state == ENDED for job in jobs.values())
-            and not self._is_awaited(custodian, jobs)
-            for custodian, jobs in self._jobs.items()
-        )
-
-    def _is_unkept(self, member: bytes) -> bool:
-        """Whether nobody takes results for a member's shard: two of its disks may be lost."""
-        return self._outbox.is_held(member) and self._delivery.is_unheeded(member, HEIRS_NS)
-
-    def _is_awaited(self, custodian: bytes, jobs: Jobs) -> bool:
-        """Whether results for a peer that is gone are for whoever keeps its shard.
-
-        That one does not know what the peer kept alone, and never says that it has it. And where
-        most of the disks with a shard are lost, nobody keeps it.
-        """
-        if not self._outbox.is_away(custodian):
-            return False
-        is_copied = any(not job.is_alone for job in jobs.values())
-        return not self._delivery.is_unheeded(custodian, HEIRS_NS if is_copied else 0)
+        for custodian, jobs in self._jobs.items():
+            if any(job.state != ENDED for job in jobs.values()):
+                return False
+            if any(job.term > TERM for job in jobs.values()):
+                if not self._delivery.is_unheeded(custodian, UNHEEDED_NS):
+                    return False
+            elif custodian in members:
+                return False
+        return True
 
     @property
     def occupancy(self) -> tuple[Occupancy, ...]:
@@ -159,29 +146,12 @@ class Worker:
             for key, job in jobs.items()
         )
 
-    def holds(self, custodian: bytes, task: str, attempt: int) -> bool:
-        """Whether an attempt is here for a custodian: to be run, or with a result to deliver."""
-        return (task, attempt) in self._jobs.get(custodian, {})
-
-    def about_alone(self, custodian: bytes, message: msgspec.Struct) -> msgspec.Struct | None:
-        """What a peer may say whose shard another one keeps: of tasks that it keeps alone.
-
-        It may not know yet that it has lost the others, and what became of them since.
-        """
-        held = self._jobs.get(custodian, {})
-        alone = {key for key, job in held.items() if job.is_alone}
-        match message:
-            case Assign():
-                jobs = tuple([job for job in message.jobs if job.term <= TERM])
-                return msgspec.structs.replace(message, jobs=jobs) if jobs else None
-            case Extended() | CancelJobs() | ReclaimJobs():
-                keys = tuple([key for key in message.jobs if (key.task, key.attempt) in alone])
-                return msgspec.structs.replace(message, jobs=keys) if keys else None
-            case ResultsAck(batches):
-                return ResultsAck(self._delivery.about(batches, alone))
-            case StepsTold():
-                return message if (message.task, message.attempt) in alone else None
-        return message
+    def _named(self, origin: bytes, task: str, attempt: int) -> HeldJob | None:
+        """The job that the agents know under this name."""
+        job = self._jobs.get(origin, {}).get((task, attempt))
+        if job is not None and job.origin == origin:
+            return job
+        return self._adopted.get((origin, task, attempt))
 
     def running(self, task: str, attempt: int) -> HeldJob | None:
         """The attempt of that number at a task that runs here; of number 0, the newest."""
@@ -193,45 +163,6 @@ class Worker:
             ]
         alive = [job for job in found if job is not None and job.state != ENDED]
         return max(alive, key=lambda job: job.key[1], default=None)
-
-    def standing(self, tasks: frozenset[str], now: int) -> dict[str, TaskEnd]:
-        """What can be said here of tasks that others keep: that they run, or their results.
-
-        A result that another custodian is about to have is that one's to tell: it may be lost
-        with this peer, and then the task gives another.
-        """
-        found: dict[str, TaskEnd] = {}
-        for jobs in self._jobs.values():
-            for (task, _), job in jobs.items():
-                if task in tasks and job.state != ENDED and not job.is_stopped:
-                    found[task] = TaskEnd(task, PARKED if job.state == PARKED else HANDED)
-        for custodian, end, ended_at in self._delivery.kept(tasks):
-            job = self._jobs[custodian][(end.task, end.attempt)]
-            # Whether the result of an exclusive attempt counts, its custodian alone can say.
-            if end.status != "ok" or job.lease_until < NEVER:
-                continue
-            if self._has_heirs(job, ended_at, now):
-                found[end.task] = TaskEnd(end.task, HANDED)
-            else:
-                found[end.task] = TaskEnd(
-                    end.task, "done", end.value, end.error_kind, end.error_message, end.attempt,
-                    end.incomplete, self._me, end.confidence, end.elapsed_us,
-                )  # fmt: skip
-        return found
-
-    def _has_heirs(self, job: HeldJob, ended_at: int, now: int) -> bool:
-        """Whether the result must be left to a leader, which may end the task in another way."""
-        if not self._outbox.is_held(job.custodian):
-            return False
-        # Only a call that its client would submit again may end without a leader. And if this
-        # peer sent the attempt itself and no longer has the task, then it has replicated it.
-        if not job.is_alone or not job.is_resubmittable or job.custodian == self._me:
-            return True
-        # What lasts longer is copied while it runs. Whoever keeps the shard now may know better.
-        if ended_at - job.taken_at < SHORT_NS or now - ended_at >= HEIRS_NS:
-            return False
-        is_away = self._outbox.is_away(job.custodian)
-        return not (is_away and self._delivery.is_unheeded(job.custodian))
 
     # What is hosted and granted.
 
@@ -279,6 +210,7 @@ class Worker:
             self._bytes -= job.size
             jobs = self._jobs[job.custodian]
             del jobs[job.key]
+            self._adopted.pop((job.origin, *job.key), None)
             if not jobs:
                 del self._jobs[job.custodian]
             keys.setdefault(job.custodian, []).append(key_of(job))
@@ -325,6 +257,8 @@ class Worker:
                 if held.state == ENDED:
                     self._delivery.hurry(link, now.monotonic_ns)
                 continue
+            if self._fences and job.term < self._fences.get(key, 0):
+                continue
             recent = self._delivery.recent(link, job.task, job.attempt)
             if recent is not None:
                 self._answers.setdefault(link, []).append(recent)
@@ -337,8 +271,8 @@ class Worker:
             elif job.is_suspect and holds_suspect((*self._jobs.values(), jobs)):
                 refused.setdefault(SUSPECT, []).append(JobKey(job.task, job.attempt))
             elif serves_others and job.attempt and self.running(*key):
-                # Of one key two custodians may keep a task. Handlers name their attempt by task
-                # and number alone, so this one is to come again under the next number.
+                # Two peers may have the same call on their fast paths. Handlers name their attempt
+                # by task and number alone, so this one is to come again under the next number.
                 refused.setdefault(RETURNED, []).append(JobKey(job.task, job.attempt))
             else:
                 held = HeldJob(link, key, job, hosted, message.lot, now)
@@ -354,6 +288,52 @@ class Worker:
         for why, keys in refused.items():
             self._outbox.send(link, Rejected(message.lot, tuple(keys), why))
 
+    def adopt(self, link: bytes, message: Adopt, now: Now) -> None:
+        """A new leader has taken over attempts that another one may have sent here."""
+        moved: dict[bytes, dict[tuple[str, int], HeldJob]] = {}
+        missing: list[JobKey] = []
+        for one in message.jobs:
+            key = (one.task, one.attempt)
+            self._fences[key] = max(message.term, self._fences.pop(key, 0))
+            holders = (self._jobs.get(link, {}), *self._jobs.values())
+            job = next((jobs[key] for jobs in holders if key in jobs), None)
+            if job is None:
+                recent = self._delivery.recent(link, *key)
+                if recent is None:
+                    missing.append(one)
+                else:
+                    self._answers.setdefault(link, []).append(recent)
+            elif job.term <= message.term:
+                job.term = message.term
+                moved.setdefault(job.custodian, {})[key] = job
+        while len(self._fences) > JOBS_PER_CUSTODIAN_LIMIT:
+            self._fences.popitem(last=False)
+        for before, jobs in moved.items():
+            if results := self._delivery.take_back(before, jobs):
+                self._answers.setdefault(link, []).extend(results)
+            for job in jobs.values():
+                self._move(job, link, now.monotonic_ns)
+        if missing:
+            self._outbox.send(link, Rejected("", tuple(missing), NOT_HELD), prompt=True)
+        if moved:
+            self._beat_at = now.monotonic_ns
+
+    def _move(self, job: HeldJob, custodian: bytes, now: int) -> None:
+        before, job.custodian = job.custodian, custodian
+        del self._jobs[before][job.key]
+        if not self._jobs[before]:
+            del self._jobs[before]
+        self._jobs.setdefault(custodian, {})[job.key] = job
+        if job.state == ENDED:
+            return
+        self._adopted[job.origin, *job.key] = job
+        if job.lot:  # Whoever had won its slot counts it as free.
+            job.hosted.orphan(job)
+            self._touched[job.hosted] = None
+        if job.state in (PARKED, RETURNING):
+            self._parkings.setdefault((custodian, True), []).append(key_of(job))
+        self._errands.adopted(job, before, now)
+
     def extended(self, link: bytes, message: Extended, now: Now) -> None:
         """A custodian renewed leases."""
         jobs = self._jobs.get(link, {})
@@ -363,8 +343,8 @@ class Worker:
                 job.lease_until = lease_until(end.ends_ms, now)
                 job.hosted.time(job)
 
-    def cancel(self, link: bytes, message: CancelJobs) -> list[str]:
-        """The custodian wants these stopped; returns the tasks whose children are kept here."""
+    def cancel(self, link: bytes, message: CancelJobs) -> None:
+        """The custodian wants these stopped."""
         jobs = self._jobs.get(link, {})
         stopped: list[HeldJob] = []
         for key in message.jobs:
@@ -379,7 +359,6 @@ class Worker:
                 job.is_stopped = True
                 stopped.append(job)
         self._stop(stopped, "cancelled")
-        return [job.key[0] for job in stopped if not job.keeps_steps]
 
     def reclaimed(self, link: bytes, message: ReclaimJobs) -> None:
         """Another slot is free for these: what has not begun goes back."""
@@ -393,7 +372,7 @@ class Worker:
             if job.state == QUEUED:
                 queued.append(job)
             elif job.state == HANDED and not job.is_begun:
-                handed.append((link, *job.key))
+                handed.append((job.origin, *job.key))
         self._give_back(queued, RETURNED)
         self._touched.update((job.hosted, None) for job in queued)
         if handed:
@@ -401,7 +380,7 @@ class Worker:
 
     def _stop(self, jobs: list[HeldJob], reason: str) -> None:
         if jobs:
-            stopped = tuple((job.custodian, *job.key) for job in jobs)
+            stopped = tuple((job.origin, *job.key) for job in jobs)
             self._outbox.perform(StopJobs(stopped, reason))
         # After the word to stop: no handler shall take it for an answer, and go on.
         for job in jobs:
@@ -411,11 +390,11 @@ class Worker:
         """The custodian has these results."""
         self._let_go(link, self._delivery.acknowledged(link, message.batches))
 
-    def forsake(self, custodian: bytes) -> list[str]:
-        """A custodian was revoked: its work stops; returns the tasks whose children are here."""
+    def forsake(self, custodian: bytes) -> None:
+        """A custodian was revoked: its work stops."""
         self._let_go(custodian, self._delivery.forsake(custodian))
         held = self._jobs.get(custodian, {}).values()
-        return self.cancel(custodian, CancelJobs(tuple(map(key_of, held))))
+        self.cancel(custodian, CancelJobs(tuple(map(key_of, held))))
 
     def _let_go(self, custodian: bytes, outcomes: list[Outcome]) -> None:
         jobs = self._jobs.get(custodian, {})
@@ -423,38 +402,21 @@ class Worker:
             jobs.pop((outcome.task, outcome.attempt), None)
         if not jobs:
             self._jobs.pop(custodian, None)
-            if not self._jobs and not self._greeted:
+            if not self._jobs:
                 self._beat_at = NEVER
 
     def custodian_up(self, peer: bytes, now: Now) -> None:
         """A custodian is back: it gets at once what it has not acknowledged."""
         self._delivery.hurry(peer, now.monotonic_ns)
 
-    def greet(self, shard: bytes, now: Now) -> None:
-        """Another peer leads a shard now: it is told at once what is held for it here.
-
-        Also where that is nothing: a peer that is never heard of may be of an older release, and
-        is given no task of a shard that changed hands.
-        """
-        if self._outbox.is_away(shard):
-            self._greeted[shard] = GREETINGS
-        elif shard not in self._jobs:
-            self._greeted.pop(shard, None)
-            return
-        self._beat_at = min(self._beat_at, now.monotonic_ns)
-
     # The agents' side.
 
-    def ended(self, command: commands.JobsEnded) -> list[str]:
-        """Agents ended attempts; returns the tasks that were stopped, and whose children are here.
-
-        What they submitted between the word to stop and the end nobody awaits.
-        """
-        stopped: list[str] = []
+    def ended(self, command: commands.JobsEnded) -> None:
+        """Agents ended attempts."""
         sums: dict[Hosted, list[int]] = {}
         returned: dict[HeldJob, None] = {}
         for custodian, outcome in command.ends:
-            job = self._jobs.get(custodian, {}).get((outcome.task, outcome.attempt))
+            job = self._named(custodian, outcome.task, outcome.attempt)
             if job is None or job.state == ENDED:
                 continue
             if outcome.status == RETURNED:
@@ -464,28 +426,27 @@ class Worker:
             entry = sums.setdefault(job.hosted, [0, 0])
             entry[0] += 1
             entry[1] += outcome.elapsed_us
-            if outcome.status in STOPPED and not job.keeps_steps:
-                stopped.append(outcome.task)
             self._end(job, outcome)
         if returned:
             self._give_back(returned, RETURNED)
             self._touched.update((job.hosted, None) for job in returned)
         for hosted, (count, elapsed_us) in sums.items():
             hosted.observe(count, elapsed_us)
-        return stopped
 
     def _end(self, job: HeldJob, outcome: Outcome) -> None:
         job.hosted.leave(job)
         self._errands.over(job, outcome.status)
         self._spending.ended(job, outcome)
         job.job = None
+        if self._adopted:
+            self._adopted.pop((job.origin, *job.key), None)
         self._bytes -= job.size
         self._answers.setdefault(job.custodian, []).append(outcome)
         self._touched[job.hosted] = None
 
     def parked(self, command: commands.JobParked) -> None:
         """A job awaits a child, or wants to go on."""
-        job = self._jobs.get(command.custodian, {}).get((command.task, command.attempt))
+        job = self._named(command.custodian, command.task, command.attempt)
         if job is None:
             return
         if command.waiting and job.state == HANDED:
@@ -497,10 +458,11 @@ class Worker:
 
     def progress(self, command: commands.JobProgress) -> None:
         """A running handler says how far it is."""
-        if (command.task, command.attempt) in self._jobs.get(command.custodian, {}):
+        job = self._named(command.custodian, command.task, command.attempt)
+        if job is not None:
             fraction = max(0, min(command.fraction, 1_000_000))
             self._outbox.send(
-                command.custodian,
+                job.custodian,
                 Progress(command.task, command.attempt, fraction, command.text[:TEXT_LIMIT]),
                 prompt=True,
             )
@@ -549,26 +511,19 @@ class Worker:
             hosted.hand(job, now)
             runs.append(run_of(job, now))
         if resumed:
-            keys = tuple((job.custodian, *job.key) for job in resumed)
+            keys = tuple((job.origin, *job.key) for job in resumed)
             self._outbox.perform(ResumeJobs(keys))
         if runs:
             self._outbox.perform(RunJobs(tuple(runs)))
 
-    def wake(self, now: Now) -> list[str]:
-        """Stops what is overdue, beats, sends again.
-
-        Returns:
-            The tasks that were overdue, and whose children are kept here.
-        """
+    def wake(self, now: Now) -> None:
+        """Stops what is overdue, beats, sends again."""
         mono = now.monotonic_ns
-        stopped: list[str] = []
         for hosted in self._hosted.values():
             if hosted.due <= mono:
                 overdue = [job for job in hosted.overdue(mono) if not job.is_stopped]
                 for job in overdue:
                     job.is_stopped = True
-                    if not job.keeps_steps:
-                        stopped.append(job.key[0])
                 # An attempt without a lease has not failed: its custodian has it run again.
                 lapsed = [job for job in overdue if job.lease_until <= mono]
                 self._stop([job for job in overdue if job not in lapsed], "timeout")
@@ -578,19 +533,11 @@ class Worker:
         self._delivery.wake(mono)
         self._observing.wake(mono)
         self._load.wake(mono)
-        return stopped
 
     def _beat(self, now: int) -> None:
-        for shard in tuple(self._greeted):
-            if shard not in self._jobs:
-                self._outbox.send(shard, Beat(self._boot, (), ()), prompt=True)
-            self._greeted[shard] -= 1
-            if not self._greeted[shard]:
-                del self._greeted[shard]
         for custodian, jobs in self._jobs.items():
             self._outbox.send(custodian, beat_of(self._boot, jobs.values()), prompt=True)
-        is_awaited = self._jobs or self._greeted
-        self._beat_at = now + self._parameters.beat_ns if is_awaited else NEVER
+        self._beat_at = now + self._parameters.beat_ns if self._jobs else NEVER
 
     def deadline(self) -> int:
         """When `wake` is wanted."""
@@ -669,7 +616,7 @@ def run_of(held: HeldJob, now: int) -> RunJob:
         deadline_ms = max(1, (held.deadline - now) // MILLISECOND_NS)
     spec = held.hosted.spec
     return RunJob(
-        held.custodian, job.task, job.term, job.attempt, spec.name, spec.version, job.input,
+        held.origin, job.task, job.term, job.attempt, spec.name, spec.version, job.input,
         job.timeout_ms, deadline_ms, job.depth, job.traceparent, job.parent, job.space,
         job.principal, job.fencing_token, job.tracestate, job.steps, job.state, job.budget,
         job.workflow, job.scheduled_ms,
@@ -713,7 +660,7 @@ class Spending:
     custodian, skill and tracestate in a step.
     """
 
-    def __init__(self, outbox: NamingOutbox) -> None:
+    def __init__(self, outbox: TaskOutbox) -> None:
         self._outbox = outbox
         self._ended: list[tuple[HeldJob, str, str, Outcome]] = []
 

@@ -10,7 +10,7 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import Now
-from protocols.tasks.copying import CustodianOutbox
+from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.messages import (
     ANEW,
     AWAY,
@@ -128,4 +128,4 @@ class WorkflowOutcomes:
         steps.put_parts(report.first_part, parts)
         self._store.steps_bytes += steps.size - before
         record = StepsRecorded(now.wall_ns, task.id, (), first_part=report.first_part, parts=parts)
-        self._outbox.persist(record, is_copied=task.is_copied)
+        self._outbox.record(task, record)

@@ -1,1 +1,0 @@
-"""Custody: who keeps the tasks of each peer, and on whose disks they are."""

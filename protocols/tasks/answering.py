@@ -1,0 +1,92 @@
+"""Answers the requests that `requests/` sends: about one task, and about all that are here."""
+
+from msgspec.structs import replace
+
+from protocols.errors import Malformed
+from protocols.identity import Keyring
+from protocols.machine import Now
+from protocols.tasks import messages
+from protocols.tasks.cancelling import judged
+from protocols.tasks.custodian import Custodian
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.messages import NOT_HERE, PENDING, AboutAll, AboutOne, Redirect, TaskFound
+from protocols.tasks.schedule import is_schedule
+from protocols.tasks.task import Task
+
+Survey = messages.TasksTold | messages.RedriveTold | messages.QuestionsFound | messages.KeeperFound
+
+
+class Answering:
+    """Answers for one custodian."""
+
+    def __init__(self, keyring: Keyring, custodian: Custodian) -> None:
+        self._keyring = keyring
+        self._custodian = custodian
+        self._outbox = custodian.outbox
+
+    def about_one(self, link: bytes, message: AboutOne, now: Now) -> None:
+        """Carry out a request about a task, or say where to ask.
+
+        Every answer for a partition is confirmed by its majority, because a leader that has been
+        replaced may not know it yet.
+        """
+        partitions = self._custodian.partitions
+        found = partitions.locate(message.task, message.partition)
+        if not isinstance(found, Task):
+            is_prompt = found in (NOT_HERE, PENDING)
+            self._outbox.send(link, Redirect(message.request, found), prompt=is_prompt)
+            return
+        partitions.confirm(found.partition)
+        mark = self._outbox.mark()
+        self._carry_out(link, message, found, now)
+        # A message or an answer has its task replicated, and is acknowledged after that.
+        is_gift = isinstance(message, messages.MessageGiven | messages.AnswerGiven)
+        if found.partition == LOCAL and not is_gift:
+            self._outbox.local_since(mark)
+
+    def _carry_out(self, link: bytes, message: AboutOne, task: Task, now: Now) -> None:
+        custodian = self._custodian
+        match message:
+            case messages.ExportWanted() | messages.MoveWanted():
+                custodian.run_requests.answer(link, message, task, now)
+            case messages.AnswerGiven():
+                custodian.answers.answer(link, message, now)
+            case messages.MessageGiven() if task.envelope.stands_for:
+                shared = task.envelope.stands_for
+                self._outbox.send(link, Redirect(message.request, NOT_HERE, shared))
+            case messages.MessageGiven() if is_schedule(task):
+                custodian.schedules.message(task, link, message, now)
+            case messages.MessageGiven():
+                custodian.answers.message(link, message, now)
+            case _:
+                if isinstance(message, messages.CancelTask):
+                    try:
+                        custodian.cancel_task(task, judged(self._keyring, link, message), now)
+                    except Malformed as error:
+                        self._outbox.blame(link, str(error))
+                        return
+                view = custodian.queries.shown(task, now)
+                self._outbox.send(link, TaskFound(message.request, view))
+
+    def about_all(self, link: bytes, message: AboutAll, now: Now) -> None:
+        """Answer for the local store and for the partitions that are led here, and name these."""
+        custodian = self._custodian
+        answer: Survey | None
+        is_miss = False
+        match message:
+            case messages.TasksWanted():
+                answer = custodian.queries.listed(message)
+            case messages.RedriveWanted():
+                answer = custodian.redrives.redrive(link, message, now)
+            case messages.QuestionsWanted():
+                answer = custodian.questions.wanted(message)
+                is_miss = bool(message.question) and not answer.questions
+            case messages.KeeperWanted():
+                answer = custodian.questions.keeper(message)
+                is_miss = not answer.task
+        if answer is None or (is_miss and custodian.store.frozen):
+            return  # It may be the question of a task on its way into its partition.
+        led = tuple(custodian.partitions.by_number)
+        for partition in led if is_miss else ():
+            custodian.partitions.confirm(partition)
+        self._outbox.send(link, replace(answer, partitions=led))

@@ -1,0 +1,130 @@
+"""A leader takes the submissions that other peers, or this one, forward for their clients."""
+
+from collections.abc import Callable
+
+import msgspec
+from msgspec.structs import replace
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.commands import SubmitTasks, TaskSpec
+from protocols.tasks.commit_outbox import CustodianOutbox
+from protocols.tasks.ids import LOCAL, is_unkeyed_id, keyed_id
+from protocols.tasks.key_claims import KeyClaims
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.messages import (
+    NOT_HERE,
+    PENDING,
+    UNKNOWN,
+    Redirect,
+    SubmitAnswer,
+    SubmitBatch,
+)
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.store import TaskStore
+from protocols.tasks.submission import InputRefused, Submissions
+from protocols.tasks.task import Task
+from protocols.wire import TEXT_LIMIT
+
+_decoder = msgspec.msgpack.Decoder(tuple[TaskSpec, ...])
+
+
+class Forwarded:
+    """Accepts forwarded submissions. One that comes again finds its tasks, and changes nothing."""
+
+    def __init__(
+        self,
+        catalogue: Catalogue,
+        leaders: Leaders,
+        store: TaskStore,
+        partitions: LedPartitions,
+        claims: KeyClaims,
+        submissions: Submissions,
+        outbox: CustodianOutbox,
+        may_submit: Callable[[str], bool],
+    ) -> None:
+        self._catalogue = catalogue
+        self._leaders = leaders
+        self._store = store
+        self._partitions = partitions
+        self._claims = claims
+        self._submissions = submissions
+        self._outbox = outbox
+        self._may_submit = may_submit
+
+    def submit(self, link: bytes, message: SubmitBatch, now: Now) -> None:
+        """Accept the tasks of a message, all or none, and answer once that is committed."""
+        try:
+            specs = _decoder.decode(message.specs)
+        except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
+            self._outbox.blame(link, f"a submission that does not decode: {error}")
+            return
+        if not all(_is_well_formed(spec) for spec in specs):
+            self._outbox.blame(link, "a submission of tasks without proper ids")
+            return
+        ids = [spec.id or keyed_id(spec.space, spec.key) for spec in specs]
+        answer = self._redirect(message, ids, now)
+        if answer is not None:
+            self._outbox.send(link, answer, prompt=isinstance(answer, Redirect))
+            return
+        try:
+            answer = self._accept(message, specs, now)
+        except Refused as refused:
+            retry_ns = refused.retry_after_ns
+            answer = SubmitAnswer(
+                message.request, 0, refused.kind, refused.message[:TEXT_LIMIT],
+                -1 if retry_ns is None else retry_ns // MILLISECOND_NS,
+                refused.index if isinstance(refused, InputRefused) else -1,
+            )  # fmt: skip
+        tasks = [self._store.tasks.get(task) for task in ids]
+        is_local = all(task is not None and task.partition == LOCAL for task in tasks)
+        mark = self._outbox.mark()
+        self._outbox.send(link, answer)
+        if is_local and (message.is_awaited or message.partition == LOCAL):
+            self._outbox.local_since(mark)
+
+    def _redirect(
+        self, message: SubmitBatch, ids: list[str], now: Now
+    ) -> Redirect | SubmitAnswer | None:
+        """Return why tasks cannot be accepted here, or None if they can."""
+        partition = message.partition
+        if partition != LOCAL and partition not in self._partitions.by_number:
+            return Redirect(message.request, NOT_HERE)
+        moved: list[tuple[int, int]] = []
+        for index, task in enumerate(ids):
+            found = self._partitions.locate(task, partition, must_confirm=False)
+            if isinstance(found, Task):
+                self._partitions.confirm(found.partition)
+            elif found == PENDING:
+                return Redirect(message.request, PENDING)
+            elif found >= 0:
+                self._claims.verify(partition, task, now.monotonic_ns)
+                moved.append((index, found))
+            elif found != UNKNOWN or self._leaders.partition_of(task) != partition:
+                moved.append((index, NOT_HERE))  # Only its own partition may accept it.
+        return SubmitAnswer(message.request, moved=tuple(moved)) if moved else None
+
+    def _accept(
+        self, message: SubmitBatch, specs: tuple[TaskSpec, ...], now: Now
+    ) -> Redirect | SubmitAnswer:
+        command = SubmitTasks(0, specs, again=True, is_awaited=message.is_awaited)
+        groups = self._submissions.checks.plan(command, now)
+        if isinstance(groups, bytes):
+            self._catalogue.want(groups, now.monotonic_ns)
+            return Redirect(message.request, PENDING)
+        if message.is_dry_run:
+            return SubmitAnswer(message.request, 1)
+        # A peer that is draining keeps nothing to itself.
+        is_fast = message.is_awaited and self._may_submit("")
+        is_fast = is_fast and not any(group.envelope.is_workflow for group in groups)
+        partition = LOCAL if is_fast else message.partition
+        ids = self._submissions.accept(replace(command, is_awaited=is_fast), groups, partition, now)
+        held = {self._store.tasks[task].partition for task in ids if task in self._store.tasks}
+        return SubmitAnswer(message.request, min(map(self._leaders.copies, held), default=1))
+
+
+def _is_well_formed(spec: TaskSpec) -> bool:
+    return not (spec.place or spec.stands_for) and (
+        not spec.id if spec.key else is_unkeyed_id(spec.id)
+    )

@@ -1,0 +1,103 @@
+"""Task ids, and the partition that an id belongs to.
+
+The last three characters of an id decide its partition. The id of a caller's key is a hash, so
+keys spread evenly. Whoever draws an id, or a key, chooses the partition by ending it with a *hint*.
+"""
+
+import hashlib
+import re
+
+from mesh.limits import DRAWN_MARK
+
+LOCAL = -1
+"""The partition of a task that is only in its peer's local store."""
+UNKEYED_ID_LENGTH, KEYED_ID_LENGTH = 16, 20
+HINT_LENGTH = 3
+LOCAL_MARK = "77"
+"""Stands before the hint of work that was accepted while no partition was reachable."""
+
+_ALPHABET = "abcdefghijklmnopqrstuvwxyz234567"
+_BASE32 = bytes(ord(_ALPHABET[index & 31]) for index in range(256))
+_DIGITS = {letter: digit for digit, letter in enumerate(_ALPHABET)}
+_DRAWN = re.compile(re.escape(DRAWN_MARK) + r"([a-z2-7]{3}|[a-z2-7]{5})\Z")
+_DRAWN_LENGTH = len(DRAWN_MARK) + len(LOCAL_MARK) + HINT_LENGTH
+_UNKEYED = re.compile(rf"[a-z2-7]{{{UNKEYED_ID_LENGTH}}}\Z")
+
+
+class Ids:
+    """Makes the ids of tasks without a key: a hash of peer, boot, a number drawn, and a counter.
+
+    The boot counter alone repeats where a disk is replaced by an older copy.
+    """
+
+    def __init__(self, me: bytes, boot: int, drawn: int) -> None:
+        self.__setstate__((me + boot.to_bytes(8, "big") + drawn.to_bytes(8, "big"), 0))
+
+    def __getstate__(self) -> tuple[bytes, int]:
+        return self._whose, self._counter
+
+    def __setstate__(self, state: tuple[bytes, int]) -> None:
+        self._whose, self._counter = state
+        self._prefix = hashlib.blake2b(
+            self._whose, digest_size=UNKEYED_ID_LENGTH, person=b"mesh task"
+        )
+
+    def next(self, hint: str = "") -> str:
+        """Return an id that no task of any peer or boot has had, ending with the hint."""
+        self._counter += 1
+        state = self._prefix.copy()
+        state.update(self._counter.to_bytes(8, "big"))
+        return with_hint(state.digest().translate(_BASE32).decode(), hint)
+
+
+def keyed_id(space: str, key: str) -> str:
+    """Return the id of a task with an idempotency key, which is the same at every peer."""
+    name = space.encode()
+    body = len(name).to_bytes(4, "big") + name + key.encode()
+    digest = hashlib.blake2b(body, digest_size=KEYED_ID_LENGTH, person=b"mesh keyed task").digest()
+    return with_hint(digest.translate(_BASE32).decode(), drawn_hint(key))
+
+
+def drawn_hint(key: str) -> str:
+    """Return the hint of a key that a client drew, or an empty string for a caller's key."""
+    found = _DRAWN.search(key, max(0, len(key) - _DRAWN_LENGTH))
+    return "" if found is None else found[1]
+
+
+def with_hint(task: str, hint: str) -> str:
+    """Return an id whose last characters are replaced by a hint."""
+    return task[: len(task) - len(hint)] + hint
+
+
+def hint_for(partition: int) -> str:
+    """Return the hint that puts an id into a partition."""
+    return "".join([_ALPHABET[partition >> shift & 31] for shift in (10, 5, 0)])
+
+
+def hint_of(task: str) -> str:
+    """Return the hint that puts other ids where this one belongs."""
+    return task[-HINT_LENGTH - len(LOCAL_MARK) * was_drawn_for_local_store(task) :]
+
+
+def was_drawn_for_local_store(task: str) -> bool:
+    """Return whether an id may be that of a task which only one peer's local store has."""
+    return task[:-HINT_LENGTH].endswith(LOCAL_MARK)
+
+
+def is_unkeyed_id(text: str) -> bool:
+    """Return whether a text has the form of the ids that `Ids` makes."""
+    return _UNKEYED.match(text) is not None
+
+
+def partition_of(task: str, count: int) -> int:
+    """Return the partition that an id belongs to. Any text belongs to one."""
+    number = 0
+    for letter in task[-HINT_LENGTH:]:
+        number = number << 5 | _DIGITS.get(letter, 0)
+    return number % count
+
+
+def partition_of_name(name: str, count: int) -> int:
+    """Return the partition of a rate limit, a principal's budget or a schedule's name."""
+    digest = hashlib.blake2b(name.encode(), digest_size=4, person=b"mesh name").digest()
+    return int.from_bytes(digest, "big") % count

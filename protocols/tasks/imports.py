@@ -1,0 +1,180 @@
+"""Sends frozen tasks to the leader of their partition, and imports those that other peers send.
+
+Each partition gets one transfer at a time, with all tasks that are frozen for it. A transfer
+travels in chunks, each of which is answered with the number of bytes that the leader has. The
+last answer leaves once the import is committed. A transfer can be repeated: a task that the
+partition already has is left out, with all that is below it.
+"""
+
+from collections.abc import Callable
+
+import msgspec
+
+from protocols.machine import SECOND_NS, Now
+from protocols.tasks.commit_outbox import CustodianOutbox
+from protocols.tasks.followers import Followers
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.messages import IMPORT_CHUNK_BYTES, ImportChunk, ImportProgress
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.records import Frozen, TasksCopiedRecorded
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.store import TaskStore
+from protocols.wire import encode
+
+AGAIN_NS = SECOND_NS
+STALE_NS = 30 * SECOND_NS
+"""A transfer that has made no progress for this long is forgotten by its receiver."""
+RECEIVED_BYTES = 1024 * 1024 * 1024
+"""The chunks of all unfinished transfers at one receiver."""
+
+_decoder = msgspec.msgpack.Decoder(list[Frozen])
+
+
+class _Outgoing(msgspec.Struct):
+    """A transfer from here."""
+
+    number: int
+    tasks: tuple[str, ...]
+    data: bytes
+    leader: bytes = b""
+    offset: int = 0
+    due: int = 0
+
+
+class _Incoming(msgspec.Struct):
+    """A transfer to here."""
+
+    number: int
+    data: bytearray
+    ends: int
+
+
+class Imports:
+    """The transfers of one custodian, in both directions."""
+
+    def __init__(
+        self,
+        leaders: Leaders,
+        store: TaskStore,
+        partitions: LedPartitions,
+        followers: Followers,
+        outbox: CustodianOutbox,
+        restore: Callable[[int, list[Frozen], Now], None],
+    ) -> None:
+        """`restore` makes tasks of a partition from frozen ones."""
+        self._leaders = leaders
+        self._store = store
+        self._partitions = partitions
+        self._followers = followers
+        self._outbox = outbox
+        self._restore = restore
+        self._outgoing: dict[int, _Outgoing] = {}
+        self._incoming: dict[tuple[bytes, int], _Incoming] = {}
+        self._due = NEVER
+
+    # Sending.
+
+    def look_again(self) -> None:
+        """Look at the frozen tasks when this step ends: there are more, or other leaders."""
+        self._due = 0
+
+    def end_step(self, now: int) -> None:
+        """Start transfers, and send the chunks that are due."""
+        if self._due > now:
+            return
+        self._due = NEVER
+        self._incoming = {key: each for key, each in self._incoming.items() if now < each.ends}
+        waiting: dict[int, dict[str, Frozen]] = {}
+        for task, frozen in self._store.frozen.items() if self._leaders.count else ():
+            waiting.setdefault(self._leaders.partition_of(task), {})[task] = frozen
+        for partition, tasks in waiting.items():
+            transfer = self._outgoing.get(partition)
+            if transfer is None:
+                data = encode(list(tasks.values()))
+                transfer = _Outgoing(self._outbox.next_request(), tuple(tasks), data)
+                self._outgoing[partition] = transfer
+                self._store.importing[partition] = None
+            leader = self._leaders.of(partition, now)
+            if leader != transfer.leader or transfer.due <= now:
+                transfer.leader = leader
+                self._send(partition, transfer, now)
+            self._due = min(self._due, transfer.due)
+        self._due = min(self._due, *[each.ends for each in self._incoming.values()], NEVER)
+
+    def _send(self, partition: int, transfer: _Outgoing, now: int) -> None:
+        transfer.due = now + AGAIN_NS
+        if transfer.leader:
+            data = transfer.data[transfer.offset : transfer.offset + IMPORT_CHUNK_BYTES]
+            chunk = ImportChunk(
+                transfer.number, partition, transfer.offset, len(transfer.data), data
+            )
+            # It waits for the journal, which has the tasks as frozen by then, but for no commit.
+            mark = self._outbox.mark()
+            self._outbox.send(transfer.leader, chunk)
+            self._outbox.local_since(mark)
+
+    def progress(self, link: bytes, message: ImportProgress, now: int) -> None:
+        """Take a leader's word on how much of a transfer it has."""
+        transfer = self._outgoing.get(message.partition)
+        if transfer is None or (transfer.number, transfer.leader) != (message.number, link):
+            return
+        if message.offset < len(transfer.data):
+            if message.offset != transfer.offset:
+                transfer.offset = message.offset
+                self._send(message.partition, transfer, now)
+            return
+        del self._outgoing[message.partition], self._store.importing[message.partition]
+        for task in transfer.tasks:
+            del self._store.frozen[task]
+        self._outbox.persist(TasksCopiedRecorded(transfer.tasks, is_certain=True))
+        self._followers.moved(transfer.tasks)
+        self._store.may_have_moved(now)
+        self.look_again()
+
+    # Receiving.
+
+    def chunk(self, link: bytes, message: ImportChunk, now: Now) -> None:
+        """Take a chunk, and import the tasks if it is the last one."""
+        partition, key = message.partition, (link, message.partition)
+        received = sum([len(each.data) for each in self._incoming.values()])
+        is_full = self._outbox.is_full or received + len(message.data) > RECEIVED_BYTES
+        if partition not in self._partitions.by_number or is_full:
+            return
+        transfer = self._incoming.get(key)
+        if transfer is None or transfer.number != message.number:
+            transfer = self._incoming[key] = _Incoming(message.number, bytearray(), 0)
+        transfer.ends = now.monotonic_ns + STALE_NS
+        self._due = min(self._due, transfer.ends)
+        if message.offset == len(transfer.data):
+            transfer.data += message.data
+        if len(transfer.data) >= message.size:
+            del self._incoming[key]
+            try:
+                tasks = _decoder.decode(bytes(transfer.data))
+            except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
+                self._outbox.blame(link, f"an import that does not decode: {error}")
+                return
+            self._partitions.confirm(partition)
+            self._restore(partition, self._new(partition, tasks), now)
+        self._outbox.send(link, ImportProgress(message.number, partition, len(transfer.data)))
+
+    def _new(self, partition: int, tasks: list[Frozen]) -> list[Frozen]:
+        """Return the tasks that the partition lacks, unless they are below one that it has."""
+        forwards = self._partitions.by_number[partition].forwards
+        known: set[str] = set()
+        for each in sorted(tasks, key=lambda each: each.task.envelope.depth):
+            task = each.task.accepted.task
+            there = self._store.tasks.get(task)
+            # A call that this leader has on its fast path stands for an imported call, too.
+            has_it = there is not None and (
+                there.partition != LOCAL or each.task.accepted.is_awaited
+            )
+            is_foreign = task in forwards or self._leaders.partition_of(task) != partition
+            if has_it or is_foreign or each.task.envelope.parent in known:
+                known.add(task)
+        return [each for each in tasks if each.task.accepted.task not in known]
+
+    def deadline(self) -> int:
+        """Return when `end_step` is wanted."""
+        return self._due

@@ -1,0 +1,148 @@
+"""Which peer leads each partition, as far as this peer knows.
+
+What is known here is a hint. Asking the wrong peer costs a redirect, and never a wrong answer.
+"""
+
+from protocols.machine import SECOND_NS
+from protocols.signals import PartitionLed, PartitionRouted
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.ids import LOCAL, LOCAL_MARK, hint_for, partition_of
+from protocols.tasks.parameters import MEMBERS_LIMIT, TERM
+
+DENIED_NS = 5 * SECOND_NS
+"""For this long a leader is not asked again after it has denied that it leads, or was silent."""
+HEARD_NS = SECOND_NS // 4
+"""A leader that has answered within this time is taken to be reachable without a probe."""
+TERM_BITS = 24
+"""A recovery starts a new generation, whose terms rank above all terms of earlier ones."""
+
+
+class Leaders:
+    """The routes of all partitions.
+
+    Attributes:
+        is_standalone: There are no partitions, so this peer keeps all its tasks in its local store
+            and answers for them as a leader would.
+        count: How many partitions there are, or 0 until this peer has heard of them.
+        terms: The partitions that this peer leads, with the term that their attempts carry.
+    """
+
+    def __init__(self, me: bytes, catalogue: Catalogue, is_standalone: bool) -> None:
+        self._me = me
+        self._catalogue = catalogue
+        self.is_standalone = is_standalone
+        self.count = 0
+        self.terms: dict[int, int] = {}
+        self._routes: dict[int, PartitionRouted] = {}
+        self._denied_until: dict[int, int] = {}
+        self._heard_at: dict[bytes, int] = {}
+        self._changed_at = 0
+
+    # What is learnt.
+
+    def changed(self, now: int) -> None:
+        """Note that an election may be under way, or that routes may be about to arrive."""
+        self._changed_at = now
+
+    def routed(self, route: PartitionRouted, now: int) -> None:
+        """Take the news that a partition has another leader or other replicas."""
+        self.count = route.count
+        self._routes[route.partition] = route
+        self._denied_until.pop(route.partition, None)
+        self.changed(now)
+
+    def started(self, led: PartitionLed) -> None:
+        """Take the news that this peer leads a partition."""
+        self.count = led.count
+        self.terms[led.partition] = TERM + ((led.generation - 1) << TERM_BITS) + led.term
+
+    def ended(self, partition: int, now: int) -> None:
+        """Take the news that this peer has stopped leading a partition."""
+        del self.terms[partition]
+        self.changed(now)
+
+    def deny(self, partition: int, peer: bytes, now: int) -> None:
+        """Note that a peer does not answer for a partition, although its route says so."""
+        route = self._routes.get(partition)
+        if route is not None and route.leader == peer:
+            if partition not in self._denied_until:
+                self.changed(now)
+            self._denied_until[partition] = now + DENIED_NS
+
+    def silent(self, peer: bytes, now: int) -> None:
+        """Note that a peer does not answer at all."""
+        for partition in self._routes:
+            self.deny(partition, peer, now)
+
+    def heard(self, peer: bytes, partition: int, now: int) -> None:
+        """Note that a peer has answered as a partition's leader."""
+        if len(self._heard_at) >= MEMBERS_LIMIT:
+            self._heard_at.clear()
+        self._heard_at[peer] = now
+        self._denied_until.pop(partition, None)
+
+    def member_up(self, peer: bytes) -> None:
+        """Ask a member that is back again for the partitions that it led."""
+        for partition, route in self._routes.items():
+            if route.leader == peer:
+                self._denied_until.pop(partition, None)
+
+    # What is known.
+
+    def partition_of(self, task: str) -> int:
+        """Return the partition of an id. Until their number is known, none has a leader."""
+        return LOCAL if self.is_standalone else partition_of(task, self.count or 1)
+
+    def of(self, partition: int, now: int) -> bytes:
+        """Return the peer to ask for a partition, or no bytes if none is reachable."""
+        if self.is_standalone or partition in self.terms:
+            return self._me
+        route = self._routes.get(partition)
+        if route is None or now < self._denied_until.get(partition, 0):
+            return b""
+        return route.leader if route.leader in self._catalogue.members else b""
+
+    def why_unavailable(self, partition: int) -> str:
+        """Return why a request for a partition got no answer, and what to try."""
+        if self.is_standalone:
+            return "the peer that has it does not answer"
+        which = (
+            f"partition {partition} has no leader" if self.count else "no partition has a leader"
+        )
+        return f"{which} that answers this peer (`mesh partitions` shows the replicas)"
+
+    def was_heard(self, peer: bytes, now: int) -> bool:
+        """Return whether a leader has answered so recently that it needs no probe."""
+        return peer == self._me or now < self._heard_at.get(peer, -HEARD_NS) + HEARD_NS
+
+    def are_all_reachable(self, now: int) -> bool:
+        """Return whether every partition has a leader that can be asked."""
+        known = self.count > 0 and all(self.of(each, now) for each in range(self.count))
+        return known or self.is_standalone
+
+    def may_be_electing(self, patience_ns: int, now: int) -> bool:
+        """Return whether a missing leader is worth waiting for, because it was lost just now."""
+        return now < self._changed_at + patience_ns
+
+    def has_one_voter(self, partition: int) -> bool:
+        """Return whether a commit of a partition needs one disk only, as in a mesh of two."""
+        route = self._routes.get(partition)
+        return route is not None and len(route.voters) == 1
+
+    def copies(self, partition: int) -> int:
+        """Return how many voters of a partition are up, and at least the majority that commits."""
+        route = self._routes.get(partition)
+        if route is None:
+            return 1
+        voters = dict.fromkeys(route.voters)
+        return max(sum(map(self._catalogue.is_here, voters)), len(voters) // 2 + 1)
+
+    def hint(self, number: int, now: int) -> str:
+        """Return a hint for a partition that this peer leads, or else for one that it reaches."""
+        every = range(self.count or 1)
+        best = sorted(self.terms) or [each for each in every if self.of(each, now)] or every
+        return hint_for(best[number % len(best)])
+
+    def local_hint(self) -> str:
+        """Return the hint for work that this peer accepts while no partition is reachable."""
+        return LOCAL_MARK + hint_for(int.from_bytes(self._me[:2], "big"))

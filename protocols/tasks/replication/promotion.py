@@ -1,0 +1,273 @@
+"""Decides when tasks of the local store move into their partition, and moves them.
+
+A call that its client awaits stays local until an attempt at it has been out for `LONG_NS`. That is
+`SLOW_NS` if tasks of its skill are known to be short, because then this host is busy, and commits
+would make it busier. Its end stays local unless it is a dead letter. All other local tasks move as
+soon as their partition has a leader. With a task goes all that is `connected` to it.
+
+There is one way out of the local store: the tasks are *frozen* in the journal, imported under their
+ids, which can be repeated, and then deleted from the journal. If this peer leads the partition, the
+import is the next commit and the tasks go on meanwhile. Otherwise they stop here, and `imports.py`
+sends them to the leader. It also does so if the leadership ends before that commit is reported.
+
+Invariants:
+    one-partition: tasks that steps connect are all in one partition, or all local.
+"""
+
+from collections import deque
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from protocols.machine import MILLISECOND_NS
+from protocols.tasks.commit_outbox import CustodianOutbox
+from protocols.tasks.ids import HINT_LENGTH, LOCAL
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.questions import Questions
+from protocols.tasks.records import Frozen, TasksCopiedRecorded
+from protocols.tasks.replication.snapshots import kept_bytes, kept_of
+from protocols.tasks.store import TaskStore
+from protocols.tasks.task import RUNNING, UNDECIDED, Task
+
+LONG_NS = 100 * MILLISECOND_NS
+"""An awaited attempt that has been out for this long is replicated."""
+SLOW_NS = 1000 * MILLISECOND_NS
+"""The same if tasks of its skill take less than a tenth of `LONG_NS`, as far as is known."""
+LOOK_NS = 10 * MILLISECOND_NS
+"""Attempts that go out within this time are looked at together."""
+BATCH_BYTES = 1024 * 1024
+BATCH_TASKS = 1024
+"""How much of the backlog is moved at a time."""
+
+
+class _Uncommitted(NamedTuple):
+    """Tasks that were written to a partition led here, as they were, and that commit's number."""
+
+    partition: int
+    number: int
+    tasks: dict[str, Frozen]
+
+
+class Promotion:
+    """Moves the local tasks of one custodian into their partitions."""
+
+    def __init__(
+        self, leaders: Leaders, store: TaskStore, questions: Questions, outbox: CustodianOutbox
+    ) -> None:
+        self._leaders = leaders
+        self._store = store
+        self._questions = questions
+        self._outbox = outbox
+        self._out: deque[tuple[int, list[Task]]] = deque()
+        """Attempts at local tasks, and when they are looked at."""
+        self._slow: deque[tuple[int, Task]] = deque()
+        """Those that should have ended by then, and when they are looked at again."""
+        self._wanted: dict[Task, None] = {}
+        """Tasks that move with this step if they can."""
+        self._backlog: dict[str, dict[Task, None]] = {}
+        """Tasks that move when they can, by the end of their ids, which names their partition."""
+        self._written: dict[int, dict[str, Frozen]] = {}
+        """What this step writes to partitions that are led here."""
+        self._uncommitted: list[_Uncommitted] = []
+        self._has_more = False
+        self.has_moved = False
+        """Whether the last call of `move` moved anything."""
+
+    # What is to move.
+
+    def sent(self, tasks: list[Task], now: int) -> None:
+        """Take note that attempts at local tasks have gone out."""
+        if self._leaders.is_standalone:
+            return
+        out = self._out
+        if out and now < out[-1][0] - LONG_NS:
+            out[-1][1].extend(tasks)
+        else:
+            out.append((now + LONG_NS + LOOK_NS, list(tasks)))
+
+    def want(self, task: Task) -> None:
+        """Move a task with this step if that is possible, and otherwise as soon as it is."""
+        if task.partition == LOCAL and not self._leaders.is_standalone:
+            self._wanted[task] = None
+
+    def want_later(self, task: Task) -> None:
+        """Move a task in its turn, because nobody awaits it who could submit it again."""
+        if task.partition == LOCAL and not self._leaders.is_standalone:
+            task.is_awaited = False
+            self._backlog.setdefault(task.id[-HINT_LENGTH:], {})[task] = None
+
+    # A step.
+
+    def move(self, now: int) -> list[Task]:
+        """Move what is due. Return the tasks that were frozen, which have to leave the store."""
+        if self._out or self._slow:
+            self._look_at_attempts(now)
+        self._has_more = self.has_moved = False
+        if not (self._wanted or self._backlog):
+            return []
+        ready: dict[int, list[Task]] = {}
+        wanted, self._wanted = self._wanted, {}
+        for task in wanted:
+            partition = self._leaders.partition_of(task.id)
+            if partition in self._leaders.terms and not self._outbox.is_full:
+                ready.setdefault(partition, []).append(task)
+            else:
+                self._backlog.setdefault(task.id[-HINT_LENGTH:], {})[task] = None
+        for ending in tuple(self._backlog):
+            partition = self._leaders.partition_of(ending)
+            if self._leaders.of(partition, now) and not self._is_busy(partition):
+                ready.setdefault(partition, []).extend(self._take_batch(ending))
+        frozen: list[Task] = []
+        for partition, tasks in ready.items():
+            frozen += self._move(partition, tasks)
+        return frozen
+
+    def _look_at_attempts(self, now: int) -> None:
+        out = self._out
+        while out:
+            due, tasks = out[0]
+            while tasks and tasks[-1].state != RUNNING:
+                tasks.pop()  # Nobody wakes up for what has ended.
+            if tasks and due > now:
+                break
+            out.popleft()
+            for task in tasks:
+                self._look_at(task, now)
+        while self._slow and self._slow[0][0] <= now:
+            self._look_at(self._slow.popleft()[1], now)
+
+    def _look_at(self, task: Task, now: int) -> None:
+        """Look at a task that had an attempt out a while ago."""
+        attempt = task.current
+        if attempt is None or task.partition != LOCAL or now - attempt.started < LONG_NS:
+            return  # A later attempt is looked at in its turn.
+        if self._leaders.has_one_voter(self._leaders.partition_of(task.id)):
+            return  # It would still be on one disk.
+        pace = attempt.slots.pace if attempt.slots is not None else None
+        is_short = pace is not None and 0 < pace.mean_us < LONG_NS / 10_000
+        if is_short and now - attempt.started < SLOW_NS:
+            self._slow.append((now + SLOW_NS - LONG_NS, task))
+        else:
+            self._wanted[task] = None
+
+    def _is_busy(self, partition: int) -> bool:
+        """Return whether a partition has yet to take what was moved to it before."""
+        return (
+            partition in self._store.importing
+            or any(each.partition == partition for each in self._uncommitted)
+            or self._outbox.is_full
+        )
+
+    def _take_batch(self, ending: str) -> list[Task]:
+        backlog, batch, size = self._backlog[ending], [], 0
+        for task in backlog:
+            batch.append(task)
+            size += kept_bytes(task)
+            if size >= BATCH_BYTES or len(batch) >= BATCH_TASKS:
+                break
+        for task in batch:
+            del backlog[task]
+        if backlog:
+            self._has_more = True  # The batch may turn out to hold nothing that is still here.
+        else:
+            del self._backlog[ending]
+        return batch
+
+    def _move(self, partition: int, tasks: Iterable[Task]) -> list[Task]:
+        store = self._store
+        chosen: dict[Task, None] = {}
+        for task in tasks:
+            if store.tasks.get(task.id) is task and task.partition == LOCAL and task not in chosen:
+                chosen |= group_of(task, store)
+        if not chosen:
+            return []
+        frozen = {t.id: Frozen(kept_of(t, store), self._questions.told_at(t)) for t in chosen}
+        self.has_moved = True
+        is_led = partition in self._leaders.terms
+        # After a power cut, tasks that have gone to another peer must not run here as well.
+        self._outbox.persist(TasksCopiedRecorded(tuple(frozen)), sync=not is_led)
+        if not is_led:
+            store.frozen |= frozen
+            store.importing[partition] = None
+            return list(chosen)
+        for task in chosen:
+            store.replicate(task, partition)
+        self._written.setdefault(partition, {}).update(frozen)
+        return []
+
+    def written(self) -> None:
+        """Take note that this step's commits have been made."""
+        for partition, tasks in self._written.items():
+            self._uncommitted.append(_Uncommitted(partition, self._outbox.last(partition), tasks))
+        self._written.clear()
+
+    # What becomes of commits.
+
+    def committed(self, partition: int) -> None:
+        """Delete from the journal what a partition has committed."""
+        for moved in [each for each in self._uncommitted if each.partition == partition]:
+            if self._outbox.is_committed(partition, moved.number):
+                self._uncommitted.remove(moved)
+                self._outbox.persist(TasksCopiedRecorded(tuple(moved.tasks), is_certain=True))
+
+    def leadership_ended(self, partition: int) -> None:
+        """Have the next leader import what this one may or may not have committed."""
+        for moved in self._uncommitted:
+            if moved.partition == partition:
+                self._store.frozen |= moved.tasks
+        self._uncommitted = [each for each in self._uncommitted if each.partition != partition]
+
+    def in_journal(self) -> Iterator[Frozen]:
+        """Yield the tasks that the journal keeps as they were when they were frozen."""
+        yield from self._store.frozen.values()
+        for moved in self._uncommitted:
+            yield from moved.tasks.values()
+
+    def deadline(self) -> int:
+        """Return when `move` is wanted."""
+        if self._has_more or self._wanted:
+            return 0
+        due = self._out[0][0] if self._out else NEVER
+        return min(due, self._slow[0][0]) if self._slow else due
+
+    def check(self) -> None:
+        """Assert the invariant in the module's docstring."""
+        for task in self._store.tasks.values():
+            for step in () if task.steps is None else task.steps.by_place.values():
+                child = self._store.tasks.get(step.child)
+                if child is not None and (task.id, step.place) in self._store.askers.get(
+                    child.id, ()
+                ):
+                    assert child.partition == task.partition, "one-partition: a child is elsewhere"
+
+
+def group_of(first: Task, store: TaskStore) -> dict[Task, None]:
+    """Return a local task and all local tasks that are connected to it, however indirectly."""
+    group, left = {first: None}, [first]
+    while left:
+        for other in connected(left.pop(), store):
+            is_alike = other.id[-HINT_LENGTH:] == first.id[-HINT_LENGTH:]
+            if other not in group and other.partition == LOCAL and is_alike:
+                group[other] = None
+                left.append(other)
+    return group
+
+
+def connected(task: Task, store: TaskStore) -> Iterator[Task]:
+    """Yield the tasks that a task's steps name or whose steps name it, and those that it awaits."""
+    is_open = task.state in UNDECIDED
+    for asker, place in store.askers.get(task.id, ()):
+        above = store.tasks.get(asker)
+        if above is not None and (place or (is_open and above.state in UNDECIDED)):
+            yield above
+    parent = store.tasks.get(task.envelope.parent)
+    if parent is not None and is_open and parent.state in UNDECIDED:
+        yield parent
+    for child_id in store.children.get(task.id, ()):
+        child = store.tasks.get(child_id)
+        if child is None:
+            continue
+        if (is_open and child.state in UNDECIDED) or any(
+            asker == task.id and place for asker, place in store.askers.get(child_id, ())
+        ):
+            yield child

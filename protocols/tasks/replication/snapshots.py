@@ -1,0 +1,93 @@
+"""A task as it is at one moment: what rows, imports and the journal's snapshots are made of."""
+
+from collections.abc import Iterable, Iterator
+
+import msgspec
+
+from protocols.tasks.bounds import UNUSED
+from protocols.tasks.messages import NIL
+from protocols.tasks.outcomes import end_of
+from protocols.tasks.parameters import HISTORY_LIMIT
+from protocols.tasks.records import NO_STATUS, Accepted, KeptAttempt, KeptStep, KeptTask, TasksKept
+from protocols.tasks.steps import Steps, size_of
+from protocols.tasks.store import TaskStore
+from protocols.tasks.task import SETTLED, Task
+
+KEPT_PER_RECORD = 256
+KEPT_BYTES = 2 * 1024 * 1024
+"""Tasks, and bytes of these, after which a record of a snapshot ends."""
+TASK_BYTES = 256
+"""What a task takes in a snapshot beside its values."""
+
+
+def kept_of(task: Task, store: TaskStore, with_steps: bool = True) -> KeptTask:
+    """Return a task as a snapshot has it."""
+    steps = task.steps
+    return KeptTask(
+        task.envelope,
+        Accepted(task.id, task.input, task.key, task.weight_us, is_awaited=task.is_awaited),
+        task.accepted_wall,
+        task.fingerprint,
+        task.failures,
+        task.losses,
+        task.refusals,
+        tuple(
+            [
+                KeptAttempt(
+                    attempt.number, attempt.lot, attempt.peer, attempt.started_wall,
+                    attempt.ended_wall, attempt.status, attempt.message, attempt.token,
+                )
+                for attempt in task.history[-HISTORY_LIMIT:]
+            ]
+        ),
+        task.settled_wall,
+        end_of(task) if task.state in SETTLED else None,
+        task.suspicions,
+        task.attempts_before,
+        task.redriven_wall,
+        tuple(kept_steps(steps)) if with_steps and steps is not None else (),
+        NIL if steps is None else steps.state,
+        () if steps is None else steps.awaited,
+        task.due_wall,
+        tuple(store.askers.get(task.id, ())),
+        None if task.account == UNUSED else task.account,
+        None if steps is None or steps.status == NO_STATUS else steps.status,
+        () if steps is None else steps.parts,
+    )  # fmt: skip
+
+
+def kept_steps(steps: Steps) -> Iterator[KeptStep]:
+    """Yield the steps in the order of the history, and then the messages."""
+    yield from map(kept_step, steps.history(0))
+    yield from steps.taken.values()
+    yield from steps.mail.values()
+
+
+def kept_step(step: KeptStep) -> KeptStep:
+    """Return a step without the value that its child stores."""
+    return msgspec.structs.replace(step, value=NIL) if step.child and not step.is_own else step
+
+
+def records_of_kept(tasks: Iterable[KeptTask]) -> Iterator[TasksKept]:
+    """Yield tasks as records of a few MiB at most, unless one of them is longer."""
+    part: list[KeptTask] = []
+    size = 0
+    for task in tasks:
+        part.append(task)
+        size += _size_of(task)
+        if len(part) >= KEPT_PER_RECORD or size >= KEPT_BYTES:
+            yield TasksKept(tuple(part))
+            part, size = [], 0
+    if part:
+        yield TasksKept(tuple(part))
+
+
+def kept_bytes(task: Task) -> int:
+    """Return about how many bytes a task takes in a snapshot."""
+    return TASK_BYTES + task.size + (task.steps.size if task.steps is not None else 0)
+
+
+def _size_of(kept: KeptTask) -> int:
+    value = len(kept.end.value) if kept.end is not None else 0
+    steps = sum([size_of(step) for step in kept.steps]) + sum(map(len, kept.parts))
+    return TASK_BYTES + len(kept.accepted.input) + len(kept.state) + value + steps

@@ -1,0 +1,1 @@
+"""What clients at this peer want of tasks, wherever their leaders are."""

@@ -1,0 +1,341 @@
+"""Takes a request about one task to whoever has it: a lookup, a cancel, a message or an answer.
+
+The leader of the id's partition is asked, and may redirect to the partition that has claimed the
+id. Only if the partition does not have the task, or has no leader, are the members asked for their
+local stores. After them the leader is asked once more, because the task may have been imported
+meanwhile. A task is unknown only if all of them have said so; otherwise it is unavailable.
+
+Messages may be lost, so each is sent again. All of these requests can be repeated safely.
+"""
+
+import hashlib
+
+import msgspec
+from msgspec.structs import replace
+
+from protocols.errors import Refused
+from protocols.identity import Keyring
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks import commands, events, messages
+from protocols.tasks.answers import ANSWERED
+from protocols.tasks.cancelling import cancellation
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.ids import LOCAL, was_drawn_for_local_store
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.messages import ANSWER_LIMIT, NOT_HERE, PENDING, UNKNOWN, AboutOne, Redirect
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parameters import LOOKUPS_LIMIT, NEVER, TaskParameters
+from protocols.tasks.store import TaskStore
+from protocols.wire import NAME_LIMIT, encode
+
+AGAIN_NS = 500 * MILLISECOND_NS
+"""What got no answer is sent again after this time."""
+EXPORT_AGAIN_NS = 2 * SECOND_NS
+"""The same for a page of a history, which may be megabytes on their way."""
+SOON_NS = 50 * MILLISECOND_NS
+BUSY_NS = 100 * MILLISECOND_NS
+ID_LIMIT = 64
+HERE, LEADER, MEMBERS, LEADER_AGAIN = range(4)
+"""Who is being asked."""
+
+Command = (
+    commands.LookUpTask
+    | commands.CancelTasks
+    | commands.AskAboutRun
+    | commands.SendToTask
+    | commands.AnswerQuestion
+)
+Answer = messages.TaskFound | messages.RunAnswer | messages.GivenTaken
+
+_view_decoder = msgspec.msgpack.Decoder(events.TaskView)
+
+
+class _Lookup:
+    """One request.
+
+    Attributes:
+        claimed_by: The partition that has claimed the id, or `LOCAL` if none is known to have.
+        numbers: Each phase asks under a new number. Only the last one can say where to go on.
+        asked: The peers that were asked, which alone may answer.
+        silent: The members that have not said yet whether their local stores have the task.
+    """
+
+    __slots__ = (
+        "again_at", "asked", "claimed_by", "command", "due", "message", "numbers", "phase",
+        "phase_ends", "silent", "task",
+    )  # fmt: skip
+
+    def __init__(self, command: Command, task: str, message: AboutOne, due: int) -> None:
+        self.command = command
+        self.task = task
+        self.message = message
+        self.due = due
+        self.phase = LEADER
+        self.claimed_by = LOCAL
+        self.numbers: list[int] = []
+        self.asked: dict[bytes, None] = {}
+        self.silent: dict[bytes, None] = {}
+        self.again_at, self.phase_ends = 0, NEVER
+
+
+class Lookups:
+    """The requests of this peer's clients about single tasks."""
+
+    def __init__(
+        self,
+        keyring: Keyring,
+        parameters: TaskParameters,
+        catalogue: Catalogue,
+        leaders: Leaders,
+        store: TaskStore,
+        outbox: TaskOutbox,
+    ) -> None:
+        self._keyring = keyring
+        self._parameters = parameters
+        self._catalogue = catalogue
+        self._leaders = leaders
+        self._store = store
+        self._outbox = outbox
+        self._lookups: dict[_Lookup, None] = {}
+        self._by_number: dict[int, _Lookup] = {}
+
+    # From clients.
+
+    def want(self, command: Command, now: Now) -> None:
+        """Take a request that names its task.
+
+        Raises:
+            Refused: Busy, or TooLarge.
+        """
+        if len(self._lookups) >= LOOKUPS_LIMIT:
+            raise Refused("Busy", f"{LOOKUPS_LIMIT} requests wait for other peers", BUSY_NS)
+        message: AboutOne
+        match command:
+            case commands.LookUpTask():
+                message = messages.FindTask(0, command.task)
+            case commands.CancelTasks():
+                message = cancellation(self._keyring, 0, command, now)
+            case commands.AskAboutRun():
+                message = command.wanted
+            case _:
+                assert isinstance(command, commands.SendToTask), "an answer needs `give_answer`"
+                _check_message(command)
+                message = messages.MessageGiven(
+                    0, command.task, command.message_id, command.name, command.value
+                )
+        self._begin(command, message.task, message, now.monotonic_ns)
+
+    def give_answer(
+        self, command: commands.AnswerQuestion, task: str, place: str, now: Now
+    ) -> None:
+        """Sign the answer to a question that has been found, and take it to its task."""
+        digest = hashlib.sha256(command.value).digest()
+        wall_ms = now.wall_ns // MILLISECOND_NS
+        said = encode(
+            messages.Answered(
+                command.question, task, place, digest, command.user, wall_ms, command.key
+            )
+        )
+        signature = self._keyring.sign(ANSWERED, said)
+        message = messages.AnswerGiven(0, command.value, said, signature, command.credential, task)
+        self._begin(command, task, message, now.monotonic_ns)
+
+    def _begin(self, command: Command, task: str, message: AboutOne, now: int) -> None:
+        lookup = _Lookup(command, task, message, now + self._parameters.unavailable_ns)
+        self._lookups[lookup] = None
+        if not 0 < len(task) <= ID_LIMIT:
+            self._fail(lookup, "")
+        else:
+            self._enter(lookup, HERE if task in self._store.tasks else LEADER, now)
+
+    # Asking.
+
+    def _enter(self, lookup: _Lookup, phase: int, now: int, pause: int = 0) -> None:
+        number = self._outbox.next_request()
+        lookup.numbers.append(number)
+        self._by_number[number] = lookup
+        lookup.phase, lookup.phase_ends, lookup.again_at = phase, NEVER, now + pause
+        if phase == MEMBERS:
+            lookup.silent = dict.fromkeys((self._keyring.peer, *self._catalogue.members))
+            lookup.phase_ends = now + self._parameters.lookup_ns
+        if not pause:
+            self._ask(lookup, now)
+
+    def _partition(self, lookup: _Lookup) -> int:
+        is_claimed = lookup.claimed_by != LOCAL
+        return lookup.claimed_by if is_claimed else self._leaders.partition_of(lookup.task)
+
+    def _ask(self, lookup: _Lookup, now: int) -> None:
+        is_export = isinstance(lookup.message, messages.ExportWanted)
+        lookup.again_at = now + (EXPORT_AGAIN_NS if is_export else AGAIN_NS)
+        partition, me = LOCAL, self._keyring.peer
+        if lookup.phase == HERE:
+            peers = [me]
+        elif lookup.phase == MEMBERS:
+            peers = list(lookup.silent)
+        elif leader := self._leaders.of(self._partition(lookup), now):
+            peers, partition = [leader], self._partition(lookup)
+        else:
+            peers = [me, *self._catalogue.members]
+        message = replace(lookup.message, request=lookup.numbers[-1], partition=partition)
+        for peer in peers:
+            lookup.asked[peer] = None
+            self._outbox.send(peer, message)
+
+    # What peers say.
+
+    def redirected(self, link: bytes, message: Redirect, now: int) -> None:
+        """Take a peer's word that it does not have the task."""
+        lookup = self._by_number.get(message.request)
+        if lookup is None or message.request != lookup.numbers[-1] or link not in lookup.asked:
+            return
+        verdict = message.partition
+        if message.task and isinstance(lookup.message, messages.MessageGiven):
+            lookup.task, lookup.claimed_by = message.task, LOCAL
+            lookup.message = replace(lookup.message, task=message.task)
+            self._enter(lookup, LEADER, now)
+        elif verdict == PENDING:
+            self._enter(lookup, LEADER, now, SOON_NS)
+        elif lookup.phase == HERE:
+            self._enter(lookup, LEADER, now)
+        elif lookup.phase == MEMBERS:
+            lookup.silent.pop(link, None)
+            if not lookup.silent:
+                self._enter(lookup, LEADER_AGAIN, now)
+        elif link != self._leaders.of(self._partition(lookup), now):
+            return
+        elif verdict == NOT_HERE:
+            lookup.again_at = min(lookup.again_at, now + SOON_NS)
+            self._leaders.deny(self._partition(lookup), link, now)
+        elif verdict != UNKNOWN:
+            lookup.claimed_by = verdict
+            self._enter(lookup, lookup.phase, now)
+        elif lookup.phase == LEADER:
+            self._enter(lookup, MEMBERS, now)
+        else:
+            self._fail(lookup, self._why_unsure(lookup))
+
+    def _why_unsure(self, lookup: _Lookup) -> str:
+        """Return why a task that its partition does not have may exist all the same."""
+        missing = [self._catalogue.name_of(peer) for peer in lookup.silent]
+        if was_drawn_for_local_store(lookup.task):
+            missing += self._catalogue.away()
+        if not missing:
+            return ""
+        return f"it may be in the local store of {' or '.join(missing)}, which does not answer"
+
+    def answered(self, link: bytes, message: Answer) -> None:
+        """Take the answer of the peer that has the task."""
+        lookup = self._by_number.get(message.request)
+        if lookup is None or link not in lookup.asked:
+            return
+        event = self._event(link, lookup, message)
+        if event is not None:
+            self._end(lookup, event)
+
+    def _event(self, link: bytes, lookup: _Lookup, answer: Answer) -> msgspec.Struct | None:
+        command, request = lookup.command, lookup.command.request
+        match command, answer:
+            case commands.SendToTask() | commands.AnswerQuestion(), messages.GivenTaken():
+                return events.GivenAnswered(request, answer.refusal, answer.message, answer.by)
+            case commands.AskAboutRun(), messages.RunAnswer():
+                if answer.page is None or answer.page.run.task == lookup.task:
+                    return events.RunAnswered(request, answer)
+                self._outbox.blame(link, "the history of a task that was not asked for")
+            case commands.LookUpTask() | commands.CancelTasks(), messages.TaskFound():
+                view = decoded_view(link, answer.view, self._outbox)
+                if view is not None and view.task != lookup.task:
+                    self._outbox.blame(link, "a view of a task that was not asked for")
+                elif view is not None and isinstance(command, commands.LookUpTask):
+                    return events.TaskLookedUp(request, view)
+                elif view is not None:
+                    return events.CancelAnswered(request, lookup.task, view.state)
+        return None
+
+    # The end.
+
+    def _fail(self, lookup: _Lookup, unavailable: str) -> None:
+        """Say that a task is unknown, or why nobody can say whether it is."""
+        command, request, task = lookup.command, lookup.command.request, lookup.task
+        event: msgspec.Struct
+        if isinstance(command, commands.LookUpTask):
+            event = events.TaskLookedUp(request, None, unavailable)
+        elif isinstance(command, commands.CancelTasks):
+            event = events.CancelAnswered(request, task, "", unavailable)
+        elif isinstance(command, commands.AskAboutRun):
+            event = events.RunAnswered(request, None, tuple(lookup.silent), unavailable)
+        elif unavailable:
+            text = (
+                f"it may have reached the task {task} or not, because {unavailable}; try again, "
+                "for what comes twice counts once"
+            )
+            event = events.GivenAnswered(request, "Unreachable", text)
+        elif isinstance(command, commands.SendToTask):
+            event = events.GivenAnswered(request, "UnknownTask", f"no peer knows a task {task!r}")
+        else:
+            text = "nobody asks it any more: its task has ended"
+            event = events.GivenAnswered(request, "QuestionEnded", text)
+        self._end(lookup, event)
+
+    def _end(self, lookup: _Lookup, event: msgspec.Struct) -> None:
+        del self._lookups[lookup]
+        for number in lookup.numbers:
+            del self._by_number[number]
+        self._outbox.emit(event)
+
+    # Time, and news.
+
+    def leaders_changed(self) -> None:
+        """Ask again at once, because another peer may have the answers now."""
+        for lookup in self._lookups:
+            if lookup.phase != MEMBERS:
+                lookup.again_at = 0
+
+    def wake(self, now: int) -> None:
+        """Ask again, and give up what was not answered in time."""
+        for lookup in tuple(self._lookups):
+            if lookup.due <= now:
+                self._fail(lookup, self._leaders.why_unavailable(self._partition(lookup)))
+            elif lookup.phase_ends <= now:
+                members = self._catalogue.members
+                lookup.silent = {peer: None for peer in lookup.silent if peer in members}
+                self._enter(lookup, LEADER_AGAIN, now)
+            elif lookup.again_at <= now:
+                self._ask(lookup, now)
+
+    def deadline(self) -> int:
+        """Return when `wake` is wanted."""
+        if not self._lookups:
+            return NEVER
+        return min(min(each.due, each.again_at, each.phase_ends) for each in self._lookups)
+
+
+def decoded_view(
+    link: bytes, encoded: bytes | msgspec.Raw, outbox: TaskOutbox
+) -> events.TaskView | None:
+    """Return a task as a peer has shown it, or blame that peer and return None."""
+    try:
+        view = _view_decoder.decode(encoded)
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
+        outbox.blame(link, "a view of a task that does not decode")
+        return None
+    if view.custodian != link:
+        outbox.blame(link, "a view of a task that another peer keeps")
+        return None
+    return view
+
+
+def check_given(value: msgspec.Raw, name: str) -> None:
+    """Refuse an answer or a message that is too large, or the id that it is for."""
+    if len(name) > ID_LIMIT:
+        raise Refused("TooLarge", f"an id has at most {ID_LIMIT} characters")
+    if len(value) > ANSWER_LIMIT:
+        text = f"{len(value)} bytes are over {ANSWER_LIMIT}: put them into a blob"
+        raise Refused("TooLarge", text)
+
+
+def _check_message(command: commands.SendToTask) -> None:
+    check_given(command.value, command.task)
+    if len(command.name) > NAME_LIMIT or not 0 < len(command.message_id) <= ID_LIMIT:
+        text = f"a message's name has at most {NAME_LIMIT} characters, and its id {ID_LIMIT}"
+        raise Refused("TooLarge", text)

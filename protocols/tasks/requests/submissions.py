@@ -1,0 +1,501 @@
+"""Takes the submissions of this peer's clients to where their tasks belong.
+
+A submission is checked here first. A call on the fast path, and work for which no partition is
+reachable, is then accepted in the local store. Everything else is split by partition and sent to
+the leaders, again and again until they answer, which is safe because the ids are fixed beforehand.
+
+A refusal must mean that nothing has happened. So a submission of several parts, or for a leader
+that has not been heard lately, starts with a dry run. Once a real one has gone unanswered, or one
+part has been accepted, the only refusal is `Unconfirmed`.
+
+Invariants:
+    answered-once: a submission is answered once, and then nothing of it is left here.
+"""
+
+from collections.abc import Callable, Iterable
+
+import msgspec
+from msgspec.structs import replace
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.commands import SubmitTasks, TaskSpec
+from protocols.tasks.events import ChildrenAccepted, ChildrenSettled, SubmissionRefused
+from protocols.tasks.following import CLIENTS, Following, failure
+from protocols.tasks.ids import HINT_LENGTH, LOCAL, drawn_hint, keyed_id
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.messages import BATCH_LIMIT, NOT_HERE, Redirect, SubmitAnswer, SubmitBatch
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parameters import NEVER, PARKED_SUBMISSIONS_LIMIT, TaskParameters
+from protocols.tasks.store import TaskStore
+from protocols.tasks.submission import Group, Submissions, refusal_of
+from protocols.tasks.task import FAILED
+from protocols.wire import encode
+
+UNAVAILABLE, UNCONFIRMED = "Unavailable", "Unconfirmed"
+ORDERS_LIMIT = 8192
+ORDERS_BYTES = 256 * 1024 * 1024
+"""Submissions that wait for leaders, and the bytes of their inputs."""
+PART_BYTES = 4 * 1024 * 1024
+"""Inputs in one message, unless a single one is longer."""
+SOON_NS = 50 * MILLISECOND_NS
+RETRY_NS = 100 * MILLISECOND_NS
+DRAWN_PATIENCE_NS = 2 * SECOND_NS
+"""How long work without a caller's key waits for a leader before it may start locally."""
+LAGGING = ("UnknownSkill", "UnknownPeer", "MissingLabel")
+"""Refusals of a leader that may only mean that gossip has not reached it yet."""
+
+
+class _Part:
+    """The tasks of a submission that go to one leader in one message."""
+
+    __slots__ = ("copies", "due", "indexes", "leader", "partition", "pause")
+
+    def __init__(self, partition: int, indexes: list[int]) -> None:
+        self.partition = partition
+        self.indexes = indexes
+        self.leader = b""
+        self.due = self.pause = 0
+        self.copies = 0
+        """Above zero once the leader has agreed."""
+
+
+class _Order:
+    """A submission that has not been answered.
+
+    Attributes:
+        specs: Its tasks with their ids and versions; empty until it has been checked.
+        sent: The messages without an answer, by number: their parts, and whether they are real.
+        since: When it began to wait for its present leaders.
+        may_exist: Some of its tasks have been accepted, or may have been before it came here.
+    """
+
+    __slots__ = (
+        "begun", "command", "ids", "is_dry_run", "is_fast", "may_exist", "parts", "sent", "since",
+        "size", "specs",
+    )  # fmt: skip
+
+    def __init__(self, command: SubmitTasks, begun: int) -> None:
+        self.command = command
+        self.begun = self.since = begun
+        self.size = sum([len(spec.input) for spec in command.tasks])
+        self.specs: list[TaskSpec] = []
+        self.ids: list[str] = []
+        self.parts: list[_Part] = []
+        self.sent: dict[int, tuple[_Part, bool]] = {}
+        self.is_dry_run = self.is_fast = False
+        self.may_exist = command.again
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether a leader has some of its tasks, or may have."""
+        return self.may_exist or any(is_real for _, is_real in self.sent.values())
+
+    @property
+    def has_callers_keys(self) -> bool:
+        """Whether others may submit the same tasks."""
+        return any(spec.key and not drawn_hint(spec.key) for spec in self.command.tasks)
+
+
+class ClientSubmissions:
+    """The submissions of this peer's clients."""
+
+    def __init__(
+        self,
+        me: bytes,
+        parameters: TaskParameters,
+        catalogue: Catalogue,
+        leaders: Leaders,
+        store: TaskStore,
+        submissions: Submissions,
+        following: Following,
+        outbox: TaskOutbox,
+        may_submit: Callable[[str], bool],
+    ) -> None:
+        """`may_submit(parent)` is False for what a draining peer refuses."""
+        self._me = me
+        self._parameters = parameters
+        self._catalogue = catalogue
+        self._leaders = leaders
+        self._store = store
+        self._submissions = submissions
+        self._following = following
+        self._outbox = outbox
+        self._may_submit = may_submit
+        self._orders: dict[_Order, None] = {}
+        self._by_number: dict[int, _Order] = {}
+        self._bytes = 0
+        self._due = NEVER
+
+    # From clients.
+
+    def submit(self, command: SubmitTasks, now: Now) -> None:
+        """Accept a submission here, or send it to the leaders.
+
+        Raises:
+            Refused: Nothing has changed.
+        """
+        if command.tasks and not self._may_submit(command.tasks[0].parent):
+            raise Refused("Draining", "this peer is being stopped; submit to another one")
+        order = _Order(command, now.monotonic_ns)
+        if self._prepare(order, now):
+            return
+        waiting = 0 if order.parts else sum(not each.parts for each in self._orders)
+        if waiting >= PARKED_SUBMISSIONS_LIMIT:
+            raise Refused("Busy", "too many submissions wait for a skill", RETRY_NS)
+        is_full = len(self._orders) >= ORDERS_LIMIT or self._bytes + order.size > ORDERS_BYTES
+        if (is_full and self._orders) or self._following.is_full:
+            raise Refused("Busy", "too many submissions wait for other peers", RETRY_NS)
+        self._begin(order, now)
+
+    def submit_again(self, lost: Iterable[tuple[TaskSpec, int]], now: Now) -> None:
+        """Submit calls on the fast path again, because their leader was lost with them."""
+        for spec, begun in lost:
+            order = _Order(SubmitTasks(0, (spec,), again=True, is_awaited=True), begun)
+            self._prepare(order, now)
+            self._begin(order, now)
+
+    def _begin(self, order: _Order, now: Now) -> None:
+        self._orders[order] = None
+        self._bytes += order.size
+        self._send(order, now.monotonic_ns)
+
+    def _prepare(self, order: _Order, now: Now) -> bool:
+        """Check a submission and split it. Return True if it was accepted here instead.
+
+        Raises:
+            Refused: Nothing has changed.
+        """
+        command, mono = order.command, now.monotonic_ns
+        specs = list(command.tasks)
+        is_fast = command.is_awaited and not order.has_callers_keys
+        # What exists needs no check, and its skill may just not be up again.
+        if not (command.again and specs):
+            groups = self._submissions.checks.plan(command, now)
+            if isinstance(groups, bytes):
+                self._catalogue.want(groups, mono)
+                return False
+            is_fast = is_fast and not any(group.envelope.is_workflow for group in groups)
+            hint = self._hint_in_local_store(order, groups, is_fast, mono)
+            if hint is not None:
+                self._submissions.accept_locally(
+                    replace(command, is_awaited=is_fast), groups, hint, now
+                )
+                return True
+            # The leader may not have heard yet of the version that this peer would take.
+            specs = [
+                replace(planned.spec, version=group.envelope.version)
+                for group in groups
+                for planned in group.tasks
+            ]
+        hint = self._hint(command, mono)
+        draw = self._submissions.ids.next
+        order.specs = [spec if spec.key else replace(spec, id=draw(hint)) for spec in specs]
+        order.ids = [keyed_id(s.space, s.key) if s.key else s.id for s in order.specs]
+        order.is_fast = is_fast and self._following.has_room_for(order.size)
+        order.parts = self._split(order, range(len(specs)), {})
+        order.is_dry_run = not command.again and (
+            len(order.parts) > 1
+            or not self._leaders.was_heard(self._leader_of(order.parts[0], mono), mono)
+        )
+        return False
+
+    def _hint(self, command: SubmitTasks, now: int) -> str:
+        """Return the hint for the ids that this peer draws."""
+        if self._leaders.is_standalone:
+            return ""
+        parent = self._store.tasks.get(command.tasks[0].parent)
+        if parent is not None:
+            return self._submissions.hint_below(parent)
+        return self._leaders.hint(command.request, now)
+
+    def _hint_in_local_store(
+        self, order: _Order, groups: list[Group], is_fast: bool, now: int
+    ) -> str | None:
+        """Return the hint for new ids if a submission starts in the local store, or else None."""
+        command, leaders = order.command, self._leaders
+        if leaders.is_standalone or not command.tasks:
+            return ""
+        if order.has_callers_keys:
+            return None
+        ids = [planned.task for group in groups for planned in group.tasks]
+        if any(task in self._store.tasks or task in self._store.frozen for task in ids):
+            return None
+        if command.is_local:
+            return leaders.local_hint()
+        hint = "" if all(ids) else self._hint(command, now)
+        partitions = {
+            leaders.partition_of(end) for end in {(task or hint)[-HINT_LENGTH:] for task in ids}
+        }
+        if is_fast:
+            elsewhere = [each for each in partitions if each not in leaders.terms]
+            is_needless = all(leaders.has_one_voter(e) or not leaders.of(e, now) for e in elsewhere)
+            return hint if is_needless else None
+        is_waiting = now < order.begun + DRAWN_PATIENCE_NS and self._may_be_electing(now)
+        if any(ids) or is_waiting or all(leaders.of(each, now) for each in partitions):
+            return None
+        return leaders.local_hint()
+
+    def _may_be_electing(self, now: int) -> bool:
+        return self._leaders.may_be_electing(DRAWN_PATIENCE_NS, now)
+
+    def _split(self, order: _Order, indexes: Iterable[int], claims: dict[int, int]) -> list[_Part]:
+        """Split tasks by partition. `claims` are the partitions that have claimed some ids."""
+        # A call that its client has taken to another peer meanwhile may be replicated there.
+        was_elsewhere = any(home != self._me for home in order.command.homes)
+        parts: list[_Part] = []
+        newest: dict[int, tuple[_Part, int]] = {}
+        for index in indexes:
+            task = self._store.tasks.get(order.ids[index])
+            partition = claims.get(index, self._leaders.partition_of(order.ids[index]))
+            if task is not None and not (task.is_awaited and was_elsewhere):
+                partition = task.partition
+            part, size = newest.get(partition, (None, 0))
+            more = len(order.specs[index].input)
+            if part is None or size + more > PART_BYTES or len(part.indexes) >= BATCH_LIMIT:
+                part, size = _Part(partition, []), 0
+                parts.append(part)
+            part.indexes.append(index)
+            newest[partition] = (part, size + more)
+        return parts
+
+    # To the leaders.
+
+    def _leader_of(self, part: _Part, now: int) -> bytes:
+        return self._me if part.partition == LOCAL else self._leaders.of(part.partition, now)
+
+    def _send(self, order: _Order, now: int) -> None:
+        """Send the parts that are due, and say when the order is to be looked at again."""
+        for part in order.parts:
+            if part.copies or part.due > now:
+                continue
+            leader = self._leader_of(part, now)
+            # Frozen tasks are on their way, and must not be accepted anew before they arrive.
+            if not leader or any(order.ids[index] in self._store.frozen for index in part.indexes):
+                part.leader, part.due = b"", now + RETRY_NS
+                continue
+            part.pause = min(2 * part.pause, self._parameters.resend_most_ns)
+            part.pause = part.pause or self._parameters.resend_first_ns
+            part.leader, part.due = leader, now + part.pause
+            number = self._outbox.next_request()
+            order.sent[number] = (part, not order.is_dry_run)
+            self._by_number[number] = order
+            specs = [_as_of(order.specs[index], now - order.begun) for index in part.indexes]
+            self._outbox.send(
+                leader,
+                SubmitBatch(
+                    number, part.partition, msgspec.Raw(encode(specs)), order.is_fast,
+                    order.is_dry_run,
+                ),
+            )  # fmt: skip
+        dues = [part.due for part in order.parts if not part.copies]
+        self._due = min(self._due, self._patience_ends(order), *dues, NEVER)
+
+    def _patience_ends(self, order: _Order) -> int:
+        if not order.parts:
+            return order.begun + self._parameters.describe_ns
+        if not order.command.request:
+            return NEVER  # Its client has had its answer, and waits for the end.
+        is_brief = not (order.has_callers_keys or order.is_in_doubt)
+        return order.since + (DRAWN_PATIENCE_NS if is_brief else self._parameters.unavailable_ns)
+
+    # From the leaders.
+
+    def _answered(self, number: int) -> tuple[_Order, _Part] | None:
+        """Return the part that an answer is for, unless that has been dealt with."""
+        order = self._by_number.pop(number, None)
+        if order is None:
+            return None
+        part, is_real = order.sent.pop(number)
+        is_current = is_real != order.is_dry_run and part in order.parts and not part.copies
+        return (order, part) if is_current else None
+
+    def redirected(self, link: bytes, message: Redirect, now: Now) -> None:
+        """Take a peer's word that it has done nothing, and is not the one to ask just now."""
+        found = self._answered(message.request)
+        if found is None:
+            return
+        _, part = found
+        if message.partition == NOT_HERE:
+            self._leaders.deny(part.partition, link, now.monotonic_ns)
+        part.due, part.pause = now.monotonic_ns + SOON_NS, 0
+        self._due = min(self._due, part.due)
+
+    def answered(self, link: bytes, message: SubmitAnswer, now: Now) -> None:
+        """Take a leader's answer."""
+        found = self._answered(message.request)
+        if found is None:
+            return
+        (order, part), mono = found, now.monotonic_ns
+        self._leaders.heard(link, part.partition, mono)
+        if message.refusal:
+            self._refused(order, part, message, mono)
+            return
+        if message.moved:
+            moved = {part.indexes[at]: to for at, to in message.moved if at < len(part.indexes)}
+            claims = {index: moved.get(index, part.partition) for index in part.indexes}
+            parts = self._split(order, claims, {i: to for i, to in claims.items() if to >= 0})
+            for each in parts if min(moved.values(), default=0) < 0 else ():
+                each.due = mono + SOON_NS
+            order.parts = [*[each for each in order.parts if each is not part], *parts]
+        else:
+            part.leader, part.copies = link, max(1, message.copies)
+            order.may_exist = order.may_exist or not order.is_dry_run
+        if all(each.copies for each in order.parts):
+            if not order.is_dry_run:
+                self._accepted(order, mono)
+                return
+            order.is_dry_run = False
+            for each in order.parts:
+                each.copies = each.due = each.pause = 0
+        self._send(order, mono)
+
+    def _accepted(self, order: _Order, now: int) -> None:
+        self._end(order)
+        if order.command.request:
+            copies = min([part.copies for part in order.parts])
+            self._outbox.emit(
+                ChildrenAccepted(order.command.request, tuple(order.ids), b"", copies)
+            )
+        for part in order.parts:
+            self._following.add(CLIENTS, [order.ids[i] for i in part.indexes], part.leader, now)
+            for index in part.indexes if order.is_fast and part.copies == 1 else ():
+                self._following.keep_spec(order.ids[index], order.specs[index], order.begun)
+
+    def _refused(self, order: _Order, part: _Part, answer: SubmitAnswer, now: int) -> None:
+        is_passing = answer.retry_ms >= 0
+        is_lagging = answer.refusal in LAGGING and now < order.begun + self._parameters.describe_ns
+        if is_lagging or (is_passing and order.is_in_doubt):
+            part.due, part.pause = now + max(RETRY_NS, answer.retry_ms * MILLISECOND_NS), 0
+            self._due = min(self._due, part.due)
+        elif order.is_in_doubt and not order.command.again:
+            self._unconfirmed(order, f"a part of it was refused: {answer.message}")
+        else:
+            index = part.indexes[answer.index] if 0 <= answer.index < len(part.indexes) else -1
+            retry_ns = max(1, answer.retry_ms) * MILLISECOND_NS if is_passing else 0
+            request = order.command.request
+            self._refuse(
+                order, SubmissionRefused(request, answer.refusal, answer.message, retry_ns, index)
+            )
+
+    def _unconfirmed(self, order: _Order, why: str) -> None:
+        text = f"it may have been accepted or not, because {why}"
+        is_safe = all(spec.key for spec in order.command.tasks)
+        advice = "submitting it again is safe" if is_safe else "look before you submit it again"
+        refusal = SubmissionRefused(
+            order.command.request, UNCONFIRMED, f"{text}; {advice}", RETRY_NS if is_safe else 0
+        )
+        self._refuse(order, refusal)
+
+    def _refuse(self, order: _Order, refusal: SubmissionRefused) -> None:
+        self._end(order)
+        if order.command.request:
+            self._outbox.emit(refusal)
+        else:
+            ends = [failure(task, FAILED, refusal.kind, refusal.message) for task in order.ids]
+            self._outbox.emit(ChildrenSettled(tuple(ends)))
+
+    def _end(self, order: _Order) -> None:
+        del self._orders[order]
+        self._bytes -= order.size
+        self._forget_sent(order)
+
+    def _forget_sent(self, order: _Order) -> None:
+        for number in order.sent:
+            del self._by_number[number]
+        order.sent.clear()
+
+    # Time, and news.
+
+    def leaders_changed(self, now: Now, partition: int = LOCAL) -> None:
+        """Send at once what has another leader now, or belongs to a partition with a new term."""
+        for order in self._orders:
+            for part in order.parts:
+                leader = self._leader_of(part, now.monotonic_ns)
+                if part.partition == partition or part.leader != leader:
+                    part.due = part.pause = 0
+        self.specs_changed()
+
+    def specs_changed(self) -> None:
+        """Look again at what waits, at the end of this step."""
+        if self._orders:
+            self._due = 0
+
+    def wake(self, now: Now) -> None:
+        """Send again what is due, and give up what has waited for too long."""
+        if self._due > now.monotonic_ns:
+            return
+        self._due = NEVER
+        for order in tuple(self._orders):
+            try:
+                self._look_at(order, now)
+            except Refused as refused:
+                self._refuse(order, refusal_of(order.command.request, refused))
+
+    def _look_at(self, order: _Order, now: Now) -> None:
+        mono = now.monotonic_ns
+        if order.is_dry_run and mono >= self._patience_ends(order):
+            for part, _ in order.sent.values():
+                self._leaders.silent(part.leader, mono)
+        is_stranded = self._is_stranded(order, mono)
+        may_go_elsewhere = not (order.is_in_doubt or order.has_callers_keys)
+        if not order.parts or (is_stranded and may_go_elsewhere):
+            self._forget_sent(order)
+            if self._prepare(order, now):
+                self._end(order)
+                return
+            is_stranded = self._is_stranded(order, mono)
+            if order.parts and not is_stranded:
+                order.since = mono
+        elif is_stranded and self._accept_without_voter(order, now):
+            return
+        is_hopeless = is_stranded and may_go_elsewhere and not self._may_be_electing(mono)
+        if is_hopeless or mono >= self._patience_ends(order):
+            self._give_up(order)
+        else:
+            self._send(order, mono)
+
+    def _is_stranded(self, order: _Order, now: int) -> bool:
+        """Return whether a part that has yet to be accepted has no leader."""
+        return not all(part.copies or self._leader_of(part, now) for part in order.parts)
+
+    def _accept_without_voter(self, order: _Order, now: Now) -> bool:
+        """Accept calls here whose partition's only voter is away: it never replicates them."""
+        is_lone = all(self._leaders.has_one_voter(part.partition) for part in order.parts)
+        if not (order.is_fast and is_lone) or self._may_be_electing(now.monotonic_ns):
+            return False
+        groups = self._submissions.checks.plan(order.command, now)
+        if isinstance(groups, bytes) or any(group.envelope.is_workflow for group in groups):
+            return False
+        self._submissions.accept_locally(order.command, groups, "", now)
+        self._end(order)
+        return True
+
+    def _give_up(self, order: _Order) -> None:
+        if not order.parts:
+            text = "the peers that host it did not say what it takes; try again"
+            raise Refused("UnknownSkill", text, self._parameters.describe_ns)
+        partition = next(part.partition for part in order.parts if not part.copies)
+        why = self._leaders.why_unavailable(partition)
+        if order.is_in_doubt:
+            self._unconfirmed(order, why)
+        else:
+            raise Refused(UNAVAILABLE, f"nothing was submitted, because {why}", RETRY_NS)
+
+    def deadline(self) -> int:
+        """Return when `wake` is wanted."""
+        return self._due if self._orders else NEVER
+
+    def check(self) -> None:
+        """Assert the invariant in the module's docstring."""
+        sent = sum(len(order.sent) for order in self._orders)
+        assert sent == len(self._by_number), "answered-once: a message of no submission"
+        assert self._bytes == sum(order.size for order in self._orders), "answered-once: bytes"
+
+
+def _as_of(spec: TaskSpec, waited_ns: int) -> TaskSpec:
+    """Return a task with what is left of its deadline."""
+    if not spec.deadline_ms or waited_ns < MILLISECOND_NS:
+        return spec
+    return replace(spec, deadline_ms=max(1, spec.deadline_ms - waited_ns // MILLISECOND_NS))

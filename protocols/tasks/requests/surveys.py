@@ -1,0 +1,379 @@
+"""Asks all members at once: for lists of tasks and questions, for a question, and for redrives.
+
+Each member answers for its local store and for the partitions that it leads, and names these. A
+survey waits for an election that may be under way, and asks again while a partition is missing. It
+ends when all members and partitions have answered, or when its time is up, and names those that
+have not. A redrive is asked for only once, because it could not be repeated safely.
+"""
+
+import heapq
+from operator import attrgetter
+
+import msgspec
+from msgspec.structs import replace
+
+from protocols.errors import Refused
+from protocols.machine import SECOND_NS, Now
+from protocols.tasks import messages
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.commands import AnswerQuestion, ListQuestions, ListTasks, RedriveTasks
+from protocols.tasks.events import (
+    GivenAnswered,
+    QuestionsListed,
+    TasksListed,
+    TasksRedriven,
+    TaskView,
+)
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.messages import NIL, QUESTIONS_LIMIT, REDRIVEN_LIMIT, AboutAll, QuestionView
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parameters import (
+    LISTED_EVERYWHERE_BYTES,
+    LISTED_EVERYWHERE_LIMIT,
+    LISTED_LIMIT,
+    LOOKUPS_LIMIT,
+    NEVER,
+    TaskParameters,
+)
+from protocols.tasks.redrive import UNKNOWN_HERE
+from protocols.tasks.requests.lookups import (
+    AGAIN_NS,
+    BUSY_NS,
+    ID_LIMIT,
+    SOON_NS,
+    Lookups,
+    check_given,
+    decoded_view,
+)
+from protocols.tasks.task import SETTLED, UNDECIDED
+from protocols.wire import NAME_LIMIT, encode
+
+ELECTION_NS = 5 * SECOND_NS
+"""How long after the loss of a leader its successor is waited for."""
+PAGES_NS = 10 * SECOND_NS
+"""How much longer a list of many pages may take."""
+QUESTIONS_BYTES = 16 * 1024 * 1024
+"""Of the questions that all members together tell for one list."""
+
+Command = ListTasks | RedriveTasks | ListQuestions | AnswerQuestion
+
+
+class _Survey:
+    """What somebody here wants of all members, and what they have said so far.
+
+    Attributes:
+        waiting: The members that have not answered in this round, and how many tasks each has told.
+        covered: The partitions whose leaders have answered.
+        left: How many more tasks or questions each member has than it has told.
+    """
+
+    def __init__(self, command: Command, message: AboutAll, begun: int) -> None:
+        self.command = command
+        self.message = message
+        self.begun = begun
+        self.waiting: dict[bytes, int] = {}
+        self.covered: set[int] = set()
+        self.again_at, self.round_ends = 0, NEVER
+        self.views: dict[str, TaskView] = {}
+        self.questions: dict[str, QuestionView] = {}
+        self.left: dict[bytes, int] = {}
+        self.size = 0
+        self.redriven: dict[str, None] = {}
+        self.reasons: dict[str, str] = {}
+        """Why tasks are not redriven."""
+
+
+class Surveys:
+    """The requests of this peer's clients that concern all partitions."""
+
+    def __init__(
+        self,
+        me: bytes,
+        parameters: TaskParameters,
+        catalogue: Catalogue,
+        leaders: Leaders,
+        lookups: Lookups,
+        outbox: TaskOutbox,
+    ) -> None:
+        self._me = me
+        self._parameters = parameters
+        self._catalogue = catalogue
+        self._leaders = leaders
+        self._lookups = lookups
+        self._outbox = outbox
+        self._surveys: dict[int, _Survey] = {}
+
+    # From clients.
+
+    def want(self, command: Command, now: Now) -> None:
+        """Start a survey.
+
+        Raises:
+            Refused: Busy, or TooLarge.
+        """
+        if len(self._surveys) >= LOOKUPS_LIMIT:
+            raise Refused("Busy", f"{LOOKUPS_LIMIT} requests wait for other peers", BUSY_NS)
+        survey = _Survey(command, _message_for(command), now.monotonic_ns)
+        if isinstance(command, RedriveTasks):
+            survey.reasons = dict.fromkeys(command.tasks, UNKNOWN_HERE)
+        self._renumber(survey)
+        if _may_match(command):
+            self._look_at(survey, now.monotonic_ns)
+        else:
+            survey.covered.update(range(self._leaders.count))
+            self._end(survey)
+
+    def _renumber(self, survey: _Survey) -> None:
+        self._surveys.pop(survey.message.request, None)
+        survey.message = replace(survey.message, request=self._outbox.next_request())
+        self._surveys[survey.message.request] = survey
+
+    # Rounds.
+
+    def _look_at(self, survey: _Survey, now: int) -> None:
+        """Start a round, repeat its questions, or end it."""
+        is_redrive = isinstance(survey.command, RedriveTasks)
+        is_patient = now < survey.begun + ELECTION_NS
+        is_electing = is_patient and self._leaders.may_be_electing(ELECTION_NS, now)
+        if survey.round_ends == NEVER:
+            if is_electing and not self._leaders.are_all_reachable(now) and self._waits(survey):
+                survey.again_at = now + SOON_NS
+                return
+            survey.waiting = dict.fromkeys((self._me, *self._catalogue.members), 0)
+            survey.round_ends = now + self._parameters.lookup_ns
+        elif not survey.waiting or survey.round_ends <= now:
+            may_change = is_electing or (is_patient and self._leaders.are_all_reachable(now))
+            if self._is_covered(survey) or is_redrive or not may_change:
+                self._end(survey)
+            else:
+                self._renumber(survey)
+                survey.waiting, survey.round_ends, survey.again_at = {}, NEVER, now + SOON_NS
+            return
+        survey.again_at = NEVER if is_redrive else now + AGAIN_NS
+        for peer, told in survey.waiting.items():
+            self._ask(peer, survey, told)
+
+    def _waits(self, survey: _Survey) -> bool:
+        """Return whether a round is put off for an election. A single question may be found now."""
+        is_first_look = survey.again_at == 0
+        return not (is_first_look and _question_of(survey.command))
+
+    def _is_covered(self, survey: _Survey) -> bool:
+        leaders = self._leaders
+        return leaders.is_standalone or (leaders.count > 0 and not self._missing(survey))
+
+    def _missing(self, survey: _Survey) -> tuple[int, ...]:
+        return tuple([each for each in range(self._leaders.count) if each not in survey.covered])
+
+    def _ask(self, peer: bytes, survey: _Survey, told: int) -> None:
+        self._outbox.send(peer, replace(survey.message, skip=told) if told else survey.message)
+
+    # What members say.
+
+    def _asked(self, link: bytes, number: int, kind: type) -> _Survey | None:
+        survey = self._surveys.get(number)
+        is_asked = survey is not None and link in survey.waiting and type(survey.message) is kind
+        return survey if is_asked else None
+
+    def _answered(self, link: bytes, survey: _Survey, led: tuple[int, ...], now: int) -> None:
+        del survey.waiting[link]
+        survey.covered.update(led)
+        if not survey.waiting:
+            self._look_at(survey, now)
+
+    def listed(self, link: bytes, message: messages.TasksTold, now: int) -> None:
+        """Take a page of a member's tasks."""
+        survey = self._asked(link, message.request, messages.TasksWanted)
+        if survey is None or message.skip != survey.waiting[link]:
+            return
+        assert isinstance(survey.command, ListTasks), "tasks were asked for"
+        views = [decoded_view(link, encoded, self._outbox) for encoded in message.views]
+        for view in views:
+            if view is None:
+                return
+            # A call on the fast path may also be in a local store, where it counts for less.
+            if view.partition != LOCAL or view.task not in survey.views:
+                survey.views[view.task] = view
+        told = survey.waiting[link] = message.skip + len(views)
+        survey.size += sum(map(len, message.views))
+        is_enough = told >= _most(survey.command) or survey.size >= LISTED_EVERYWHERE_BYTES
+        if message.left and views and not is_enough:
+            latest = survey.begun + ELECTION_NS + PAGES_NS
+            survey.round_ends = min(now + self._parameters.lookup_ns, latest)
+            self._ask(link, survey, told)
+            return
+        survey.left[link] = message.left
+        self._answered(link, survey, message.partitions, now)
+
+    def redriven(self, link: bytes, message: messages.RedriveTold, now: int) -> None:
+        """Take which tasks a member has redriven, and why it has not redriven others."""
+        survey = self._asked(link, message.request, messages.RedriveWanted)
+        if survey is None:
+            return
+        survey.redriven.update(dict.fromkeys(message.tasks))
+        for task, reason in message.refused:
+            if survey.reasons.get(task, UNKNOWN_HERE) == UNKNOWN_HERE:
+                survey.reasons[task] = reason
+        self._answered(link, survey, message.partitions, now)
+
+    def questions_found(self, link: bytes, message: messages.QuestionsFound, now: int) -> None:
+        """Take a member's questions."""
+        survey = self._asked(link, message.request, messages.QuestionsWanted)
+        if survey is None:
+            return
+        survey.left[link] = message.left
+        wanted = _question_of(survey.command)
+        for view in message.questions:
+            if wanted and view.id != wanted:
+                self._outbox.blame(link, "a question that was not asked for")
+            elif view.id not in survey.questions:
+                survey.size += len(encode(view))
+                if survey.size > QUESTIONS_BYTES:
+                    survey.left[link] += 1
+                else:
+                    survey.questions[view.id] = view
+        if wanted and survey.questions:
+            survey.waiting.clear()
+            survey.covered.update(range(self._leaders.count))
+            self._end(survey)
+        else:
+            self._answered(link, survey, message.partitions, now)
+
+    def keeper_found(self, link: bytes, message: messages.KeeperFound, now: Now) -> None:
+        """Take a member's word on whether it has the question that somebody here answers."""
+        survey = self._asked(link, message.request, messages.KeeperWanted)
+        if survey is None:
+            return
+        assert isinstance(survey.command, AnswerQuestion), "a question was looked for"
+        if message.task:
+            del self._surveys[message.request]
+            self._lookups.give_answer(survey.command, message.task, message.place, now)
+        else:
+            self._answered(link, survey, message.partitions, now.monotonic_ns)
+
+    def member_down(self, peer: bytes, now: int) -> None:
+        """Stop waiting for a member that is gone."""
+        for survey in [each for each in self._surveys.values() if peer in each.waiting]:
+            self._answered(peer, survey, (), now)
+
+    # The end.
+
+    def _end(self, survey: _Survey) -> None:
+        del self._surveys[survey.message.request]
+        command, silent, missing = survey.command, tuple(survey.waiting), self._missing(survey)
+        left = sum(survey.left.values())
+        event: msgspec.Struct
+        match command:
+            case ListTasks():
+                by = ("accepted_wall_ns",) if command.only is None else ("accepted_wall_ns", "task")
+                newest = heapq.nlargest(_most(command), survey.views.values(), key=attrgetter(*by))
+                left += len(survey.views) - len(newest)
+                event = TasksListed(command.request, tuple(newest), silent, left, missing)
+            case RedriveTasks():
+                unsure = self._why_unsure(survey)
+                refused = [
+                    (
+                        task,
+                        f"it was not found, but {unsure}"
+                        if unsure and why == UNKNOWN_HERE
+                        else why,
+                    )
+                    for task, why in survey.reasons.items()
+                    if task not in survey.redriven
+                ]
+                redriven = tuple(survey.redriven)
+                event = TasksRedriven(command.request, redriven, tuple(refused), silent, missing)
+            case ListQuestions():
+                order = attrgetter("asked_wall_ns", "task", "place")
+                found = sorted(survey.questions.values(), key=order)
+                told = tuple(found[: min(command.limit, QUESTIONS_LIMIT)])
+                left += len(found) - len(told)
+                event = QuestionsListed(command.request, told, left, silent, missing)
+            case AnswerQuestion():
+                unsure = self._why_unsure(survey)
+                text = f"no peer knows a question {command.question!r}"
+                if unsure:
+                    text = f"no peer that answers knows a question {command.question!r}: {unsure}"
+                event = GivenAnswered(
+                    command.request, "Unreachable" if unsure else "UnknownQuestion", text
+                )
+        self._outbox.emit(event)
+
+    def _why_unsure(self, survey: _Survey) -> str:
+        """Return why what was not found may exist all the same, or an empty string."""
+        if not self._is_covered(survey):
+            return self._leaders.why_unavailable(next(iter(self._missing(survey)), LOCAL))
+        silent = ", ".join(map(self._catalogue.name_of, survey.waiting))
+        return f"{silent} did not answer" if silent else ""
+
+    def wake(self, now: int) -> None:
+        """Ask again, and end what was not answered in time."""
+        for survey in tuple(self._surveys.values()):
+            if min(survey.again_at, survey.round_ends) <= now:
+                self._look_at(survey, now)
+
+    def deadline(self) -> int:
+        """Return when `wake` is wanted."""
+        if not self._surveys:
+            return NEVER
+        return min(min(each.again_at, each.round_ends) for each in self._surveys.values())
+
+
+def _message_for(command: Command) -> AboutAll:
+    """Return what all members are asked for a command.
+
+    Raises:
+        Refused: It is too large to be taken anywhere.
+    """
+    match command:
+        case ListTasks():
+            limit = max(0, min(command.limit, LISTED_LIMIT))
+            return messages.TasksWanted(
+                0, _states(command), limit, command.only_workflows, histories=command.histories,
+                only=command.only,
+            )  # fmt: skip
+        case RedriveTasks():
+            if len(command.tasks) > REDRIVEN_LIMIT:
+                raise Refused("TooLarge", f"at most {REDRIVEN_LIMIT} tasks are redriven at once")
+            tasks = tuple(filter(_is_id, command.tasks))
+            return messages.RedriveWanted(
+                0, tasks, command.skill, command.with_failed, command.raise_budget
+            )
+        case ListQuestions():
+            check_given(NIL, command.question)
+            limit = max(1, min(command.limit, QUESTIONS_LIMIT))
+            return messages.QuestionsWanted(0, command.question, limit)
+    check_given(command.value, command.question)
+    if len(command.user) > NAME_LIMIT or len(command.key) > NAME_LIMIT:
+        raise Refused("TooLarge", f"a name has at most {NAME_LIMIT} characters")
+    return messages.KeeperWanted(0, command.question)
+
+
+def _question_of(command: Command) -> str:
+    """Return the id of the one question that a command is about, or an empty string."""
+    return command.question if isinstance(command, ListQuestions | AnswerQuestion) else ""
+
+
+def _is_id(text: str) -> bool:
+    return 0 < len(text) <= ID_LIMIT
+
+
+def _states(command: ListTasks) -> tuple[str, ...]:
+    """Return the states that are asked for and exist, each once."""
+    return tuple(state for state in (*UNDECIDED, *SETTLED, "scheduling") if state in command.states)
+
+
+def _may_match(command: Command) -> bool:
+    """Return whether any task could match. If not, nobody is asked: no filter means all tasks."""
+    if isinstance(command, ListTasks):
+        return not command.states or bool(_states(command))
+    if isinstance(command, RedriveTasks):
+        has_id = not command.tasks or any(map(_is_id, command.tasks))
+        return has_id and len(command.skill) <= NAME_LIMIT
+    return True
+
+
+def _most(command: ListTasks) -> int:
+    """Return how many tasks are told at most."""
+    return max(0, min(command.limit, LISTED_EVERYWHERE_LIMIT))
