@@ -389,6 +389,7 @@ def sql(
     """
     from mesh.cli.inputs import parse_inputs
     from mesh.client import Client, Refused
+    from mesh.local.replication import unheard
 
     params = parse_inputs(param or [])
     with Client(dir=at) as client:
@@ -406,8 +407,8 @@ def sql(
         print_table(rows, list(dict.fromkeys(answer.columns)))
     if answer.is_cut:
         say(f"cut at {limit} rows; --limit allows more")
-    for name in answer.silent:
-        say(f"mesh: {name} did not answer: its tasks are left out")
+    for name in unheard({"silent": answer.silent, "unavailable": answer.unavailable}):
+        say(f"mesh: {name} did not answer: tasks that are kept there are left out")
     if answer.left:
         say(f"mesh: {answer.left} older tasks are left out")
 

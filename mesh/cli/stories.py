@@ -25,7 +25,7 @@ def task_lines(story: dict[str, Any]) -> list[str]:
         + (f" for task {story['parent']}" if story["parent"] else ""),
     ]
     if story.get("accepted_by") not in (None, story["custodian"]):
-        lines.append(f"            kept by {story['custodian']} now, on {disks(story['copies'])}")
+        lines.append(f"            led by {story['custodian']} now, on {disks(story['copies'])}")
     if story.get("strategy") == "least_loaded":
         lines.append("            no auction: of two peers drawn, the less loaded (least_loaded)")
     if story.get("strategy") == "board":
@@ -183,7 +183,9 @@ def spent(folder: Path, story: dict[str, Any]) -> dict[str, Any]:
     children = costs.children_of(found.tasks.values())
     steps = costs.path(whole, lots, children)
     names = Names({entry.id: entry.name for entry in read_mesh(folder).peers})
+    logged = found.tasks.get(story["task"])
     return {
+        "accepted_by": story.get("accepted_by") if logged is None else logged.leader,
         **latency(story, found.tasks.values()),
         "whole_ms": costs.whole_us(whole) / 1000,
         "costs": {name: took / 1000 for name, took in costs.sums(steps).items()},

@@ -115,7 +115,9 @@ def task(
     else:
         where = f" at {row['peer']}" if row.get("peer") else ""
         print(line_of(f"{row['state']}, attempt {row['attempts']}{where}{progress(row)}"))
-        print(line_of(f"kept by {row['custodian']}, on {disks(row.get('copies', 1))}"))
+        partition = row.get("partition")
+        place = "its local store" if partition is None else f"partition {partition}"
+        print(line_of(f"kept by {row['custodian']}, on {disks(row.get('copies', 1))}, in {place}"))
         if row.get("waits_for"):
             print(line_of(f"waits for {row['waits_for']}"))
     for line in [] if as_json else bounds_lines(row):

@@ -98,6 +98,7 @@ class Answer(msgspec.Struct, frozen=True):
         is_cut: there were more rows than the limit.
         silent: with `everywhere`, the names of peers that did not answer.
         left: with `everywhere`, how many older tasks were left out.
+        unavailable: with `everywhere`, the partitions for which no leader answered.
     """
 
     columns: list[str]
@@ -105,6 +106,7 @@ class Answer(msgspec.Struct, frozen=True):
     is_cut: bool = False
     silent: list[str] = []
     left: int = 0
+    unavailable: list[int] = []
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
         """The rows, each by the names of its columns."""
@@ -281,7 +283,7 @@ def sql_asked(
         if everywhere and "silent" not in answer:
             text = "this peer is of a release that asks no others; update it"
             raise Refused("UnknownArgument", text)
-        missing = answer.get("silent", []), answer.get("left", 0)
+        missing = answer.get("silent", []), answer.get("left", 0), answer.get("unavailable", [])
         return Answer(answer["columns"], answer["rows"], answer["cut"], *missing)
 
     arguments: dict[str, Any] = {

@@ -56,7 +56,6 @@ from protocols.tasks.events import (
     TaskProgressed,
     TasksAccepted,
     TasksAttached,
-    TasksLeft,
     TasksListed,
     TasksSettled,
     TasksTimed,
@@ -96,10 +95,6 @@ def public(event: msgspec.Struct) -> Event:
     assert isinstance(tag, str), f"{type(event).__name__} has no tag"
     shape = _SHAPES.get(type(event))
     fields = shape(event) if shape is not None else _plain(event)
-    shard = getattr(event, "shard", b"")
-    if shard:
-        return {"event": tag, **fields, "shard": text_id(shard)}
-    fields.pop("shard", None)  # it is this peer's own
     return {"event": tag, **fields}
 
 
@@ -260,7 +255,6 @@ _BATCHES: dict[type[msgspec.Struct], str] = {
     AttemptsRan: "attempts",
     AttemptsFailed: "attempts",
     TasksSettled: "settled",
-    TasksLeft: "tasks",
     TasksTimed: "tasks",
 }
 """The field of an event that names many tasks."""

@@ -25,7 +25,7 @@ from mesh.local.json_values import json_bytes
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.log import get_logger
 from protocols.errors import ConfigurationError
-from protocols.signals import CustodianKnown
+from protocols.partitions.events import LeadershipStarted
 from protocols.tasks.commands import QuestionsTold
 from protocols.tasks.events import QuestionOpened
 from protocols.tasks.messages import OPEN, QuestionView
@@ -205,7 +205,7 @@ class Questions(Protocol):
 class Teller:
     """Tells one target of each new question of one peer."""
 
-    hears = (QuestionOpened, CustodianKnown)
+    hears = (QuestionOpened, LeadershipStarted)
 
     def __init__(
         self,
@@ -237,8 +237,8 @@ class Teller:
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""
-        # With a shard that this peer keeps from now on come its questions.
-        if isinstance(event, QuestionOpened | CustodianKnown):
+        # A new leader takes over the questions of which nobody has been told.
+        if isinstance(event, QuestionOpened | LeadershipStarted):
             self._news.set()
 
     async def run(self) -> None:

@@ -309,7 +309,7 @@ def from_view(view: Mapping[str, Any], logged: TaskStory | None) -> TaskStory:
         (view["trace"] or "")[3:35],
         "",
         view["parent"] or "",
-        view.get("accepted_by") or view["custodian"],
+        view["custodian"] if logged is None else logged.leader,
         max(asked, logged.accepted_us if logged is not None else 0),
         asked_us=asked,
         settled_us=_micros(view["settled"]),

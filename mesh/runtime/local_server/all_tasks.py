@@ -40,7 +40,7 @@ class AllTasks:
             happening.set()
 
     async def told(self) -> tuple[list[Row], list[Row], dict[str, Any]]:
-        """Rows of tasks and of attempts; and who was `silent`, and how many older are `left`.
+        """Rows of tasks and of attempts; and what is `silent`, `unavailable` or `left` out.
 
         Raises:
             Refused: Busy.
@@ -50,7 +50,7 @@ class AllTasks:
         happening, told = self._waiting[number] = (self._waits.event(), [])
         try:
             limit = LISTED_EVERYWHERE_LIMIT
-            self._driver.submit(ListTasks(number, limit=limit, everywhere=True, histories=True))
+            self._driver.submit(ListTasks(number, limit=limit, histories=True))
             self._driver.flush()
             await happening.wait()
         finally:
@@ -58,6 +58,7 @@ class AllTasks:
         (event,) = told
         attempts = [row for view in event.views for row in self._attempts(view)]
         missing = {"silent": [self._name_of(peer) for peer in event.silent], "left": event.left}
+        missing["unavailable"] = list(event.unavailable)
         return [self._task(view) for view in event.views], attempts, missing
 
     def _task(self, view: TaskView) -> Row:

@@ -25,6 +25,7 @@ from protocols.identity import peer_of_text, text_id
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import total
 from protocols.tasks.events import AttemptView, BreakerView, ClaimsDecided, StepView, TaskView
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import NOTE, SLEEP
 from protocols.tasks.skills import version_order
 from protocols.tasks.steps import is_undo
@@ -301,6 +302,7 @@ class Views:
             "producer": self.name_of(view.producer) or None,
             "skill": f"{view.skill}@{view.version}",
             "custodian": self.name_of(view.custodian),
+            "partition": None if view.partition == LOCAL else view.partition,
             "parent": view.parent or None,
             "trace": view.traceparent or None,
             "key": view.key or None,
@@ -320,7 +322,7 @@ class Views:
             "steps_bytes": view.step_bytes,
             "copies": view.copies,
             "cancelled_by": self.person(view.cancelled_by),
-            "accepted_by": self.name_of(view.shard or view.custodian),
+            "accepted_by": self.name_of(view.custodian),
             "principal": view.principal or None,
             "budget": None if view.budget is None else by_unit(view.budget),
             "spent": by_unit(total(view.spent_by.values())),
