@@ -159,6 +159,7 @@ MESH = Group(
             "reload": Verb("reload:reload"),
             "drain": Verb("remove:drain"),
             "remove": Verb("remove:remove"),
+            "migrate": Verb("migrate:migrate"),
         },
         "Many hosts": {
             "init": Verb("hosts:init"),

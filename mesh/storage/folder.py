@@ -10,6 +10,8 @@
     issuer.key           signs the peers' credentials, with issuer.credential by the root
     founding             until the partitions are founded: their number, and that of replicas
     recovering           while the partitions of a copied folder are being recovered
+    migrating            while a folder of an earlier release is migrated
+    before-partitions/   the journals as that release left them
     lock                 held while mesh.json changes
     peers/<name>/        peer.key credential journal.db lock pid peer.log events.jsonl recording/
                          blobs/ revoked partitions.db
@@ -105,6 +107,8 @@ class MeshFolder:
         self.electorate = self.path / "electorate"
         self.founding = self.path / "founding"
         self.recovering = self.path / "recovering"
+        self.migrating = self.path / "migrating"
+        self.backup = self.path / "before-partitions"
         self.roots = self.path / "roots"
         self.issuer_key = self.path / "issuer.key"
         self.issuer_credential = self.path / "issuer.credential"

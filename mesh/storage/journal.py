@@ -27,9 +27,9 @@ from typing import Literal
 from mesh.core.records import StepRecord
 from mesh.storage.database import Database, FileKind
 from mesh.storage.framing import decode_row, encode_row
-from mesh.storage.schema import CREATE_META, count_in, migrate, read_meta
+from mesh.storage.schema import CREATE_META, count_in, migrate, read_meta, version_of
 from mesh.storage.watchdog import Watchdog
-from protocols.errors import StorageCorrupt
+from protocols.errors import ConfigurationError, StorageCorrupt
 
 Durability = Literal["process", "disk"]
 
@@ -37,6 +37,8 @@ CHECKPOINT_MINIMUM = 8 * 1024 * 1024
 """Journal bytes below which no checkpoint is worth its writes."""
 CHECKPOINT_ROW_BYTES = 256 * 1024
 """A checkpoint's records go into rows of about this size."""
+OLD_VERSION = 1
+"""The version whose peers kept their tasks in shards."""
 
 JOURNAL = FileKind(
     name="journal",
@@ -48,6 +50,7 @@ JOURNAL = FileKind(
             "INSERT INTO meta VALUES ('version', 0), ('boot', 0), ('covered', 0), "
             "('checkpoint_rows', 0), ('checkpoint_bytes', 0)",
         ),
+        (),  # The same tables, without records of shards. Only `mesh.migration` makes this step.
     ),
     damage_advice="Do not go on with it: restore it from a backup, or take this peer out of the "
     "mesh for good and add one under a new key; replicated tasks are safe in their partitions",
@@ -73,6 +76,8 @@ class Journal:
         durability: Durability = "process",
         watchdog: Watchdog | None = None,
         page_limit: int | None = None,
+        *,
+        is_old: bool = False,
     ) -> None:
         """Opens the journal of `peer` in `mesh` (their 32-byte ids), making it where missing.
 
@@ -83,13 +88,17 @@ class Journal:
             durability: `disk` syncs every group, `process` only those that ask for it.
             watchdog: told of every call that may hang; the caller starts and stops it.
             page_limit: the most 4 KiB pages that the file may have, or None for no limit.
+            is_old: opens a journal of `OLD_VERSION` for its migration. It keeps that version until
+                a `checkpoint` replaces its records.
 
         Raises:
-            ConfigurationError: another peer's journal, or one of a newer release.
+            ConfigurationError: another peer's journal, one of a newer release, or one that has to
+                be migrated first.
             StorageCorrupt: the file is damaged.
             StorageFailed: the disk refused.
         """
         self.path = path
+        self._is_old = is_old
         self._always_sync = durability == "disk"
         self._queries = 0
         self._closed = False
@@ -110,7 +119,13 @@ class Journal:
         self._database.use_write_ahead_log()
         self._synced = False
         self._set_sync(True)
-        migrate(self._database, mesh, peer)
+        if version_of(self._database) != OLD_VERSION:
+            migrate(self._database, mesh, peer)
+        elif not self._is_old:
+            raise ConfigurationError(
+                f"an earlier release wrote {self.path}: stop the peers of this folder, and run "
+                "`mesh migrate`"
+            )
         if page_limit is not None:
             self._execute(f"PRAGMA max_page_count={page_limit:d}")
         meta = read_meta(self._database, mesh, peer)
@@ -242,6 +257,7 @@ class Journal:
             rows, size = self._write_checkpoint(records)
             self._execute("DELETE FROM journal WHERE sequence <= ?", (self._sequence,))
             for key, value in (
+                ("version", len(JOURNAL.migrations)),
                 ("covered", self._sequence),
                 ("checkpoint_rows", rows),
                 ("checkpoint_bytes", size),

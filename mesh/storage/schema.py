@@ -20,7 +20,7 @@ def migrate(database: Database, mesh: bytes, peer: bytes) -> None:
         ConfigurationError: A newer release wrote the file.
     """
     execute, migrations = database.execute, database.kind.migrations
-    version = _version(database)
+    version = version_of(database)
     if version == len(migrations):
         return
     # Where one of these fails, the caller closes the connection, which rolls back.
@@ -69,7 +69,13 @@ def count_in(database: Database, meta: dict[str, Any], key: str) -> int:
     return value
 
 
-def _version(database: Database) -> int:
+def version_of(database: Database) -> int:
+    """Return the format version of a file.
+
+    Raises:
+        ConfigurationError: A newer release wrote it.
+        StorageCorrupt: It has no version.
+    """
     found = database.execute("SELECT name FROM sqlite_schema WHERE name = 'meta'").fetchone()
     if found is None:
         return 0

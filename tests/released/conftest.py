@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.released.release import RELEASES
+from tests.released.release import LAST_WITH_SHARDS, RELEASES
 
 
 @pytest.fixture(scope="session", autouse=True)
 def _history():
-    for release in RELEASES:
+    for release in (*RELEASES, LAST_WITH_SHARDS):
         if not release.is_in_history():
             pytest.skip(f"the released commit {release.commit} is not in this checkout's history")

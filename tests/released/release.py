@@ -91,6 +91,8 @@ class Release(NamedTuple):
 FIRST = Release("08ce342", "08ce342")
 SECOND = Release("addc65ee", "addc65ee")
 RELEASES = (FIRST, SECOND)
+LAST_WITH_SHARDS = Release("110ff7c1", "110ff7c1")
+"""It was not a release, but it is the last commit whose folders have to be migrated."""
 SECOND_WITH_FRAMEWORKS = Release(
     "addc65ee-frameworks",
     SECOND.commit,
@@ -141,9 +143,10 @@ class Version:
         return Ran(done.returncode, done.stdout, done.stderr)
 
     @contextlib.contextmanager
-    def running(self, *words):
+    def running(self, *words, stderr=None):
         """Runs this version's Python in the background, and stops it after the block."""
-        with subprocess.Popen(**self._process(words), stdout=subprocess.PIPE) as process:
+        pipes = {"stdout": subprocess.PIPE, "stderr": stderr}
+        with subprocess.Popen(**self._process(words), **pipes) as process:
             try:
                 yield process
             finally:
@@ -156,7 +159,13 @@ class Version:
             return
         for peer in self.mesh("peers").rows:
             if peer["pid"]:
-                os.kill(peer["pid"], signal.SIGKILL)
+                self.kill(peer["name"], peer["pid"])
+
+    def kill(self, name, pid):
+        """Kills a peer, and waits until its folder is free."""
+        os.kill(pid, signal.SIGKILL)
+        with open(self.folder / "mesh" / "peers" / name / "lock") as lock:
+            fcntl.flock(lock, fcntl.LOCK_SH)
 
     def _process(self, words):
         """How to start its Python; what belongs to another version is kept out of its way."""
@@ -188,17 +197,6 @@ def mesh_folder():
     finally:
         at_hand(folder).mesh("down", expect=None)
         shutil.rmtree(folder, ignore_errors=True)
-
-
-def mixed_mesh(release, folder, peers, *options):
-    """Starts a mesh of a release and upgrades all peers but the first; gives their sockets."""
-    older = release.at(folder)
-    older.mesh("up", "--peers", str(peers), *options, "--detach")
-    rows = older.mesh("peers").rows
-    for peer in rows[1:]:
-        os.kill(peer["pid"], signal.SIGKILL)
-    at_hand(folder).mesh("up", "--detach")
-    return [socket_of(folder, peer["name"]) for peer in rows]
 
 
 def socket_of(folder, name):

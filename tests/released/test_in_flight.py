@@ -1,7 +1,7 @@
 """Workflows, questions, schedules and budgets that commit addc65ee left half-way are finished.
 
 The release runs `programs/flows.py` until each run waits, and is stopped. The version at hand then
-starts from the same folder. No step that had finished may run again.
+migrates the folder and starts. No step that had finished may run again.
 """
 
 import pytest
@@ -12,7 +12,7 @@ from tests.processes.rig import until
 from tests.released.flows import AGENT, EXPECTED, PATIENCE_S, Runs, await_replicas, result_of
 from tests.released.json_keys import missing, shape
 from tests.released.programs import flows
-from tests.released.release import SECOND, at_hand, mesh_folder, socket_of
+from tests.released.release import LAST_WITH_SHARDS, SECOND, at_hand, mesh_folder, socket_of
 
 OTHERS = ("idempotent", "dead", "fallback", "failed", "resent", "uncertain", "hibernation", "nap")
 LOOKING = [
@@ -35,9 +35,10 @@ class Upgraded:
         ticks_before: how often the frequent schedule had fired when the release was stopped.
     """
 
-    def __init__(self, folder, peers, how):
+    def __init__(self, folder, release, peers, how):
         self.newer = at_hand(folder)
-        older = SECOND.at(folder)
+        self.release = release
+        older = release.at(folder)
         older.mesh("up", "--peers", str(peers), "--agents", AGENT, "--detach")
         await_replicas(older, peers)
         self.address = socket_of(folder, "peer-1")
@@ -68,9 +69,10 @@ class Upgraded:
 @pytest.fixture(
     scope="module",
     params=[
-        pytest.param((3, "down"), id="replicated-down"),
-        pytest.param((3, "kill -9"), id="replicated-kill -9", marks=pytest.mark.slow),
-        pytest.param((1, "kill -9"), id="one peer-kill -9", marks=pytest.mark.slow),
+        pytest.param((SECOND, 3, "down"), id="replicated-down"),
+        pytest.param((SECOND, 3, "kill -9"), id="replicated-kill -9", marks=pytest.mark.slow),
+        pytest.param((SECOND, 1, "kill -9"), id="one peer-kill -9", marks=pytest.mark.slow),
+        pytest.param((LAST_WITH_SHARDS, 3, "down"), id="110ff7c1-down", marks=pytest.mark.slow),
     ],
 )
 def upgraded(request):
@@ -113,7 +115,7 @@ def test_what_was_spent_is_the_same(upgraded):
 def test_a_history_without_fingerprints_is_exported_and_replays(upgraded, client, name):
     history = client.export(upgraded.runs.tasks[name])
     assert history.steps
-    assert not any(step.fingerprint for step in history.steps)
+    assert upgraded.release != SECOND or not any(step.fingerprint for step in history.steps)
     assert replay(history, flows.agent).outcome == "waiting"
 
 

@@ -1,11 +1,11 @@
-"""Workflows run where commit addc65ee and the version at hand share the work, as in an upgrade."""
+"""Workflows run where the worker and the client of commit addc65ee use a peer at hand."""
 
 import pytest
 
 from mesh import Client
 from tests.processes.rig import until
-from tests.released.flows import AGENT, EXPECTED, PATIENCE_S, Runs, await_replicas
-from tests.released.release import SECOND, at_hand, mesh_folder, mixed_mesh, socket_of
+from tests.released.flows import AGENT, EXPECTED, PATIENCE_S, Runs
+from tests.released.release import SECOND, at_hand, mesh_folder, socket_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 
@@ -16,17 +16,6 @@ def finish_all(runs, address):
             runs.resume(client, name)
         for name in EXPECTED:
             runs.check(client, name)
-
-
-@pytest.mark.parametrize(
-    ("leader", "worker"), [(0, "peer-2"), (1, "peer-1")], ids=["release leads", "release works"]
-)
-def test_one_version_records_the_steps_that_the_other_runs(leader, worker):
-    with mesh_folder() as folder:
-        sockets = mixed_mesh(SECOND, folder, 3, "--agents", AGENT)
-        await_replicas(at_hand(folder), 3)
-        runs = Runs(at_hand(folder), sockets[leader], folder / "logs", EXPECTED, to=worker)
-        finish_all(runs, sockets[1 - leader])
 
 
 def test_a_worker_and_a_client_of_the_release_use_a_peer_at_hand():

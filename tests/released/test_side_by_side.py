@@ -1,18 +1,16 @@
-"""Peers, clients and workers of a release and of the version at hand, in one mesh."""
+"""A release and the version at hand side by side: clients work with both, and peers do not mix."""
 
 import asyncio
-import contextlib
-import os
-import signal
 
 import pytest
 
-from mesh import AsyncClient, Client, Refused
+from mesh import AsyncClient, Client
 from tests.processes.rig import until
-from tests.released.release import FIRST, RELEASES, mesh_folder, mixed_mesh
+from tests.released.release import RELEASES, at_hand, mesh_folder, socket_of
 
 TRACEPARENT = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 PATIENCE_S = 60
+USAGE = 2
 ENDLESS = "with recursive r(x) as (select 1 union all select x + 1 from r) select max(x) from r"
 
 
@@ -22,34 +20,41 @@ def release(request):
 
 
 @pytest.fixture(scope="module")
-def sockets(release):
-    """Where a peer of the release, and then three of the version at hand, listen."""
-    with mesh_folder() as folder:
-        yield mixed_mesh(release, folder, 4)
+def folders(release):
+    """A running mesh of the release, and one that the version at hand has taken over from it."""
+    with mesh_folder() as old, mesh_folder() as migrated:
+        for folder in (old, migrated):
+            release.at(folder).mesh("up", "--peers", "2", "--detach")
+        at_hand(migrated).mesh("down")
+        at_hand(migrated).mesh("up", "--detach")
+        yield old, migrated
 
 
-@pytest.mark.parametrize("home", [0, 1], ids=["release", "at-hand"])
-def test_each_runs_what_the_other_accepted_with_the_state_of_a_trace(sockets, home):
-    with Client(address=sockets[home]) as client:
+@pytest.fixture(params=[0, 1], ids=["release", "at-hand"])
+def address(request, folders):
+    return socket_of(folders[request.param], "peer-1")
+
+
+def test_work_with_the_state_of_a_trace_runs_at_each_peer(address):
+    with Client(address=address) as client:
         traced = client.options(traceparent=TRACEPARENT, tracestate="congo=1")
         for name in ("peer-1", "peer-2"):
             assert traced.options(to=name).call("echo", text="hello") == {"text": "hello"}
 
 
-def test_people_are_asked_even_beside_a_peer_that_knows_no_questions(release, sockets):
-    with Client(address=sockets[1]) as client:
+def test_people_are_asked_in_a_migrated_mesh(folders):
+    with Client(address=socket_of(folders[1], "peer-2")) as client:
         handle = client.submit("mesh.people", text="Shall we?")
         told = client.ask("questions")
-        assert told["silent"] == (["peer-1"] if release == FIRST else [])
+        assert told["silent"] == []
         (question,) = told["questions"]
         client.answer(question["id"], "we shall")
         assert handle.result(20) == "we shall"
 
 
-@pytest.mark.parametrize("home", [0, 1], ids=["release", "at-hand"])
-def test_a_question_that_is_withdrawn_costs_no_connection(sockets, home):
+def test_a_question_that_is_withdrawn_costs_no_connection(address):
     async def main():
-        async with AsyncClient(address=sockets[home]) as client:
+        async with AsyncClient(address=address) as client:
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(0.5):
                     await client.board.sql(ENDLESS, seconds=2)
@@ -60,22 +65,40 @@ def test_a_question_that_is_withdrawn_costs_no_connection(sockets, home):
     asyncio.run(main())
 
 
-def test_tasks_of_a_lost_peer_go_on_beside_one_of_the_release(sockets):
-    with Client(address=sockets[3]) as client:
-        # More than three peers have slots for, so the release's peer has some as well.
-        tasks = [client.submit("sleep", seconds=2).id for _ in range(16)]
-        for task in tasks:
-            until(lambda: client.task(task)["copies"] == 3, "three copies", PATIENCE_S)  # noqa: B023
-        os.kill(client.ask("status")["pid"], signal.SIGKILL)
-    with Client(address=sockets[1]) as client:
-        for task in tasks:
-            until(lambda: has_ended(client, task), "its end", PATIENCE_S)  # noqa: B023
-    with Client(address=sockets[0]) as client:
-        assert client.call("echo", text="hello") == {"text": "hello"}
+def test_peers_of_one_folder_are_not_upgraded_one_by_one(release, folders):
+    older = release.at(folders[0])
+    peer = older.mesh("peers").rows[1]
+    older.kill(peer["name"], peer["pid"])
+    refused = at_hand(folders[0]).mesh("up", "--detach", expect=USAGE)
+    assert "`mesh down`" in refused.err
+    older.mesh("up", "--detach")
 
 
-def has_ended(client, task):
-    """Whether it is done; while nobody keeps it nobody knows it."""
-    with contextlib.suppress(Refused):
-        return client.task(task)["state"] == "done"
-    return False
+def test_the_release_refuses_a_migrated_folder(release, folders):
+    newer = at_hand(folders[1])
+    newer.mesh("down", "peer-2")
+    refused = release.at(folders[1]).mesh("up", "--detach", expect=USAGE)
+    assert "a newer stigmesh wrote it" in refused.err
+    newer.mesh("up", "--detach")
+
+
+def test_peers_on_two_hosts_refuse_each_other_and_say_why(release):
+    with mesh_folder() as anna, mesh_folder() as bert:
+        older, newer = release.at(anna), at_hand(bert)
+        older.mesh("init", "--name", "anna")
+        older.mesh("up", "--detach")
+        release.at(bert).mesh("join", older.mesh("invite").rows[0]["token"], "--name", "bert")
+        release.at(bert).mesh("up", "--detach")
+        until(lambda: len(older.mesh("peers").rows) == 2, "the second peer", PATIENCE_S)
+        release.at(bert).stop("kill -9")
+        newer.mesh("migrate", "--export", "bert.state")
+        newer.mesh("up", "--detach")
+
+        def has_said(version, words):
+            return words in version.mesh("doctor", expect=None).out
+
+        until(lambda: has_said(newer, "no-common-version"), "the new peer's reason", PATIENCE_S)
+        until(lambda: has_said(older, "mesh migrate"), "the old peer's reason", PATIENCE_S)
+        assert [row["name"] for row in newer.mesh("peers").rows if row["state"] == "alive"] == [
+            "bert"
+        ]

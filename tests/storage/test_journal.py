@@ -197,7 +197,7 @@ def test_an_older_version_is_migrated(path: Path, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(journal_module, "JOURNAL", later)
     assert stored(path) == [b"a"]
     connection = sqlite3.connect(path)
-    assert connection.execute("SELECT value FROM meta WHERE key = 'version'").fetchone() == (2,)
+    assert connection.execute("SELECT value FROM meta WHERE key = 'version'").fetchone() == (3,)
     connection.close()
     assert stored(path) == [b"a"]
 

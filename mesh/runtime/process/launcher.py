@@ -21,6 +21,7 @@ from typing import Any
 
 from mesh.local.ask import NoAnswer, QuestionRefused, ask
 from mesh.local.discovery import PeerEntry
+from mesh.migration.automatic import migrate_if_needed
 from mesh.storage.authority import create_mesh, enrol
 from mesh.storage.copied_folder import recover_copied_folder
 from mesh.storage.electorate import found_electorate
@@ -213,6 +214,11 @@ class Prefork:
             ConfigurationError: they could not even be forked.
         """
         _reserve_doors(folder, names)
+        try:
+            migrate_if_needed(folder)
+        except BaseException:
+            self.close()
+            raise
         prepare_stores(folder)
         order = json.dumps({"folder": str(folder.path), "names": list(names)})
         told, wrong = self._process.communicate(order + "\n")

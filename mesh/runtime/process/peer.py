@@ -45,6 +45,7 @@ from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
 from mesh.local.discovery import PeerEntry, SeedEntry
 from mesh.local.messages import Welcome
+from mesh.migration.automatic import migrate_if_needed
 from mesh.runtime import probe, replication
 from mesh.runtime.driver import Core, Driver, SystemClock, end_hung_process
 from mesh.runtime.event_log import Accusations, EventLog
@@ -119,6 +120,7 @@ def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
         entry = folder.peer(name)
         files = [] if entry.python else [each for each in entry.agents if each != PROBE]
         forked = dict(zip(files, fork_workers(len(files)), strict=False))
+        migrate_if_needed(folder)
         with FolderLock(place.path):
             _find_temporary_folder(place.path)
             trio.run(PeerProcess(folder, name, serving, forked).serve)
