@@ -12,7 +12,7 @@ from mesh.migration.old_journals import PeerState, migrated_set_aside, read_stat
 from mesh.migration.versions import has_old_journal
 from mesh.storage.files import PRIVATE_FILE, make_private_folder, refusing_unwritable, sync_folder
 from mesh.storage.folder import PEERS, MeshFolder, PeerFolder
-from mesh.storage.keys import load_key, load_peer_keys, public_of
+from mesh.storage.keys import load_key, load_peer_keys
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
 from protocols.identity import peer_of_text
@@ -129,7 +129,7 @@ def local_peers(folder: MeshFolder) -> list[LocalPeer]:
     for path in sorted((folder.path / PEERS).glob("*")):
         place = PeerFolder(path)
         if path.name not in listed and place.key.exists() and place.journal.exists():
-            peer = public_of(load_peer_keys(place.key).seed)
+            peer = load_peer_keys(place.key).peer
             peers.append(LocalPeer(folder, path.name, peer, None))
     return peers
 

@@ -18,11 +18,12 @@ def rows_by_partition(
 ) -> list[list[Change]]:
     """Return the rows of each partition."""
     rows: list[list[Change]] = [[] for _ in range(partitions)]
+    ranks = {task: rank for rank, task in enumerate(copies)}
     for run in runs_of(copies):
         root = min(run, key=lambda copy: _seniority(copy, copies))
         home = partition_of(root.id, partitions)
         for copy in run:
-            rows[home] += [Change(*row) for row in rows_of(copy.task, copy.told)]
+            rows[home] += [Change(*row) for row in rows_of(copy.task, copy.told, ranks[copy.id])]
             own = partition_of(copy.id, partitions)
             if own != home:
                 rows[own].append(Change(*forwarding_row(copy.id, home)))

@@ -202,10 +202,11 @@ def _write_stores(
     progress: Progress,
 ) -> None:
     sites = [site_at(it.id, it.entry.door, it.entry.labels) for it in founders if it.entry]
+    numbers = settings.partitions, settings.replicas
     for peer in peers:
         progress(f"migrating: writing the partition store of {peer.name}")
         if peer in founders:
-            peer.create_store(found(peer.id, sites, settings.partitions, settings.replicas), rows)
+            peer.create_store(found(peer.id, sites, *numbers, sole_voter=founders[0].id), rows)
         else:
             peer.create_store()
 

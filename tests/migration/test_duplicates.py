@@ -114,7 +114,7 @@ def test_a_run_goes_to_its_roots_partition_and_other_ids_are_forwarded():
     tasks = task(child, parent=root), task(root, steps=[call("1", child)], accepted=2)
     wanted = [set() for _ in range(4)]
     home = partition_of(root, 4)
-    wanted[home] |= {Change(*row) for each in tasks for row in rows_of(each)}
+    wanted[home] |= {Change(*row) for rank, it in enumerate(tasks) for row in rows_of(it, (), rank)}
     wanted[partition_of(child, 4)].add(Change(*forwarding_row(child, home)))
     key = "mesh/budgets/anna"
     wanted[partition_of_name(key, 4)].add(Change(*register_row(key, b"spent")))
