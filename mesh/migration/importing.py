@@ -45,12 +45,13 @@ class Import:
         self, partitions: int, now: Now, progress: Callable[[str], None]
     ) -> tuple[list[list[Change]], Report]:
         """Return the rows of each partition, and a report on them."""
-        sources = []
-        for source in self._shards.sources(now):
-            sources.append(source)
+        progress("migrating: restoring the tasks from their records")
+        sources = self._shards.sources(now)
+        for source in sources:
             if source.copies:
                 kind = "replicated" if source.founded else "unreplicated"
-                progress(f"found {len(source.copies)} {kind} tasks of {self._label(source.owner)}")
+                owner = self._label(source.owner)
+                progress(f"migrating: {kind} tasks of {owner}: {len(source.copies)}")
         copies, renamed = merge(sources, now.wall_ns)
         registers = read_registers(self._mesh, self._peers, self._reader, now)
         duplicates = [

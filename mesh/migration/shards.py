@@ -9,7 +9,7 @@ They run if the winner cannot have had them, and are paused if it may have finis
 them.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 import msgspec
 
@@ -102,12 +102,13 @@ class Shards:
                 lacking.add(shard)
         return sorted(lacking)
 
-    def sources(self, now: Now) -> Iterator[Source]:
-        """Yield the tasks of each shard, and the unreplicated tasks of each peer."""
+    def sources(self, now: Now) -> list[Source]:
+        """Return the tasks of each shard, and the unreplicated tasks of each peer."""
+        sources: list[Source] = []
         newest: dict[bytes, Copies] = {}
         for (shard, founded), group in sorted(self._groups.items()):
             newest[shard] = self._read(group, now)
-            yield Source(shard, founded, newest[shard])
+            sources.append(Source(shard, founded, newest[shard]))
         for peer in self._peers:
             records = list(self._reader.decode(task_decoder, peer.tasks))
             unreplicated, doubtful = split_journal(records)
@@ -119,7 +120,8 @@ class Shards:
                 in_doubt[task] = copies.pop(task)
             # If the shard has a task that was in doubt, the two are one task, not duplicates.
             _complete(newest.get(peer.id, copies), in_doubt)
-            yield Source(peer.id, 0, copies)
+            sources.append(Source(peer.id, 0, copies))
+        return sources
 
     def _read(self, group: _Group, now: Now) -> Copies:
         best = group.best

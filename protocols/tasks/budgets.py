@@ -263,7 +263,9 @@ class Budgets:
             more = [in_words(*it) for it in enumerate(budget.limits) if 0 < it[1] < AMOUNT_LIMIT]
             text = f"The{name[3:]} is at its end. Allow {' and '.join(more)} more?"
             key = f"budget/{keyed_id(str(since), text)}"
-            asking = self._submissions.id_below(task, task.envelope.space, key)
+            asking = keyed_id(task.envelope.space, key)  # Its id if it was migrated from a shard.
+            if asking not in self._store.tasks or self._store.tasks[asking].is_unasked:
+                asking = self._submissions.id_below(task, task.envelope.space, key)
             question = self._store.tasks.get(asking)
             if question is None or question.is_unasked:
                 self._ask(task, key, text, now)
