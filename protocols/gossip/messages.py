@@ -48,7 +48,7 @@ class MemberRecord(Message, frozen=True, array_like=True, tag="gossip.member"):
     data_port: PortField = 0
     """Where it takes messages, on the host of its door; 0 where only the door says it.
 
-    Who names it speaks version 1 there.
+    Who names it speaks the mesh's version there, for no other gets past a handshake.
     """
 
 

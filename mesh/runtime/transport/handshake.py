@@ -54,9 +54,11 @@ HELLO_WINDOW_NS = 10 * SECOND_NS
 HELLO_KEYS_LIMIT = 4096
 FRAMES_PER_TURN = 64
 
-OLDEST_VERSION = 1
-NEWEST_VERSION = 1
+OLDEST_VERSION = 2
+"""Peers of version 1 keep their tasks in shards, and cannot work with partitions."""
+NEWEST_VERSION = 2
 FEATURES: tuple[str, ...] = ()
+MIGRATE = ". For this upgrade, stop all peers of the mesh together and run `mesh migrate`"
 NO_ISSUER = "no-issuer"
 """The kind of refusal of who cannot sign: another peer may be able to."""
 
@@ -341,7 +343,7 @@ class HandshakeServer:
                 "no-common-version",
                 f"it speaks versions {hello.oldest} to {hello.newest}, this peer {OLDEST_VERSION} "
                 f"to {NEWEST_VERSION}, as stigmesh {installed_version()} does: install the newer "
-                "of the two releases on both",
+                f"of the two releases on both{MIGRATE if hello.newest < OLDEST_VERSION else ''}",
             )
         if not self._let_in(credential, hello.credential, introduced=False):
             raise CredentialRefused("full", "this peer has as many neighbours as it can take")
