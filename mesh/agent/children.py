@@ -147,7 +147,7 @@ class Children:
         self._number = 0
         self._requests: dict[int, _Request] = {}
         self._tasks: dict[tuple[str, str], list[Child]] = {}
-        """Those that have not ended, by who keeps them, and id."""
+        """Those that have not ended, by the opaque name that the peer gives with them, and id."""
 
     async def submit(self, template: Submit, inputs: list[msgspec.Raw]) -> list[Child]:
         """Submits one task per input, in chunks, waiting as long as the peer asks to.

@@ -1,7 +1,6 @@
 """The verbs that give work: call, submit, map."""
 
 import contextlib
-import os
 import sys
 import time
 from collections.abc import Callable, Iterable
@@ -271,14 +270,13 @@ def map_inputs(
         raise typer.BadParameter("write . or ,", param_hint="--decimal")
     alone = exclusive_of(exclusive)
     failed = done = 0
-    key = f"map-{os.urandom(4).hex()}"
     with Client(dir=folder) as client, Progress("tasks") as progress:
         view = with_options(
             client,
-            timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
+            timeout=timeout, deadline=deadline, to=to, strategy=strategy,
             retries=retries, priority=priority, requires=requires,
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
-            exclusive=alone, awaited=True,
+            exclusive=alone,
         )  # fmt: skip
         schema = _taken(client, skill)
         columns = Columns(schema, decimal)
@@ -291,7 +289,7 @@ def map_inputs(
             fail(f"{error}\n{NOTHING_RAN}", USAGE)
         if columns.left_out:
             say(f"{skill} does not take these columns: {', '.join(columns.left_out)}")
-        with on_interrupt(lambda: many_go_on(key, inputs.taken - done, folder)):
+        with on_interrupt(lambda: many_go_on(client.key_prefix, inputs.taken - done, folder)):
             for index, outcome in view.map_unordered(skill, inputs.until_fault()):
                 line = outcome_line(outcome)
                 print_json({"index": index, **line})

@@ -14,7 +14,7 @@ PAGE = 1000
 """Runs that are listed at once."""
 TRIES = 3
 """How often a run is replayed that goes on in the meantime."""
-PASSING = ("HistoryChanged", "Running", "Busy", "Unreachable")
+PASSING = ("HistoryChanged", "Running", "Busy", "Unreachable", "Unavailable")
 PAUSE_S = 0.25
 
 Request = Callable[[str, dict[str, Any]], Awaitable[Any]]
@@ -34,6 +34,8 @@ class AsyncMove:
         self._skill = skill
         self._version = version
         self._dry_run = dry_run
+        self._silent: dict[str, None] = {}
+        self._unavailable: set[int] = set()
 
     async def run(
         self, source: str, tasks: Sequence[str] | None, progress: Progress | None
@@ -44,9 +46,7 @@ class AsyncMove:
             Refused: the home peer cannot replay against the new version.
         """
         await self._request("replay", {"skill": self._skill, "version": self._version})
-        runs, silent = (
-            await self._listed(source) if tasks is None else ([*dict.fromkeys(tasks)], [])
-        )
+        runs = await self._listed(source) if tasks is None else [*dict.fromkeys(tasks)]
         moved: list[str] = []
         refused: list[dict[str, str]] = []
         for done, task in enumerate(runs, 1):
@@ -59,26 +59,27 @@ class AsyncMove:
                 moved.append(task)
             if progress is not None:
                 progress(done, len(runs))
-        return {"moved": moved, "refused": refused, "silent": silent, "dry_run": self._dry_run}
+        missing = {"silent": list(self._silent), "unavailable": sorted(self._unavailable)}
+        return {"moved": moved, "refused": refused, **missing, "dry_run": self._dry_run}
 
-    async def _listed(self, source: str) -> tuple[list[str], list[str]]:
-        """The runs to move, oldest first, and the peers that did not tell theirs."""
+    async def _listed(self, source: str) -> list[str]:
+        """The runs to move, oldest first; notes the peers and partitions that did not answer."""
         runs: dict[str, None] = {}
-        silent: dict[str, None] = {}
         only: dict[str, Any] = {"skill": self._skill}
         wanted = {"states": UNSETTLED, "workflows": True, "everywhere": True, "limit": PAGE}
         while True:
             page = await self._request("tasks", {**wanted, "only": only})
-            silent |= dict.fromkeys(page["silent"])
+            self._silent |= dict.fromkeys(page["silent"])
+            self._unavailable.update(page.get("unavailable", ()))
             for row in page["tasks"]:
                 version = row["skill"].partition("@")[2]
                 if version != self._version and source in ("", version):
                     runs[row["task"]] = None
             if not (page["left"] and page["tasks"]):
-                return list(reversed(runs)), list(silent)
+                return list(reversed(runs))
             before = [page["tasks"][-1]["accepted_ns"], page["tasks"][-1]["task"]]
             if before >= only.get("before", [before[0] + 1]):
-                return list(reversed(runs)), list(silent)  # A peer sends the same page again.
+                return list(reversed(runs))  # A peer sends the same page again.
             only["before"] = before
 
     async def _move(self, task: str, source: str) -> None:

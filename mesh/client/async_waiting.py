@@ -8,10 +8,10 @@ from typing import Any, Protocol
 
 import anyio.lowlevel
 
-from mesh.client.core import Awaited, ClientCore, ClientTask, Submission
+from mesh.client.core import Awaited, ClientCore, ClientTask, Submission, advice_for
 from mesh.client.mapping import MapWindow
 from mesh.client.outcome import Outcome, outcome_of, value_of
-from mesh.local.errors import ConnectionLost
+from mesh.local.errors import ConnectionLost, NoPeer
 from mesh.local.messages import Welcome
 from mesh.local.slots import Refuse, while_awaiting
 
@@ -63,7 +63,7 @@ async def submit_and_wait(
     def is_over(each: ClientTask) -> object:
         return is_enough(each) or each.is_crowded_out
 
-    while carrier.core.is_full and not entry.is_shared:
+    while carrier.core.is_full:
         carrier = carrier.elsewhere()
     while True:
         try:
@@ -127,7 +127,12 @@ async def _wait_for_end(
             return entry.outcome is not None or is_enough(entry) or core.until(entry) != latest
 
         left = None if least is None else max(0.0, least - core.clock())
-        await carrier.wait(Awaited(changing, is_over), left)
+        try:
+            await carrier.wait(Awaited(changing, is_over), left)
+        except NoPeer as error:
+            if entry.id or not (entry.is_sent or entry.is_elsewhere):
+                raise
+            raise NoPeer(f"{error}\n{advice_for(entry)}") from None
         if core.is_overdue(entry):
             carrier.note(partial(core.expire, entry))
         elif timeout is not None and core.clock() >= begun + timeout:

@@ -151,6 +151,11 @@ class Calls:
         welcome = self._transport.welcome
         return "" if welcome is None else welcome.name
 
+    @property
+    def key_prefix(self) -> str:
+        """What the keys that this client draws for its maps begin with: ``mesh cancel --key``."""
+        return self._core.run
+
     def options(
         self,
         *,
@@ -198,8 +203,9 @@ class Calls:
                 handlers have a ``ctx.fencing_token``; True for a key of the task's own.
             traceparent: the W3C trace context that the work belongs to; else a new one.
             tracestate: what came with that ``traceparent``.
-            patience: seconds that peers may have no room for a task, before it is `Refused` as
-                ``Busy``; without it, its deadline says so.
+            patience: seconds that peers may have no room for a task, or its partition no leader,
+                before it is `Refused` as ``Busy`` or ``Unavailable``; without it, its deadline
+                says so.
             backoff: how long to wait between its attempts: a `Backoff`, or seconds.
             awaited: whether this program awaits the ends: it has the inputs, and submits again what
                 is lost with a peer, so that no second disk is waited for. Else `call` and `map`
@@ -298,7 +304,8 @@ class Calls:
 
         Raises:
             TaskFailed: the task ended without a value.
-            Refused: it was not accepted: no such skill, or the inputs do not fit it.
+            Refused: it was not accepted: no such skill, the inputs do not fit it, or its partition
+                was ``Unavailable``. Only with ``OutcomeUnknown`` may it have been accepted.
             NoPeer: no peer of the mesh can be reached any more.
         """
         _refuse_unnamed(args)
@@ -379,7 +386,8 @@ class Calls:
             inputs: what the skill takes, by name.
 
         Raises:
-            Refused: it was not accepted: no such skill, or the inputs do not fit it.
+            Refused: it was not accepted: no such skill, the inputs do not fit it, or its partition
+                was ``Unavailable``. Only with ``OutcomeUnknown`` may it have been accepted.
             NoPeer: no peer of the mesh can be reached any more.
         """
         _refuse_unnamed(args)
@@ -484,8 +492,8 @@ class Calls:
     def handle(self, task: str, skill: SkillLike = "") -> Handle[Any]:
         """Returns a handle for any task, whoever submitted it and whichever peer leads it.
 
-        This does not wait for a peer. If no peer knows the id, the handle's `result` raises
-        `Refused` with the kind ``UnknownTask``.
+        This does not wait for a peer. The handle's `result` waits through a failover, and raises
+        `Refused` with the kind ``UnknownTask`` only if there is no such task.
 
         Args:
             task: the task's id.
@@ -513,9 +521,12 @@ class Calls:
             force: end a workflow at once, without running its remaining undo steps.
 
         Returns:
-            ``cancelled``, the state in which it had already ended, or "" if no peer knows it.
+            ``cancelled``, the state in which it had already ended, or "" if there is no such task.
             ``compensating`` means that it is a workflow which ends once its undo steps have run;
             its handle's `outcome` waits for that.
+
+        Raises:
+            Refused: ``Unavailable``: the task's partition has not answered.
         """
         force = typed("force", force, bool)
         answer = self._request(Cancel(request=0, task=task, reason=reason, force=force))
@@ -733,6 +744,9 @@ class Calls:
         """The tasks that are a schedule of this name, newest first."""
         told = self.ask("tasks", LISTED)
         found = [t for t in told["tasks"] if t["schedule"] and t["schedule"]["name"] == name]
+        if told.get("unavailable") and not found:
+            text = f"a partition that may have a schedule {name!r} has not answered: try again"
+            raise Refused("Unreachable", text)
         if told["silent"] and not found:
             text = f"{', '.join(told['silent'])} may keep a schedule {name!r}, and said nothing"
             raise Refused("Unreachable", f"{text}: try again")
@@ -753,15 +767,19 @@ class Calls:
         return {"principal": principal, **balance_of(balance)}
 
     def task(self, task: str) -> dict[str, Any]:
-        """What is known of a task, by its id."""
+        """What is known of a task, by its id.
+
+        Raises:
+            Refused: ``UnknownTask``, or ``Unavailable`` if nobody can say whether it exists.
+        """
         return dict(self.ask("task", {"task": task}))
 
     def tasks(
         self, *states: str, limit: int = 100, everywhere: bool = True
     ) -> list[dict[str, Any]]:
-        """The tasks of the mesh, newest first, whoever keeps them: in these states, or all.
+        """The tasks of the mesh, newest first, whoever leads them: in these states, or all.
 
-        With `everywhere` False, those that the home peer keeps.
+        `everywhere` has no effect: the list always covers the whole mesh.
         """
         return self._listed({"states": states, "limit": limit}, everywhere)
 
@@ -785,13 +803,14 @@ class Calls:
                 whose undo steps failed or were skipped.
             skill: instead of ids, all dead letters of this skill.
             all: instead of ids, all dead letters.
-            everywhere: False limits it to the tasks that the home peer leads.
+            everywhere: has no effect: it always covers the whole mesh.
             failed: with `skill` or `all`, also the workflows that ended ``failed``.
             raise_budget: each task may spend its original budget once more.
 
         Returns:
-            ``redriven``, the ids of those that go on, ``refused``, why others do not, and
-            ``silent``, the names of peers that did not answer.
+            ``redriven``, the ids of those that go on, ``refused``, why others do not, ``silent``,
+            the names of peers that did not answer, and ``unavailable``, the partitions for which
+            no leader did.
 
         Raises:
             Refused: not exactly one of `tasks`, `skill` and `all` was given.
@@ -819,7 +838,7 @@ class Calls:
                 be masked, because the replay needs them.
 
         Raises:
-            Refused: ``UnknownTask``, ``Unreachable``, ``NoWorkflow``, ``NoHistory``, ``Sensitive``,
+            Refused: ``UnknownTask``, ``Unavailable``, ``NoWorkflow``, ``NoHistory``, ``Sensitive``,
                 or ``HistoryChanged`` if a long history keeps growing while it is read.
         """
         from mesh.local.exports import read_history, with_blobs
@@ -851,7 +870,8 @@ class Calls:
         Returns:
             ``moved``, the ids of the runs that are on the new version now (or would be);
             ``refused``, the ``task``, ``kind`` and ``reason`` of each that stays; ``silent``, the
-            names of peers that did not list their runs; and ``dry_run``.
+            names of peers that did not list their runs; ``unavailable``, the partitions whose runs
+            nobody listed; and ``dry_run``.
 
         Raises:
             Refused: ``NotHosted``: the home peer does not host that version.
@@ -881,7 +901,7 @@ class Calls:
             id: of one question, which is told whole, and also where it was answered.
 
         Raises:
-            Refused: ``UnknownQuestion``: no peer that can be reached knows that one.
+            Refused: ``UnknownQuestion``, or ``Unavailable`` if a partition has not answered.
         """
         return list((self.ask("questions", {"id": id}))["questions"])
 
@@ -930,11 +950,11 @@ class Calls:
                 return
 
     def _exists(self, task: str) -> bool:
-        """Whether a peer knows a task. The lookup waits for a failover that is under way."""
+        """Whether a task may exist. The lookup waits for a failover that is under way."""
         try:
             self.task(task)
-        except Refused:
-            return False
+        except Refused as refused:
+            return refused.kind != "UnknownTask"
         return True
 
     def peers(self) -> list[dict[str, Any]]:

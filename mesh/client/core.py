@@ -1,10 +1,18 @@
 """What a client knows, without I/O: submissions, their answers, and what to send again.
 
-Every task has an idempotency key, so after the connection broke, or the home
-peer changed, all that has not ended is simply submitted again, with the peers that may have
-it: a task that was accepted before is the same task, wherever that was. Ends that arrive twice
-are ignored. What nobody
-waits for any more is given up: it is never submitted again.
+Every task has an idempotency key: the caller's, or one that the client draws. After the
+connection broke, or the home peer changed, all that has not ended is submitted again under the same
+keys, so a task that was accepted before is the same task. Ends that arrive twice are ignored. What
+nobody waits for any more is given up, and is never submitted again.
+
+A drawn key ends with a hint of the home peer, which chooses the task's partition. The rules:
+
+- While no peer can have accepted a task, its key is drawn anew each time that it is sent. From
+  then on the key never changes.
+- If such a task is refused as ``Unavailable``, it is sent again with the hint of a partition that
+  the peer reaches, or else to the peer's local store. A task that a local store may have is never
+  submitted to another peer: there the client only asks for its outcome.
+- A task that may have been accepted never ends with a plain refusal, but as ``OutcomeUnknown``.
 """
 
 import heapq
@@ -16,6 +24,7 @@ from typing import Any, NoReturn, Protocol
 
 import msgspec
 
+from mesh.limits import DRAWN_MARK
 from mesh.local.codec import ProtocolError, encode_value, pack, withdrawal
 from mesh.local.errors import Refused
 from mesh.local.messages import (
@@ -31,7 +40,7 @@ from mesh.local.messages import (
     Submit,
 )
 from mesh.local.messages import Refused as RefusedMessage
-from mesh.local.options import Options, SkillLike, reader_of, remaining_ms
+from mesh.local.options import Options, SkillLike, milliseconds, reader_of, remaining_ms
 from mesh.local.values import encode_inputs
 
 CHUNK = 256
@@ -47,7 +56,15 @@ DRAINING = "Draining"
 BUSY = "Busy"
 """Why a peer has no room for now; it says when to ask again."""
 UNCONFIRMED = "Unconfirmed"
-"""Why a peer does not say whether it accepted tasks: another one may have them by now."""
+"""Why a peer does not say whether it accepted tasks: their partition may have them."""
+UNAVAILABLE = "Unavailable"
+"""Why a peer refuses tasks whose partition has no leader that it reaches; nothing happened."""
+OUTCOME_UNKNOWN = "OutcomeUnknown"
+"""What a caller is told when a request has failed that may have had its effect."""
+KEY_CONFLICT = "KeyConflict"
+"""The key belongs to another task, which shows that no earlier try was accepted either."""
+REDRAWS_LIMIT = 2
+"""Partitions that a task is refused at as `UNAVAILABLE` before it goes to a local store."""
 FULL_REFUSALS = 2
 """After so many in a row, a client that has nothing at its home looks for room elsewhere."""
 FULL_S = 1.0
@@ -57,7 +74,7 @@ FULL_PATIENCE = 20
 HOMES_LIMIT = 16
 """Peers named as those that may have what is submitted again; the first makes room."""
 GRACE_S = 1.0
-"""How long after a task's deadline its peer may take to say so."""
+"""How long after a task's deadline its peer may take to say so, or to answer a last try."""
 CONNECTION = 0
 """The request number that means the connection itself."""
 MALFORMED = "Malformed"
@@ -81,13 +98,14 @@ class Submission:
         read: makes typed values of plain ones, or None.
         bell: where set, is rung once when one more has ended and is in `done`.
         busy: why a peer has not taken them yet; None where none said so.
-        busy_since: when it said so first.
+        busy_since: since when they have been waiting for that reason.
+        sent_at: when some of them were last sent, if they have a deadline or a patience.
         is_awaited: whoever submits them awaits their ends: they need no second disk.
     """
 
     __slots__ = (
         "bell", "busy", "busy_since", "collect", "deadline", "done", "is_awaited", "options",
-        "read", "skill", "version",
+        "read", "sent_at", "skill", "version",
     )  # fmt: skip
 
     def __init__(
@@ -106,7 +124,15 @@ class Submission:
         self.done: deque[ClientTask] = deque()
         self.bell: Bell | None = None
         self.busy: Refused | None = None
-        self.busy_since = 0.0
+        self.busy_since = self.sent_at = 0.0
+
+    @property
+    def latest(self) -> float | None:
+        """Until when tasks that no peer has taken are submitted again; None for ever."""
+        if self.busy is None or not self.options.patience:
+            return self.deadline
+        latest = self.busy_since + self.options.patience
+        return latest if self.deadline is None else min(latest, self.deadline)
 
 
 class ClientTask:
@@ -122,16 +148,20 @@ class ClientTask:
         "index",
         "input",
         "is_crowded_out",
-        "is_elsewhere", "is_sent",
+        "is_elsewhere",
+        "is_followed",
+        "is_sent",
         "is_shared",
         "is_unwanted",
         "key",
+        "local_at",
         "number",
         "order",
         "outcome",
+        "redraws",
         "size",
         "weight_us",
-    )  # fmt: skip
+    )
 
     def __init__(
         self,
@@ -156,19 +186,19 @@ class ClientTask:
         self.is_sent = False
         """Home may have accepted it."""
         self.is_elsewhere = False
-        """An earlier home may have."""
+        """An earlier submission may have been accepted, so its key must not change any more."""
+        self.is_followed = False
+        """The client asks for its outcome by id, and does not submit it."""
+        self.redraws = 0
+        """How often its drawn key was refused as `UNAVAILABLE`."""
+        self.local_at: str | None = None
+        """The peer whose local store it is meant for, if any."""
         self.is_shared = False
         """Its key is the caller's: others may wait for the same task."""
         self.is_crowded_out = False
         """Home is full and cannot be left: another connection may find room for it."""
         self.is_unwanted = False
         """It is to be stopped as soon as its id is known."""
-
-
-class FollowedTask(ClientTask):
-    """A task of which the client has only the id: it asks for the outcome and submits nothing."""
-
-    __slots__ = ()
 
 
 class Question:
@@ -248,7 +278,9 @@ class ClientCore:
         self._hung_up = 0
         """Connections in a row that ended for something that was sent, nobody knows what."""
         self._refused_at = 0.0
-        self._has_keys = False
+        self._peer = ""
+        self._hint = self._local_hint = ""
+        """What the home peer wants drawn keys to end with; "" where it has not said."""
         self.is_alone = True
         """There is no other connection for what is crowded out."""
         self._outgoing: list[bytes] = []
@@ -294,32 +326,40 @@ class ClientCore:
         """
         return Submission(skill, options, collect=collect, awaited=awaited, now=self.clock())
 
+    @property
+    def run(self) -> str:
+        """What all keys that this client draws begin with, before a slash."""
+        return self._run
+
     def new_key(self) -> str:
-        """An idempotency key that nobody has used."""
-        return f"{self._run}/key/{next(self._numbers)}"
+        """An idempotency key that nobody has used, in a partition that the home peer reaches."""
+        return self._drawn(next(self._numbers), self._hint)
+
+    def _drawn(self, number: int, hint: str) -> str:
+        return f"{self._run}/{number}{DRAWN_MARK}{hint}" if hint else f"{self._run}/{number}"
 
     def entry(self, order: Submission, index: int, input: msgspec.Raw, key: str = "") -> ClientTask:
-        """A new task, not yet submitted."""
+        """A new task, not yet submitted; without a `key` it gets one when it is sent."""
         number = next(self._numbers)
         weight_us = round(order.options.weight * 1_000_000)
-        entry = ClientTask(order, index, number, key or f"{self._run}/{number}", input, weight_us)
+        entry = ClientTask(order, index, number, key, input, weight_us)
         entry.is_shared = bool(key)
-        # The same key is the same task at one home: that is not left for want of room.
-        self._has_keys = self._has_keys or entry.is_shared
         return entry
 
     def follow(self, order: Submission, task: str) -> ClientTask:
         """An entry for a task that exists already; `submit` asks for its outcome."""
-        entry = FollowedTask(order, 0, next(self._numbers), "", NIL, 0)
-        entry.id, entry.is_shared = task, True
+        entry = ClientTask(order, 0, next(self._numbers), "", NIL, 0)
+        entry.id, entry.is_shared, entry.is_followed = task, True, True
         return entry
 
     def like(self, entry: ClientTask) -> ClientTask:
         """An entry of this core for the same task as an entry of another core."""
-        if isinstance(entry, FollowedTask):
+        if entry.is_followed or entry.local_at is not None:
             return self.follow(entry.order, entry.id)
         # The same key is the same task, for another connection, too.
-        return self.entry(entry.order, 0, entry.input, entry.key)
+        same = self.entry(entry.order, 0, entry.input, entry.key)
+        same.id, same.is_elsewhere = entry.id, True
+        return same
 
     def mapped(
         self, order: Submission, index: int, inputs: Mapping[str, Any], key: str
@@ -373,7 +413,9 @@ class ClientCore:
     def resume(self, entries: Iterable[ClientTask]) -> None:
         """Somebody waits for these; they are submitted anew where a fork has set them aside."""
         lost = [e for e in entries if e.outcome is None and e.number not in self._live]
-        self._live.update((entry.number, entry) for entry in lost)
+        for entry in lost:
+            self._live[entry.number] = entry
+            entry.is_elsewhere = bool(entry.key)  # the parent process may have submitted it
         self._submit_alike(lost)
 
     def ask(self, question: Question) -> None:
@@ -422,10 +464,11 @@ class ClientCore:
         order = entry.order
         if order.busy is None or entry.id:
             return None if order.deadline is None else order.deadline + GRACE_S
-        if not order.options.patience:
-            return order.deadline
-        latest = order.busy_since + order.options.patience
-        return latest if order.deadline is None else min(latest, order.deadline)
+        latest = order.latest
+        if latest is None or not entry.is_sent:
+            return latest
+        # Only the answer to the try that is under way can show that nothing has happened.
+        return max(latest, order.sent_at) + GRACE_S
 
     def is_overdue(self, entry: ClientTask) -> bool:
         """Whether its time is up, and no peer has said how it ended."""
@@ -448,10 +491,16 @@ class ClientCore:
         busy = entry.order.busy
         if busy is not None and not entry.id:
             entry.is_unwanted = not entry.is_shared
-            text = f"{busy.message}; no peer had room for it in time"
-            self._end(entry, Refused(busy.kind, text, busy.index, busy.retry_after))
+            why = "no peer had room for it" if busy.kind == BUSY else "no peer took it"
+            text = f"{busy.message}; {why} in time"
+            self._fail(entry, Refused(busy.kind, text, busy.index, busy.retry_after))
         else:
-            what = "its peer has not said how it ended" if entry.id else "no peer has taken it"
+            if entry.id:
+                what = "its peer has not said how it ended"
+            elif entry.is_sent or entry.is_elsewhere:
+                what = f"no peer has confirmed it: {advice_for(entry)}"
+            else:
+                what = "no peer has taken it"
             text = f"its deadline passed, and {what}"
             end = SettledTask(entry.id, "expired", error_kind="Expired", error_message=text)
             self._by_id.pop(entry.id, None)
@@ -488,14 +537,15 @@ class ClientCore:
         self._turned_away = None
         self.rejection = None
 
-    def connected(self, peer: str = "") -> None:
+    def connected(self, peer: str = "", hint: str = "") -> None:
         """A new connection is up: everything unfinished is submitted, and asked, again.
 
-        `peer` is the id of whoever is at its other end.
+        `peer` is the id of whoever is at its other end, and `hint` is from its welcome.
         """
         self.disconnected()
         self._is_connected = True
         self._refusals = 0
+        self._peer, self._hint = peer, hint
         # An end that was interrupted while it was taken has left its task here.
         self._live = {number: e for number, e in self._live.items() if e.outcome is None}
         for entry in self._live.values():
@@ -503,7 +553,7 @@ class ClientCore:
             entry.is_sent = False
         if not any(entry.is_elsewhere for entry in self._live.values()):
             self._homes.clear()
-        self._submit_alike(self._live.values())
+        self._submit_alike(list(self._live.values()))
         if peer and peer not in self._homes:
             self._homes = [*self._homes, peer][-HOMES_LIMIT:]
         asked, self._asked = self._asked, {}
@@ -511,20 +561,20 @@ class ClientCore:
             if question.is_repeatable or not question.is_sent:
                 self._send_question(question)
             else:
-                question.take(Refused("OutcomeUnknown", UNKNOWN))
+                question.take(Refused(OUTCOME_UNKNOWN, UNKNOWN))
 
     def due(self) -> float | None:
         """The monotonic time at which `resubmit` is wanted, or None."""
         return self._delayed[0][0] if self._delayed else None
 
     def resubmit(self, now: float) -> None:
-        """Submits again what the peer had no room for."""
+        """Submits again what the peer has refused for a while."""
         while self._delayed and self._delayed[0][0] <= now:
             _, _, entries = heapq.heappop(self._delayed)
             entries = [each for each in entries if self._live.get(each.number) is each]
             for entry in entries:
                 entry.is_crowded_out = False
-            self._submit_chunk(entries)
+            self._submit_alike(entries)
 
     # What is received.
 
@@ -567,8 +617,7 @@ class ClientCore:
         """No other peer takes what a draining home did not: it is refused."""
         entries, error = self._turned_away or ([], Refused(DRAINING, ""))
         self._turned_away = self.rejection = None
-        for entry in entries:
-            self._end(entry, error)
+        self._refuse_for_good(entries, error)
 
     def _settle(self, tasks: list[SettledTask]) -> None:
         for task in tasks:
@@ -579,6 +628,7 @@ class ClientCore:
         entries = self._submitted.pop(message.request, ())
         by_id = self._by_id
         self._refusals = self._hung_up = 0
+        self._hint = message.hint or self._hint
         if entries:
             entries[0].order.busy = None
         for entry, task in zip(entries, message.tasks, strict=False):
@@ -602,7 +652,11 @@ class ClientCore:
         if question is not None:
             question.take(error)
         elif message.request in self._followed:
-            self._end(self._followed.pop(message.request), error)
+            entry = self._followed.pop(message.request)
+            if entry.key:  # this client has submitted it
+                self._fail(entry, error)
+            else:
+                self._end(entry, error)
         elif message.request == CONNECTION:
             self.rejection = error
             if message.kind == MALFORMED:
@@ -615,7 +669,7 @@ class ClientCore:
         self._hung_up = 0
         for entries in list(self._submitted.values()):
             for entry in entries:
-                self._end(entry, error)
+                self._fail(entry, error)
         asked, self._asked = self._asked, {}
         for question in asked.values():
             question.take(error)
@@ -625,38 +679,65 @@ class ClientCore:
     ) -> None:
         for entry in entries:
             entry.is_sent = False
+            entry.is_elsewhere = entry.is_elsewhere or message.kind == UNCONFIRMED
         if message.kind == DRAINING:
             before = self._turned_away[0] if self._turned_away is not None else []
             self._turned_away = ([*before, *entries], error)
-        elif message.retry_after_ms >= 0:
-            due = self.clock() + message.retry_after_ms / 1000
-            heapq.heappush(self._delayed, (due, next(self._requests), entries))
-            if message.kind == UNCONFIRMED:
-                for entry in entries:
-                    entry.is_elsewhere = True
-                return
-            self._refusals += 1
-            self._refused_at = self.clock()
-            if entries[0].order.busy is None:
-                entries[0].order.busy_since = self.clock()
-                ring(entries[0].order)  # who waits may have less time for it than he thought
-                for entry in entries:
-                    ring(entry)
-            entries[0].order.busy = error
-            if self._refusals < FULL_REFUSALS or message.kind != BUSY:
-                return
-            if self._has_keys or not self._look_elsewhere(error):
-                for entry in entries:
-                    entry.is_crowded_out = not (self.is_alone or entry.is_shared)
-                    ring(entry)
+        elif message.kind == UNAVAILABLE and message.local_hint and _is_unbound(entries[0]):
+            self._draw_anew(entries, message)
+        elif error.retry_after is not None:
+            self._delay(entries, error, error.retry_after)
         elif 0 <= message.index < len(entries) and len(entries) > 1:
             # All or none were accepted; without the offender the others may be.
-            offender = entries.pop(message.index)
-            self._end(offender, error)
+            self._refuse_for_good([entries.pop(message.index)], error)
             self._submit_chunk(entries)
         else:
-            for entry in entries:
-                self._end(entry, error)
+            self._refuse_for_good(entries, error)
+
+    def _draw_anew(self, entries: list[ClientTask], refusal: RefusedMessage) -> None:
+        """Sends tasks that nobody has to another partition, or to the home peer's local store."""
+        self._hint, self._local_hint = refusal.hint or self._hint, refusal.local_hint
+        entries = [entry for entry in entries if self._live.get(entry.number) is entry]
+        for entry in entries:
+            entry.redraws += 1
+            if not refusal.hint or entry.redraws >= REDRAWS_LIMIT:
+                entry.local_at = self._peer
+        self._submit_alike(entries)
+
+    def _delay(self, entries: list[ClientTask], error: Refused, seconds: float) -> None:
+        """Keeps tasks that were refused for now, to submit them again after so many seconds."""
+        now, order = self.clock(), entries[0].order
+        heapq.heappush(self._delayed, (now + seconds, next(self._requests), entries))
+        waits_for_partition = error.kind in (UNAVAILABLE, UNCONFIRMED)
+        if order.busy is None:
+            # The peer has waited for the partition before it answered, and that time counts.
+            order.busy_since = order.sent_at if waits_for_partition else now
+        order.busy = error
+        if not waits_for_partition:
+            self._refusals += 1
+            self._refused_at = now
+        is_full = error.kind == BUSY and self._refusals >= FULL_REFUSALS
+        is_crowded = is_full and not self._look_elsewhere(error) and not self.is_alone
+        # Whoever waits may now have less time, or a task to take to another connection.
+        ring(order)
+        for entry in entries:
+            entry.is_crowded_out = is_crowded and not entry.id and entry.local_at is None
+            ring(entry)
+
+    def _refuse_for_good(self, entries: list[ClientTask], error: Refused) -> None:
+        """Ends tasks that the home peer will not take; those that were acknowledged go on."""
+        for entry in entries:
+            if entry.outcome is None and entry.id and not entry.order.is_awaited:
+                entry.is_followed = True
+                self._ask_outcomes([entry])
+            else:
+                self._fail(entry, error)
+
+    def _fail(self, entry: ClientTask, error: Refused) -> None:
+        """Ends a task with a refusal if nothing has happened, and else as `OUTCOME_UNKNOWN`."""
+        if (entry.is_sent or entry.is_elsewhere) and error.kind != KEY_CONFLICT:
+            error = Refused(OUTCOME_UNKNOWN, f"{advice_for(entry)} ({error})", error.index)
+        self._end(entry, error)
 
     def _end(self, entry: ClientTask, outcome: SettledTask | Refused) -> None:
         if entry.outcome is not None:
@@ -672,11 +753,25 @@ class ClientCore:
     # Messages.
 
     def _submit_alike(self, entries: Iterable[ClientTask]) -> None:
-        groups: dict[tuple[int, bool], list[ClientTask]] = {}
+        """Submits tasks of any orders and histories, in groups that can share a message."""
+        groups: dict[tuple[int, bool, bool, bool, str | None], list[ClientTask]] = {}
         for entry in entries:
-            groups.setdefault((id(entry.order), entry.is_elsewhere), []).append(entry)
+            if entry.local_at not in (None, self._peer):
+                self._leave_local_store(entry)
+            if entry.outcome is None:
+                how = entry.is_elsewhere, entry.is_followed, entry.is_shared, entry.local_at
+                groups.setdefault((id(entry.order), *how), []).append(entry)
         for group in groups.values():
             self._submit_chunks(group)
+
+    def _leave_local_store(self, entry: ClientTask) -> None:
+        """Deals with a task that was meant for the local store of an earlier home."""
+        if not entry.is_elsewhere:
+            entry.local_at, entry.redraws = None, 0
+        elif entry.id:
+            entry.is_followed = True
+        else:
+            self._fail(entry, Refused("ConnectionLost", "its peer went away before it answered"))
 
     def _submit_chunks(self, entries: Sequence[ClientTask]) -> None:
         chunk: list[ClientTask] = []
@@ -692,14 +787,18 @@ class ClientCore:
     def _submit_chunk(self, entries: list[ClientTask]) -> None:
         if not entries or not self._is_connected:
             return
-        if isinstance(entries[0], FollowedTask):
+        if entries[0].is_followed:
             self._ask_outcomes(entries)
             return
         order = entries[0].order
         request = next(self._requests)
         self._submitted[request] = entries
         weights = [entry.weight_us for entry in entries] if entries[0].weight_us else []
-        again = entries[0].is_elsewhere
+        again, is_local = entries[0].is_elsewhere, entries[0].local_at is not None
+        if _is_unbound(entries[0]):
+            hint = self._local_hint if is_local else self._hint
+            for entry in entries:
+                entry.key = self._drawn(entry.number, hint)
         for entry in entries:
             entry.is_sent = True
         self._send(
@@ -716,9 +815,21 @@ class ClientCore:
                 again=again,
                 homes=self._homes if again else [],
                 awaited=order.is_awaited,
+                local=is_local,
+                wait_ms=self._wait_ms(entries[0]),
                 **order.options.fields(),
             )
         )
+
+    def _wait_ms(self, entry: ClientTask) -> int:
+        """How long the peer may hold a submission that is sent now; notes the time for that."""
+        order = entry.order
+        patience = order.options.patience
+        if entry.id or (order.deadline is None and not patience):
+            return 0
+        order.sent_at = self.clock()
+        left_ms = remaining_ms(order.latest, self.clock)
+        return min(limit for limit in (left_ms, milliseconds(patience)) if limit)
 
     def _ask_outcomes(self, entries: list[ClientTask]) -> None:
         for entry in entries:
@@ -745,3 +856,19 @@ class ClientCore:
 
     def _send(self, message: LocalMessage) -> None:
         self._outgoing.append(pack(message))
+
+
+def _is_unbound(entry: ClientTask) -> bool:
+    """Whether its key is the client's own, and no peer can have accepted it under that key."""
+    return not (entry.is_shared or entry.is_elsewhere)
+
+
+def advice_for(entry: ClientTask) -> str:
+    """What the caller of a task that may have been accepted can do."""
+    unknown = "the outcome is unknown, because the task may have been accepted"
+    if entry.local_at is not None:
+        return (
+            f"{unknown} in the local store of peer {entry.local_at}; once that peer has reached "
+            f"the others, a retry with the key {entry.key!r} is safe"
+        )
+    return f"{unknown}; a retry with the key {entry.key!r} is safe"

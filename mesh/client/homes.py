@@ -1,7 +1,7 @@
 """Which peer is a client's home: whom it tries first, whom it leaves, and why none is.
 
 Home is the first live peer in the order of the addresses. A client stays where it is for as
-long as it can: what its home has accepted would be run a second time at another one.
+long as it can: an awaited task that is not replicated yet may run a second time at another one.
 """
 
 import contextlib
@@ -195,6 +195,11 @@ class Introduction:
     def peer(self) -> str:
         """The peer's id; "" where it did not say."""
         return "" if self.welcome is None else self.welcome.peer
+
+    @property
+    def hint(self) -> str:
+        """What the peer wants drawn keys to end with; "" where it did not say."""
+        return "" if self.welcome is None else self.welcome.hint
 
     def take(self, data: bytes) -> None:
         """Takes what the peer says; nothing where it has closed the connection.

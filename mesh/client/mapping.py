@@ -22,7 +22,8 @@ def located(entry: ClientTask) -> SettledTask | Refused:
     outcome = entry.outcome
     assert outcome is not None, "not yet"
     if isinstance(outcome, Refused):
-        return Refused(outcome.kind, f"input {entry.index}: {outcome.message}", entry.index)
+        text = f"input {entry.index}: {outcome.message}"
+        return Refused(outcome.kind, text, entry.index, outcome.retry_after)
     return outcome
 
 

@@ -15,7 +15,7 @@ PAGE = 1000
 """Runs that are listed at once."""
 TRIES = 3
 """How often a run is replayed that goes on in the meantime."""
-PASSING = ("HistoryChanged", "Running", "Busy", "Unreachable")
+PASSING = ("HistoryChanged", "Running", "Busy", "Unreachable", "Unavailable")
 PAUSE_S = 0.25
 
 Request = Callable[[str, dict[str, Any]], Any]
@@ -35,6 +35,8 @@ class Move:
         self._skill = skill
         self._version = version
         self._dry_run = dry_run
+        self._silent: dict[str, None] = {}
+        self._unavailable: set[int] = set()
 
     def run(
         self, source: str, tasks: Sequence[str] | None, progress: Progress | None
@@ -45,7 +47,7 @@ class Move:
             Refused: the home peer cannot replay against the new version.
         """
         self._request("replay", {"skill": self._skill, "version": self._version})
-        runs, silent = self._listed(source) if tasks is None else ([*dict.fromkeys(tasks)], [])
+        runs = self._listed(source) if tasks is None else [*dict.fromkeys(tasks)]
         moved: list[str] = []
         refused: list[dict[str, str]] = []
         for done, task in enumerate(runs, 1):
@@ -58,26 +60,27 @@ class Move:
                 moved.append(task)
             if progress is not None:
                 progress(done, len(runs))
-        return {"moved": moved, "refused": refused, "silent": silent, "dry_run": self._dry_run}
+        missing = {"silent": list(self._silent), "unavailable": sorted(self._unavailable)}
+        return {"moved": moved, "refused": refused, **missing, "dry_run": self._dry_run}
 
-    def _listed(self, source: str) -> tuple[list[str], list[str]]:
-        """The runs to move, oldest first, and the peers that did not tell theirs."""
+    def _listed(self, source: str) -> list[str]:
+        """The runs to move, oldest first; notes the peers and partitions that did not answer."""
         runs: dict[str, None] = {}
-        silent: dict[str, None] = {}
         only: dict[str, Any] = {"skill": self._skill}
         wanted = {"states": UNSETTLED, "workflows": True, "everywhere": True, "limit": PAGE}
         while True:
             page = self._request("tasks", {**wanted, "only": only})
-            silent |= dict.fromkeys(page["silent"])
+            self._silent |= dict.fromkeys(page["silent"])
+            self._unavailable.update(page.get("unavailable", ()))
             for row in page["tasks"]:
                 version = row["skill"].partition("@")[2]
                 if version != self._version and source in ("", version):
                     runs[row["task"]] = None
             if not (page["left"] and page["tasks"]):
-                return list(reversed(runs)), list(silent)
+                return list(reversed(runs))
             before = [page["tasks"][-1]["accepted_ns"], page["tasks"][-1]["task"]]
             if before >= only.get("before", [before[0] + 1]):
-                return list(reversed(runs)), list(silent)  # A peer sends the same page again.
+                return list(reversed(runs))  # A peer sends the same page again.
             only["before"] = before
 
     def _move(self, task: str, source: str) -> None:

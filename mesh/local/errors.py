@@ -70,7 +70,7 @@ class ConnectionLost(MeshError):
 
 
 class Refused(MeshError):
-    """A request was refused, and nothing has changed.
+    """A request was refused, and nothing has changed, unless the kind is ``OutcomeUnknown``.
 
     Attributes:
         kind: a stable CamelCase word that scripts may match on, such as ``UnknownSkill``.

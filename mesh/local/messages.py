@@ -60,13 +60,16 @@ class Welcome(LocalMessage, frozen=True, tag="welcome"):
     """It has left the mesh: another peer knows more."""
     terms: bool = False
     """It holds tasks to their `Terms`; a peer of an older release would not notice them."""
+    hint: str = ""
+    """What a client ends the keys that it draws with, after `DRAWN_MARK`; see `Submit`."""
 
 
 class Refused(LocalMessage, frozen=True, tag="refused"):
     """A request was refused and nothing has changed. `request` 0: the connection itself.
 
     `retry_after_ms` is -1 where trying again cannot help. `index` names the
-    offending input of a batch, or is -1.
+    offending input of a batch, or is -1. The one exception is the kind ``Unconfirmed``: the
+    tasks may have been accepted, and submitting them again with the same keys is safe.
     """
 
     request: int
@@ -74,6 +77,10 @@ class Refused(LocalMessage, frozen=True, tag="refused"):
     message: str
     retry_after_ms: int = -1
     index: int = -1
+    hint: str = ""
+    """With ``Unavailable``: a hint for a partition that the peer reaches, if there is one."""
+    local_hint: str = ""
+    """With ``Unavailable``: the hint for keys that are submitted with `Submit.local`."""
 
 
 # Work: from clients, and from handlers that call other skills.
@@ -91,7 +98,11 @@ class Terms(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
 
 
 class Submit(LocalMessage, frozen=True, tag="submit"):
-    """Submit one task per input, all or none. `keys` and `weights_us` are empty or as long."""
+    """Submit one task per input, all or none. `keys` and `weights_us` are empty or as long.
+
+    A key that ends with `DRAWN_MARK` and a hint was drawn by the client, and the hint chooses its
+    partition. Any other key is a caller's, and is hashed to its partition.
+    """
 
     request: int
     skill: str
@@ -123,7 +134,7 @@ class Submit(LocalMessage, frozen=True, tag="submit"):
     fresh: bool = False
     """No child of an earlier attempt answers for these."""
     again: bool = False
-    """Another peer may have accepted these before: whoever did tells how they end."""
+    """These may have been accepted before, through this peer or another one."""
     homes: list[str] = []
     """With `again`, the ids of those peers, also where they are not there now."""
     awaited: bool = False
@@ -131,6 +142,11 @@ class Submit(LocalMessage, frozen=True, tag="submit"):
     terms: Terms | None = None
     fingerprints: list[str] = []
     """Of the steps at `places`: empty, or one per input."""
+    local: bool = False
+    """Accept these in the peer's local store. Their keys have its local hint, and are never
+    submitted to another peer."""
+    wait_ms: int = 0
+    """The longest that the peer may wait for a partition before it answers; 0 leaves it to it."""
 
 
 class Accepted(LocalMessage, frozen=True, tag="accepted"):
@@ -139,9 +155,11 @@ class Accepted(LocalMessage, frozen=True, tag="accepted"):
     request: int
     tasks: list[str]
     custodian: str = ""
-    """To handlers: who keeps them. Of one key each peer may keep a task, under one id."""
+    """To handlers: an opaque name, the same after a failover, that `SettledTask` repeats."""
     copies: int = 1
     """On how many disks they are."""
+    hint: str = ""
+    """The connection's new hint, if it has changed since the peer last told it."""
 
 
 class SettledTask(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -175,7 +193,7 @@ class Attach(LocalMessage, frozen=True, tag="attach"):
 
 
 class Attached(LocalMessage, frozen=True, tag="attached"):
-    """`unknown` are the tasks that this peer is not the custodian of."""
+    """`unknown` are the tasks that certainly do not exist."""
 
     request: int
     unknown: list[str] = []

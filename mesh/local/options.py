@@ -109,8 +109,9 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         requires: labels that the peer that runs it must have, such as ``("gpu", "region:eu")``.
         exclusive: a key under which no two attempts have a valid lease at any time; "" for the
             task's own, None for no such thing. As an option True stands for "", False for None.
-        patience: the longest that peers may have no room for it; 0 waits for ever, or until the
-            deadline. For clients; a handler's call is a part of work that was taken already.
+        patience: the longest that peers may have no room for it, or its partition no leader; 0
+            waits for ever, or until the deadline. For clients; a handler's call is a part of work
+            that was taken already.
         backoff: how long to wait between attempts; None takes the skill's own.
         fresh: whether it is a new task whatever earlier attempts of the caller had made. For
             handlers.

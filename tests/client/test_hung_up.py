@@ -24,7 +24,8 @@ def test_what_ends_every_connection_is_sent_three_times_and_then_refused():
         assert core.rejection is not None
         core.connected()
     assert isinstance(entry.outcome, Refused)
-    assert entry.outcome.kind == "Malformed"
+    assert entry.outcome.kind == "OutcomeUnknown", "it may have been read before what was not"
+    assert "Malformed: not a message" in entry.outcome.message
     assert not core.take_outgoing()
 
 

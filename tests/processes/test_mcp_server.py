@@ -303,7 +303,6 @@ async def test_runs_and_calls_go_on_when_the_servers_peer_is_killed(tmp_path):
 
     after, asked_after = [], anyio.Event()
     with local_mesh(tmp_path, 3, [OFFICE]) as mesh:
-        until(lambda: mesh.status("peer-1")["shards"][0]["copies"] == 3, "three holders")
         async with over_stdio(mesh) as client:
             run = (await value(client, "start_publish", ledger=str(ledger)))["run"]
             (asked,) = (await value(client, "status", run=run))["questions"]

@@ -155,7 +155,6 @@ def test_a_call_that_never_reached_its_server_is_tried_again(till, client):
 @pytest.mark.slow
 def test_a_killed_peer_leaves_no_server_and_no_other_repeats_its_call(tmp_path, ledger):
     with mesh_with(tmp_path, 3, SERVER) as mesh, mesh.client() as client:
-        until(lambda: mesh.status("peer-1")["shards"][0]["copies"] == 3, "three holders")
         handle, pids = half_way(client, "seize", ledger)
         mesh.kill(client.task(handle.id)["peer"])
         until(lambda: all(map(is_gone, pids)), "the server, its guard and its child to end")

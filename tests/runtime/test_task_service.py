@@ -22,7 +22,6 @@ from mesh.runtime.local_server.connection import InsideLink
 from mesh.runtime.local_server.tasks import TaskService
 from protocols.errors import Refused as RefusedCommand
 from protocols.identity import text_id
-from protocols.signals import CustodianKnown
 from protocols.tasks import commands, events
 from protocols.tasks.messages import NIL, StepTold
 
@@ -39,8 +38,15 @@ class Service:
         self.refusal: RefusedCommand | None = None
         self.link = InsideLink(self.heard.append)
         self.tasks = TaskService(
-            self, {"anna": BOSS}.get, lambda peer: "anna", user_of=lambda link: "ann"
+            self, {"anna": BOSS}.get, lambda peer: "anna", user_of=lambda link: "ann", hints=self
         )
+        self.hints = ["aaa", "bbb"]
+
+    def hint(self, n: int) -> str:
+        return self.hints[n % len(self.hints)] if self.hints else ""
+
+    def local_hint(self) -> str:
+        return "local"
 
     def submit(self, command: msgspec.Struct) -> None:
         self.given.append(command)
@@ -152,25 +158,63 @@ def test_a_client_that_comes_from_another_peer_says_so() -> None:
     assert command.tasks[0].to == bytes(32), "it may be accepted there, whom this one has not met"
 
 
-def test_what_others_have_and_what_is_accepted_here_are_one_answer() -> None:
+def test_tasks_of_several_leaders_are_one_answer_and_each_end_is_told_once() -> None:
     made = Service()
-    number = made.wants(submission(3, again=True)).request
-    made.tasks.notify(events.ChildrenAccepted(number, ("", "there", "")))
-    assert not made.heard
-    made.tasks.notify(events.TasksAccepted(number, ("new", "newer"), "echo", ""))
-    assert made.heard == [Accepted(request=4, tasks=["new", "there", "newer"])]
+    number = made.wants(submission(2, again=True)).request
+    made.tasks.notify(events.TasksAccepted(0, ("here",), "echo", ""))
+    assert not made.heard, "that is the leader's entry for the log"
+    made.tasks.notify(events.ChildrenAccepted(number, ("here", "there"), copies=3))
+    assert made.heard == [Accepted(request=4, tasks=["here", "there"], copies=3)]
     made.tasks.notify(events.ChildrenSettled((settled("there"),)))
-    made.tasks.notify(events.TasksSettled((settled("new"),)))
-    assert [told.tasks[0].task for told in made.heard[1:]] == ["there", "new"]
+    made.tasks.notify(events.TasksSettled((settled("here"),)))
+    made.tasks.notify(events.ChildrenSettled((settled("here"),)))
+    assert [told.tasks[0].task for told in made.heard[1:]] == ["there", "here"]
 
 
-def test_a_refused_rest_names_the_input_that_the_client_knows() -> None:
+def test_a_late_refusal_names_the_input() -> None:
     made = Service()
-    number = made.wants(submission(3, again=True)).request
-    made.tasks.notify(events.ChildrenAccepted(number, ("", "there", "")))
-    made.tasks.notify(events.SubmissionRefused(number, "InvalidInput", "no", 0, 1))
+    number = made.wants(submission(3)).request
+    made.tasks.notify(events.SubmissionRefused(number, "InvalidInput", "no", 0, 2))
     (refused,) = made.heard
-    assert (refused.request, refused.index) == (4, 2)
+    assert (refused.request, refused.index, refused.retry_after_ms) == (4, 2, -1)
+
+
+def test_connections_are_spread_over_the_hints_and_told_when_theirs_changes() -> None:
+    made = Service()
+    assert made.tasks.first_hint(made.link) == "aaa"
+    assert made.tasks.first_hint(InsideLink(print)) == "bbb"
+    for hint in ("aaa", "ccc", "ccc"):
+        made.hints = [hint]
+        number = made.wants(submission()).request
+        made.tasks.notify(events.TasksAccepted(number, ("t",), "echo", ""))
+    assert [told.hint for told in made.heard] == ["", "ccc", ""]
+
+
+@pytest.mark.parametrize("hints", [["ccc"], []])
+def test_an_unavailable_submission_is_told_where_else_it_can_go(hints: list[str]) -> None:
+    made = Service()
+    made.hints = hints
+    number = made.wants(submission()).request
+    made.tasks.notify(events.SubmissionRefused(number, "Unavailable", "no leader", 10**9))
+    (refused,) = made.heard
+    assert (refused.hint, refused.local_hint) == ("".join(hints), "local")
+    assert made.wants(submission(local=True)).is_local
+
+
+@pytest.mark.parametrize(("why", "kind"), [("no leader", "Unavailable"), ("", "UnknownTask")])
+def test_a_task_is_unknown_only_if_its_partition_says_so(why: str, kind: str) -> None:
+    made = Service()
+    made.tasks.look_up(made.link, 4, "t", str)
+    made.tasks.notify(events.TaskLookedUp(made.given[-1].request, None, why))
+    (refused,) = made.heard
+    assert (refused.kind, refused.retry_after_ms > 0) == (kind, bool(why))
+
+
+def test_a_cancellation_that_no_leader_answers_is_unavailable() -> None:
+    made = Service()
+    made.tasks.cancel(made.link, Cancel(request=4, task="t"))
+    made.tasks.notify(events.CancelAnswered(made.given[-1].request, "t", "", "no leader"))
+    assert [told.kind for told in made.heard] == ["Unavailable"]
 
 
 @pytest.mark.parametrize("custodian", [b"", BOSS])
@@ -210,22 +254,22 @@ def test_tasks_of_all_peers_come_with_the_names_of_those_who_said_nothing() -> N
     for everywhere in (False, True):
         made.tasks.list_tasks(made.link, 4, {"everywhere": everywhere}, lambda each: each.task)
         command = made.given[-1]
-        assert command.everywhere is everywhere
-        made.tasks.notify(events.TasksListed(command.request, (view("t"),), (BOSS,)))
+        made.tasks.notify(
+            events.TasksListed(command.request, (view("t"),), (BOSS,), unavailable=(3,))
+        )
     here, all_of_them = [msgspec.msgpack.decode(answer.value) for answer in made.heard]
     assert here == ["t"]
-    assert all_of_them == {"tasks": ["t"], "left": 0, "silent": ["anna"]}
+    assert all_of_them == {"tasks": ["t"], "left": 0, "silent": ["anna"], "unavailable": [3]}
 
 
-def test_dead_letters_are_redriven_everywhere_where_that_is_asked() -> None:
+def test_dead_letters_are_redriven_with_word_of_who_said_nothing() -> None:
     made = Service()
     made.tasks.redrive(made.link, 4, {"all": True, "everywhere": True})
     command = made.given[-1]
-    assert command.everywhere
-    made.tasks.notify(events.TasksRedriven(command.request, ("t",), (), (BOSS,)))
+    made.tasks.notify(events.TasksRedriven(command.request, ("t",), (), (BOSS,), unavailable=(3,)))
     (told,) = made.heard
     assert msgspec.msgpack.decode(told.value) == {
-        "redriven": ["t"], "refused": [], "silent": ["anna"],
+        "redriven": ["t"], "refused": [], "silent": ["anna"], "unavailable": [3],
     }  # fmt: skip
 
 
@@ -233,43 +277,3 @@ def test_whoever_cancels_is_named_by_the_system_user() -> None:
     made = Service()
     made.tasks.cancel(made.link, Cancel(request=4, task="t", reason="enough"))
     assert made.given == [commands.CancelTasks(1, "t", "enough", "ann")]
-
-
-def accepted(made: Service) -> None:
-    number = made.wants(submission()).request
-    made.tasks.notify(events.TasksAccepted(number, ("t",), "echo", ""))
-    made.given.clear()
-    made.heard.clear()
-
-
-def test_the_end_of_a_task_that_went_to_another_peer_is_asked_for_everywhere() -> None:
-    made = Service()
-    accepted(made)
-    made.tasks.notify(events.TasksLeft(("t", "of nobody here")))
-    (command,) = made.given
-    assert command == commands.AttachTasks(command.request, ("t",), True)
-    made.tasks.notify(events.TasksAttached(command.request, ()))
-    made.tasks.notify(CustodianKnown(BOSS, 2, BOSS, 2))
-    assert len(made.given) == 1, "it is followed"
-    made.tasks.notify(events.TasksSettled((settled("t"),), shard=BOSS))
-    assert not made.heard, "a task of that id in another shard"
-    made.tasks.notify(events.ChildrenSettled((settled("t"),)))
-    assert [type(told) for told in made.heard] == [Settled]
-
-
-@pytest.mark.parametrize("is_known_before", [True, False])
-def test_a_task_that_nobody_knew_is_asked_for_again_once_its_shard_is_kept(
-    is_known_before: bool,
-) -> None:
-    made = Service()
-    accepted(made)
-    made.tasks.notify(events.TasksLeft(("t",)))
-    steps = [
-        events.TasksAttached(made.given[0].request, ("t",)), CustodianKnown(BOSS, 2, BOSS, 2),
-    ]  # fmt: skip
-    for event in reversed(steps) if is_known_before else steps:
-        made.tasks.notify(event)
-    assert len(made.given) >= 2
-    made.tasks.notify(events.TasksAttached(made.given[-1].request, ()))
-    made.tasks.notify(events.ChildrenSettled((settled("t"),)))
-    assert [type(told) for told in made.heard] == [Settled]

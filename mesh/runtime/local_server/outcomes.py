@@ -1,7 +1,7 @@
 """The verb ``outcome``: waits for any task to end, whichever peer leads it.
 
-The caller has only the task's id, so it cannot submit the task again after a failover. This
-service looks for the task's new leader on its behalf.
+The caller has only the task's id. This service looks the task up, for as long as its partition is
+unavailable, and then attaches to it: from there on the core follows it across failovers.
 """
 
 from collections.abc import Callable
@@ -12,6 +12,7 @@ import msgspec
 from mesh.local.messages import NIL, SettledTask
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.refusals import unknown_task
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from protocols.errors import Refused
 from protocols.tasks.commands import AttachTasks, LookUpTask
@@ -19,8 +20,6 @@ from protocols.tasks.events import (
     ChildrenSettled,
     Settled,
     TaskLookedUp,
-    TasksAttached,
-    TasksLeft,
     TasksSettled,
 )
 from protocols.tasks.messages import TaskId
@@ -29,7 +28,10 @@ WAITERS_LIMIT = 65_536
 """Requests that wait for an outcome at one peer."""
 RETRY_S = 0.5
 RETURN_S = 20.0
-"""How long a task that has gone missing is looked for: the whole mesh may be restarting."""
+"""How long a missing task is looked for: its client may submit an unreplicated one anew."""
+RECHECK_S = 5.0
+"""After so long, and then twice as long each time, a task that has not ended is looked up again.
+One that was not replicated may have been lost with its peer, and then no end would ever come."""
 
 
 class _OutcomeWanted(msgspec.Struct, forbid_unknown_fields=True):
@@ -40,10 +42,10 @@ class _OutcomeWanted(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class _Waiter:
-    """One request. `changed` is set when its task ends or moves to another peer."""
+    """One request. `ended` is set when its task has ended."""
 
-    def __init__(self, changed: Happening) -> None:
-        self.changed = changed
+    def __init__(self, ended: Happening) -> None:
+        self.ended = ended
         self.end: Settled | None = None
 
 
@@ -59,7 +61,7 @@ class OutcomeService:
         self._waits = waits or TrioWaits()
         self._number = 0
         """Counts down, because `TaskService` gives the same commands positive numbers."""
-        self._requests: dict[int, tuple[Happening, list[bool]]] = {}
+        self._requests: dict[int, tuple[Happening, list[TaskLookedUp]]] = {}
         self._waiters: dict[str, dict[_Waiter, None]] = {}
         self._count = 0
 
@@ -68,17 +70,16 @@ class OutcomeService:
         if not self._waiters:
             return
         match event:
-            # With a shard or a custodian, these events are meant for handlers.
-            case TasksSettled(shard=b"") | ChildrenSettled(custodian=b""):
+            # With a custodian, the event is meant for handlers.
+            case TasksSettled() | ChildrenSettled(custodian=b""):
                 for end in event.settled:
-                    self._wake(end.task, end)
-            case TasksLeft():
-                for task in event.tasks:
-                    self._wake(task, None)
-            case TasksAttached():
-                self._answered(event.request, not event.unknown)
-            case TaskLookedUp():
-                self._answered(event.request, event.view is not None)
+                    for waiter in self._waiters.get(end.task, ()):
+                        waiter.end = waiter.end or end
+                        waiter.ended.set()
+            case TaskLookedUp() if event.request in self._requests:
+                answered, answers = self._requests[event.request]
+                answers.append(event)
+                answered.set()
 
     async def outcome(self, arguments: Any) -> SettledTask:
         """Waits until a task has ended, and returns how.
@@ -111,53 +112,43 @@ class OutcomeService:
     async def _follow(self, wanted: _OutcomeWanted, waiter: _Waiter) -> Settled:
         task, waits = wanted.task, self._waits
         give_up_at = waits.time() + (RETURN_S if wanted.again else 0)
+        recheck_s = RECHECK_S
         while waiter.end is None:
-            waiter.changed = waits.event()
-            # The lookup comes first because it waits for a failover that is under way. Attaching
-            # does not, and a client that submits the task again here would share its "not found".
-            if await self._is_known(LookUpTask(self._next(), task)):
-                if await self._is_known(AttachTasks(self._next(), (task,), everywhere=True)):
-                    await waiter.changed.wait()
+            found = await self._look_up(task)
+            if found.view is not None:
+                await self._submit(AttachTasks(self._next(), (task,)))
+                await waits.at_most(waiter.ended, recheck_s)
+                recheck_s *= 2
                 give_up_at = waits.time() + RETURN_S
-            elif waits.time() >= give_up_at:
-                text = f"no peer that can be reached knows a task {task!r}"
-                raise Refused("UnknownTask", f"{text}: `mesh tasks` shows whole ids")
-            await waits.at_most(waiter.changed, RETRY_S)
+            elif found.unavailable or waits.time() < give_up_at:
+                await waits.at_most(waiter.ended, RETRY_S)
+            elif waiter.end is None:
+                raise unknown_task(task)
         return waiter.end
 
-    async def _is_known(self, command: AttachTasks | LookUpTask) -> bool:
-        """Gives the core a command, and returns whether it found the task."""
-        answered, found = self._requests[command.request] = self._waits.event(), []
+    async def _look_up(self, task: str) -> TaskLookedUp:
+        number = self._next()
+        answered, answers = self._requests[number] = self._waits.event(), []
         try:
-            while not self._submit(command):
-                await self._waits.sleep(RETRY_S)
+            await self._submit(LookUpTask(number, task))
             await answered.wait()
         finally:
-            del self._requests[command.request]
-        return found[0]
+            del self._requests[number]
+        return answers[0]
 
-    def _submit(self, command: AttachTasks | LookUpTask) -> bool:
-        """Returns False if the core is too busy for the command just now."""
-        try:
-            self._driver.submit(command)
-        except Refused as refused:
-            if refused.retry_after_ns is None:
-                raise
-            return False
-        self._driver.flush()
-        return True
+    async def _submit(self, command: AttachTasks | LookUpTask) -> None:
+        """Gives the core a command, as soon as it is not too busy for it."""
+        while True:
+            try:
+                self._driver.submit(command)
+            except Refused as refused:
+                if refused.retry_after_ns is None:
+                    raise
+                await self._waits.sleep(RETRY_S)
+            else:
+                self._driver.flush()
+                return
 
     def _next(self) -> int:
         self._number -= 1
         return self._number
-
-    def _answered(self, request: int, is_known: bool) -> None:
-        if request in self._requests:
-            answered, found = self._requests[request]
-            found.append(is_known)
-            answered.set()
-
-    def _wake(self, task: str, end: Settled | None) -> None:
-        for waiter in self._waiters.get(task, ()):
-            waiter.end = waiter.end or end
-            waiter.changed.set()

@@ -14,6 +14,7 @@ import msgspec
 from mesh.local.codec import encode_value
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.refusals import unavailable
 from mesh.runtime.local_server.views import Views, decoded, seconds
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from protocols.errors import Malformed, Refused
@@ -90,20 +91,25 @@ class QuestionService:
                 waiting[0].set()
 
     async def questions(self, arguments: Any, user: str) -> dict[str, Any]:
-        """The open questions of all custodians that can be reached, or one by its id.
+        """The open questions of all partitions that can be reached, or one by its id.
 
         Raises:
-            Refused: InvalidInput, Busy, UnknownQuestion.
+            Refused: InvalidInput, Busy, UnknownQuestion, Unavailable.
         """
         asked = checked(arguments, _QuestionsAsked)
         found = await self._answer(ListQuestions(self._next(), asked.id, asked.limit))
         assert isinstance(found, QuestionsListed), "what was asked for"
         silent = [self._views.name_of(peer) for peer in found.silent]
         if asked.id and not found.questions:
+            if found.unavailable:
+                numbers = ", ".join(map(str, found.unavailable))
+                why = f"no leader answered for partition {numbers}"
+                raise unavailable(f"question {asked.id}", why)
             hint = f"; {', '.join(silent)} did not answer" if silent else ""
             raise Refused("UnknownQuestion", f"no peer knows a question {asked.id!r}{hint}")
         rows = [self.shown(view) for view in found.questions]
-        return {"questions": rows, "left": found.left, "silent": silent}
+        missing = {"silent": silent, "unavailable": list(found.unavailable)}
+        return {"questions": rows, "left": found.left, **missing}
 
     async def answer(self, arguments: Any, user: str) -> dict[str, Any]:
         """Answers a question, wherever it is kept.

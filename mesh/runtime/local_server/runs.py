@@ -7,6 +7,7 @@ import msgspec
 
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.refusals import unavailable, unknown_task
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from protocols.errors import Refused
 from protocols.tasks.commands import AskAboutRun
@@ -86,16 +87,12 @@ class RunService:
             await answered.wait()
         finally:
             del self._requests[number]
-        answer, silent = answers[0].answer, answers[0].silent
-        if answer is None and silent:
-            raise Refused(
-                "Unreachable",
-                f"task {wanted.task} may be with {', '.join(map(self._name_of, silent))}, which "
-                "did not answer: it is down, or runs a release that cannot export or move runs",
-            )
+        event = answers[0]
+        answer = event.answer
+        if answer is None and event.unavailable:
+            raise unavailable(f"task {wanted.task}", event.unavailable)
         if answer is None:
-            text = f"no peer knows a task {wanted.task!r}: `mesh workflows` shows whole ids"
-            raise Refused("UnknownTask", text)
+            raise unknown_task(wanted.task, "workflows")
         if answer.refusal:
             raise Refused(answer.refusal, answer.message)
         return answer

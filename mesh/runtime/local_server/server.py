@@ -52,6 +52,7 @@ from mesh.runtime.local_server.connection import (
     Link,
     LocalConnection,
 )
+from mesh.runtime.local_server.hints import Hints
 from mesh.runtime.local_server.outcomes import OutcomeService
 from mesh.runtime.local_server.replays import ReplayService
 from mesh.runtime.local_server.runs import RunService
@@ -107,6 +108,7 @@ class LocalServer:
         find_peer: a peer's id from its name or text id; None where nobody is known by it.
         name_of: a peer's name from its id.
         agents_are_up: whether this peer's agents have come up since its start.
+        hints: says what clients are to end their drawn keys with.
         outgoing_limit: unsent bytes at which a connection is closed.
 
     Attributes:
@@ -125,6 +127,7 @@ class LocalServer:
         find_peer: Callable[[str], bytes | None],
         name_of: Callable[[bytes], str],
         agents_are_up: Callable[[], bool] = lambda: True,
+        hints: Hints | None = None,
         outgoing_limit: int = OUTGOING_LIMIT,
     ) -> None:
         self._driver = driver
@@ -137,7 +140,9 @@ class LocalServer:
         self._people = people
         self._lookups = lookups
         self._outgoing_limit = outgoing_limit
-        self._tasks = TaskService(driver, find_peer, name_of, agents_are_up, user_of=_user_of)
+        self._tasks = TaskService(
+            driver, find_peer, name_of, agents_are_up, user_of=_user_of, hints=hints
+        )
         self.flusher = Flusher()
         self._connections: dict[LocalConnection, None] = {}
         self._reading: dict[Link, dict[trio.CancelScope, int]] = {}
@@ -343,7 +348,8 @@ class LocalServer:
             self._expel(connection, "Malformed", "one `hello`, as client or as worker")
         else:
             connection.role, connection.name, connection.pid = hello.role, hello.name, hello.pid
-            connection.send(self._welcome)
+            hint = self._tasks.first_hint(connection) if hello.role == "client" else ""
+            connection.send(msgspec.structs.replace(self._welcome, hint=hint))
             if hello.role == "worker":
                 self._workers.joined(connection)
 

@@ -2,7 +2,8 @@
 
 Each becomes one or more commands under a number of its own; the core's
 events carry that number, or the task ids, and find their way back. A
-connection hears of the end of every task that it submitted or attached to.
+connection hears of the end of every task that it submitted or attached to. The core follows
+such tasks across failovers, and may tell an end twice.
 
 One that reads slower than its tasks end is told no more of them for a while: only
 their ids wait here, and the core is asked for their ends again once it has caught up.
@@ -12,7 +13,7 @@ import base64
 import binascii
 import operator
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Annotated, Any
 
 import msgspec
@@ -38,10 +39,11 @@ from mesh.local.messages import Refused as RefusedMessage
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.connection import Link, LocalConnection
+from mesh.runtime.local_server.hints import ConnectionHints, Hints
+from mesh.runtime.local_server.refusals import UNAVAILABLE, unavailable, unknown_task
 from protocols.errors import Refused
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import MILLISECOND_NS
-from protocols.signals import CustodianKnown
 from protocols.tasks import events
 from protocols.tasks.bounds import Terms
 from protocols.tasks.commands import (
@@ -105,7 +107,7 @@ class _TasksWanted(msgspec.Struct):
     workflows: bool = False
     """These alone."""
     everywhere: bool = False
-    """Those of all peers; then the answer also names who was silent."""
+    """The answer is an object that also says what is missing. The tasks are the same."""
     only: Selection | None = None
 
 
@@ -115,7 +117,6 @@ class _Redrive(msgspec.Struct):
     tasks: tuple[str, ...] = ()
     skill: str = ""
     all: bool = False
-    everywhere: bool = False
     failed: bool = False
     """With a skill or all: also workflows that ended ``failed``."""
     raise_budget: bool = False
@@ -142,12 +143,12 @@ class TaskService:
         agents_are_up: Callable[[], bool] = lambda: True,
         new_trace: Callable[[], str] = new_traceparent,
         user_of: Callable[[Link], str] = lambda link: "",
-        soon: Callable[[Callable[[], None]], None] = lambda act: act(),
+        hints: Hints | None = None,
     ) -> None:
         """Takes the driver, how peers are found and named, and whether agents are up.
 
         `new_trace` begins one for work that came without; `user_of` names the system user behind
-        a connection; `soon` does something that follows from an event.
+        a connection; `hints` says what clients are to end their drawn keys with.
         """
         self._driver = driver
         self._find_peer = find_peer
@@ -155,24 +156,22 @@ class TaskService:
         self._agents_are_up = agents_are_up
         self._new_trace = new_trace
         self._user_of = user_of
-        self._soon = soon
+        self._hints = ConnectionHints(hints)
         self._number = 0
         self._submissions: dict[int, tuple[Link, int, bool]] = {}
         """Who asked, under which number, and whether it awaits the ends."""
-        self._joined: dict[int, tuple[str, ...]] = {}
-        """Of submissions, the tasks that other peers have; "" for those that follow."""
         self._questions: dict[int, Answered] = {}
         self._interested: dict[str, list[Link]] = {}
         """By `_named`: whom to tell how a task ends."""
         self._untold: dict[Link, dict[tuple[bytes, str], int]] = {}
         """Tasks that have ended, by custodian, and the sizes of their results, which wait for slow
         readers."""
-        self._left: dict[str, None] = {}
-        """Awaited here, kept elsewhere, and nobody knew them when they were asked for last."""
-        self._changes = self._sought = 0
-        """How often another peer was heard to keep a shard, and searches that have no answer."""
 
     # From connections.
+
+    def first_hint(self, connection: Link) -> str:
+        """The hint for the welcome of a client, which is told from now on when it changes."""
+        return self._hints.fresh(connection)
 
     def submit(self, connection: Link, message: Submit) -> None:
         """Turns a submission into a command; it is answered when the tasks are on disk."""
@@ -187,10 +186,12 @@ class TaskService:
         try:
             specs = self._specs(message, connection.submitter)
             homes = tuple(map(self._peer_id, message.homes[:HOMES_LIMIT]))
-            self._driver.submit(SubmitTasks(number, specs, message.again, homes, message.awaited))
+            self._driver.submit(
+                SubmitTasks(number, specs, message.again, homes, message.awaited, message.local)
+            )
         except Refused as error:
             self._end_submission(number)
-            self._refused(connection, message.request, error)
+            self._refuse_submission(connection, _refusal(message.request, error))
 
     def keep(self, connection: Link, message: Keep) -> None:
         """Has a step kept for a handler; it is answered when the step has ended."""
@@ -257,6 +258,10 @@ class TaskService:
         """Cancels a task."""
 
         def answered(event: events.CancelAnswered) -> None:
+            if event.unavailable:
+                error = unavailable(f"task {event.task}", event.unavailable)
+                self._refused(connection, message.request, error)
+                return
             value = {"task": event.task, "state": event.state}
             connection.send(Answer(request=message.request, value=encode_value(value)))
 
@@ -276,15 +281,13 @@ class TaskService:
         task = str(arguments.get("task") if isinstance(arguments, dict) else arguments)
 
         def answered(event: events.TaskLookedUp) -> None:
-            if event.view is None:
-                text = (
-                    f"no peer that can be reached knows a task {task!r}: "
-                    "`mesh tasks` shows whole ids"
-                )
-                self._refuse(connection, request, "UnknownTask", text)
-            else:
-                view = event.view
+            view = event.view
+            if view is not None:
                 self._show(connection, request, lambda: show(view))
+            elif event.unavailable:
+                self._refused(connection, request, unavailable(f"task {task}", event.unavailable))
+            else:
+                self._refused(connection, request, unknown_task(task))
 
         number = self._question(answered)
         self._command(connection, request, number, LookUpTask(number, task))
@@ -297,7 +300,7 @@ class TaskService:
         show: Callable[[events.TaskView], Any],
         tell: Callable[[events.TaskView], Any] | None = None,
     ) -> None:
-        """Answers ``tasks`` with what `show` makes of each, newest first: this peer's, or all.
+        """Answers ``tasks`` with what `show` makes of each task of the mesh, newest first.
 
         The tasks of one run are shown by `tell`, with their attempts and steps.
         """
@@ -319,13 +322,13 @@ class TaskService:
             def shown() -> Any:
                 tasks = [show(view) for view in event.views]
                 told = {"tasks": tasks, "left": event.left}
-                return self._with_silent(told, event) if wanted.everywhere else tasks
+                return self._with_missing(told, event) if wanted.everywhere else tasks
 
             self._show(connection, request, shown)
 
         number = self._question(answered)
         command = ListTasks(
-            number, wanted.states, wanted.limit, wanted.workflows, wanted.everywhere,
+            number, wanted.states, wanted.limit, wanted.workflows,
             histories=is_run, only=wanted.only,
         )  # fmt: skip
         self._command(connection, request, number, command)
@@ -343,7 +346,7 @@ class TaskService:
         def answered(event: events.TasksRedriven) -> None:
             refused = [{"task": task, "reason": reason} for task, reason in event.refused]
             value = {"redriven": list(event.tasks), "refused": refused}
-            told = self._with_silent(value, event)
+            told = self._with_missing(value, event)
             connection.send(Answer(request=request, value=encode_value(told)))
 
         number = self._question(answered)
@@ -351,17 +354,17 @@ class TaskService:
             number,
             wanted.tasks,
             wanted.skill,
-            wanted.everywhere,
-            wanted.failed,
-            wanted.raise_budget,
+            with_failed=wanted.failed,
+            raise_budget=wanted.raise_budget,
         )
         self._command(connection, request, number, command)
 
-    def _with_silent(
+    def _with_missing(
         self, answer: dict[str, Any], event: events.TasksListed | events.TasksRedriven
     ) -> dict[str, Any]:
-        """An answer, and the names of peers that were asked and said nothing."""
-        return {**answer, "silent": [self._name_of(peer) for peer in event.silent]}
+        """An answer, with the peers and the partitions that were asked and said nothing."""
+        silent = [self._name_of(peer) for peer in event.silent]
+        return {**answer, "silent": silent, "unavailable": list(event.unavailable)}
 
     def attach(self, connection: Link, message: Attach) -> None:
         """Has the connection told the ends of tasks that it did not submit."""
@@ -390,6 +393,7 @@ class TaskService:
                 self._interested.pop(task, None)
         connection.tasks.clear()
         self._untold.pop(connection, None)
+        self._hints.forget(connection)
 
     def tell_more(self, connection: LocalConnection) -> None:
         """A connection has read what it was told: it hears of further ends, if there are any."""
@@ -415,38 +419,10 @@ class TaskService:
 
         number = self._question(answered)
         try:
-            self._driver.submit(AttachTasks(number, tuple(clients), True))
+            self._driver.submit(AttachTasks(number, tuple(clients)))
         except Refused:
             self._questions.pop(number, None)
             connection.close()
-
-    # Tasks that went to another peer.
-
-    def _seek(self, tasks: Iterable[str]) -> None:
-        """Whoever awaits these is told of their ends by those who keep them now."""
-        awaited = {task: None for task in tasks if task in self._interested}
-        self._left = {task: None for task in {**self._left, **awaited} if task in self._interested}
-        if awaited:
-            self._sought += 1
-            self._soon(lambda: self._attach_everywhere(tuple(awaited)))
-
-    def _attach_everywhere(self, tasks: tuple[str, ...]) -> None:
-        changes = self._changes
-
-        def answered(event: events.TasksAttached) -> None:
-            self._sought -= 1
-            for task in tasks:
-                if task not in event.unknown:
-                    self._left.pop(task, None)
-            if event.unknown and self._changes != changes:
-                self._seek(event.unknown)
-
-        number = self._question(answered)
-        try:
-            self._driver.submit(AttachTasks(number, tasks, True))
-        except Refused:
-            self._questions.pop(number, None)
-            self._sought -= 1
 
     # From the core.
 
@@ -456,9 +432,7 @@ class TaskService:
             case events.AttemptsStarted() | events.AttemptsRan():
                 pass  # every task has them
             case events.TasksSettled():
-                # Of a shard that this peer keeps for another its clients hear as all others do.
-                if not event.shard:
-                    self._settled(event.settled, b"")
+                self._settled(event.settled, b"")
             case events.ChildrenSettled():
                 self._settled(event.settled, event.custodian)
             case events.TasksAccepted() | events.ChildrenAccepted():
@@ -478,35 +452,24 @@ class TaskService:
                 answered = self._questions.pop(event.request, None)
                 if answered is not None:
                     answered(event)
-            case events.TasksLeft():
-                self._seek(event.tasks)
-            case CustodianKnown() if event.custodian:
-                self._changes += 1
-                if self._left and not self._sought:
-                    self._seek(tuple(self._left))
             case _:
                 pass
 
     def _accepted(self, event: events.TasksAccepted | events.ChildrenAccepted) -> None:
-        joined = self._joined.get(event.request, ())
-        accepted = iter(event.tasks)
-        tasks = [task or next(accepted) for task in joined] or list(event.tasks)
-        if not all(tasks):
-            if event.request in self._submissions:
-                self._joined[event.request] = event.tasks
-            return
         submission = self._end_submission(event.request)
         if submission is None:
             return
         custodian = event.custodian if isinstance(event, events.ChildrenAccepted) else b""
         connection, request, is_awaited = submission
+        tasks = list(event.tasks)
         if not connection.closed:
             for task in tasks:
                 self._interest(_named(task, custodian), connection)
         whose = text_id(custodian) if custodian else ""
-        # What other peers have is theirs to copy; this peer alone accepts what is new.
-        copies = event.copies if isinstance(event, events.TasksAccepted) else 1
-        told = Accepted(request=request, tasks=tasks, custodian=whose, copies=copies)
+        hint = self._hints.changed(connection)
+        told = Accepted(
+            request=request, tasks=tasks, custodian=whose, copies=event.copies, hint=hint
+        )
         if isinstance(connection, LocalConnection):
             # Who awaits a short task is woken once, for its acceptance and its end.
             connection.send(told, may_linger=is_awaited)
@@ -514,17 +477,26 @@ class TaskService:
             connection.send(told)
 
     def _submission_refused(self, event: events.SubmissionRefused) -> None:
-        joined = self._joined.get(event.request, ())
         submission = self._end_submission(event.request)
         if submission is not None:
             connection, request, _ = submission
-            retry_ms = event.retry_after_ns // MILLISECOND_NS or -1
-            if event.kind == "UnknownSkill" and not self._agents_are_up():
-                retry_ms = BUSY_RETRY_MS  # it may be hosted in a moment
-            index = event.index
-            if joined and index >= 0:
-                index = [at for at, task in enumerate(joined) if not task][index]
-            self._refuse(connection, request, event.kind, event.message, retry_ms, index)
+            refusal = RefusedMessage(
+                request=request,
+                kind=event.kind,
+                message=event.message,
+                retry_after_ms=event.retry_after_ns // MILLISECOND_NS or -1,
+                index=event.index,
+            )
+            self._refuse_submission(connection, refusal)
+
+    def _refuse_submission(self, connection: Link, refusal: RefusedMessage) -> None:
+        if refusal.kind == "UnknownSkill" and not self._agents_are_up():
+            # It may be hosted in a moment.
+            refusal = msgspec.structs.replace(refusal, retry_after_ms=BUSY_RETRY_MS)
+        elif refusal.kind == UNAVAILABLE and not connection.closed:
+            hint, local_hint = self._hints.fresh(connection), self._hints.local()
+            refusal = msgspec.structs.replace(refusal, hint=hint, local_hint=local_hint)
+        connection.send(refusal)
 
     def _settled(self, settled: tuple[events.Settled, ...], custodian: bytes) -> None:
         names: dict[bytes, str] = {}
@@ -629,7 +601,6 @@ class TaskService:
         return True
 
     def _end_submission(self, number: int) -> tuple[Link, int, bool] | None:
-        self._joined.pop(number, None)
         submission = self._submissions.pop(number, None)
         if submission is not None:
             submission[0].unanswered -= 1
@@ -658,26 +629,25 @@ class TaskService:
             connection.send(Answer(request=request, value=value))
 
     def _refused(self, connection: Link, request: int, error: Refused) -> None:
-        retry_ns = error.retry_after_ns
-        retry_ms = -1 if retry_ns is None else max(1, retry_ns // MILLISECOND_NS)
-        if error.kind == "UnknownSkill" and not self._agents_are_up():
-            retry_ms = BUSY_RETRY_MS  # it may be hosted in a moment
-        index = getattr(error, "index", -1)
-        self._refuse(connection, request, error.kind, error.message, retry_ms, index)
+        connection.send(_refusal(request, error))
 
     def _refuse(
-        self,
-        connection: Link,
-        request: int,
-        kind: str,
-        message: str,
-        retry_ms: int = -1,
-        index: int = -1,
+        self, connection: Link, request: int, kind: str, message: str, retry_ms: int = -1
     ) -> None:
-        refusal = RefusedMessage(
-            request=request, kind=kind, message=message, retry_after_ms=retry_ms, index=index
+        connection.send(
+            RefusedMessage(request=request, kind=kind, message=message, retry_after_ms=retry_ms)
         )
-        connection.send(refusal)
+
+
+def _refusal(request: int, error: Refused) -> RefusedMessage:
+    retry_ns = error.retry_after_ns
+    return RefusedMessage(
+        request=request,
+        kind=error.kind,
+        message=error.message,
+        retry_after_ms=-1 if retry_ns is None else max(1, retry_ns // MILLISECOND_NS),
+        index=getattr(error, "index", -1),
+    )
 
 
 def _kept_step(step: StepTold) -> KeptStep:
@@ -697,7 +667,7 @@ def _kept_step(step: StepTold) -> KeptStep:
 
 
 def _named(task: str, custodian: bytes) -> str:
-    """A task, apart from those that other custodians keep under the same id, for other handlers."""
+    """What interest in a task is filed under: handlers are told of it with their `custodian`."""
     return f"{task} {custodian.hex()}" if custodian else task
 
 

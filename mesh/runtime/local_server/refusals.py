@@ -1,0 +1,20 @@
+"""The two refusals of a request about a task: there is none, or nobody can say just now."""
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS
+
+UNAVAILABLE = "Unavailable"
+RETRY_NS = 500 * MILLISECOND_NS
+
+
+def unavailable(subject: str, why: str) -> Refused:
+    """The refusal of a request about something whose partition has not answered."""
+    text = f"{subject} cannot be reached now: {why}; `mesh partitions` shows what is missing"
+    return Refused(UNAVAILABLE, text, RETRY_NS)
+
+
+def unknown_task(task: str, command: str = "tasks") -> Refused:
+    """The refusal of a request about a task that does not exist; `command` lists those that do."""
+    return Refused(
+        "UnknownTask", f"no peer knows a task {task!r}: `mesh {command}` shows whole ids"
+    )

@@ -1,0 +1,253 @@
+"""How a client draws its keys, when it keeps them, and what it reports if a partition is away."""
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from mesh.client.core import GRACE_S, ClientCore, ClientTask
+from mesh.limits import DRAWN_MARK
+from mesh.local.codec import encode_value, for_peer
+from mesh.local.errors import Refused
+from mesh.local.messages import Accepted, Answer, Ask, SettledTask, Submit
+from mesh.local.messages import Refused as RefusedMessage
+from mesh.local.options import Options
+from mesh.local.values import encode_inputs
+
+
+class Talk:
+    """A client's core at the peer anna, whose part the test plays, and a clock."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.core = ClientCore("run", clock=lambda: self.now)
+        self.core.connected("anna", "aaa")
+
+    def submit(self, *, is_awaited: bool = False, **options: Any) -> ClientTask:
+        order = self.core.order("echo", Options(**options), collect=False, awaited=is_awaited)
+        entry = self.core.entry(order, 0, encode_inputs({}), order.options.key)
+        self.core.submit([entry])
+        return entry
+
+    def said(self) -> Any:
+        (message,) = for_peer().feed(self.core.take_outgoing())
+        return message
+
+    def refuse(self, kind: str, retry_ms: int = 500, **fields: Any) -> Submit:
+        """Refuses the one submission that was sent, and returns it."""
+        said: Submit = self.said()
+        self.core.receive(
+            RefusedMessage(
+                request=said.request, kind=kind, message="why", retry_after_ms=retry_ms, **fields
+            )
+        )
+        return said
+
+    def unavailable(self, hint: str = "") -> Submit:
+        return self.refuse("Unavailable", hint=hint, local_hint="local")
+
+    def wait(self, seconds: float) -> None:
+        self.now += seconds
+        self.core.resubmit(self.now)
+
+    def expire(self, entry: ClientTask) -> Any:
+        """Waits as long as a caller would, without another word from the peer."""
+        until = self.core.until(entry)
+        assert until is not None
+        self.now = max(self.now, until)
+        self.core.expire(entry)
+        return entry.outcome
+
+
+def hint_of(submit: Submit) -> str:
+    return submit.keys[0].partition(DRAWN_MARK)[2]
+
+
+def test_drawn_keys_end_with_the_newest_hint_and_a_callers_key_stays_as_it_is() -> None:
+    talk = Talk()
+    talk.submit()
+    first = talk.said()
+    talk.core.receive(Accepted(request=first.request, tasks=["t"], hint="bbb"))
+    talk.submit()
+    second = talk.said()
+    talk.core.receive(Accepted(request=second.request, tasks=["u"]))
+    assert (hint_of(first), hint_of(second)) == ("aaa", "bbb")
+    assert talk.core.new_key().endswith(f"{DRAWN_MARK}bbb")
+    talk.submit(key="order-7")
+    assert talk.said().keys == ["order-7"]
+
+
+def test_a_peer_that_gives_no_hint_gets_keys_without_a_mark() -> None:
+    talk = Talk()
+    talk.core.connected("old")
+    talk.submit()
+    assert talk.said().keys == ["run/0"]
+
+
+def test_a_key_that_may_have_arrived_is_kept_and_one_that_was_refused_is_drawn_anew() -> None:
+    talk = Talk()
+    lost = talk.submit()
+    key = talk.said().keys[0]
+    refused = talk.submit()
+    talk.refuse("Busy")
+    talk.core.connected("bert", "bbb")
+    assert lost.key == key
+    assert refused.key.endswith("bbb")
+
+
+def test_unavailable_work_tries_another_partition_and_then_the_local_store() -> None:
+    talk = Talk()
+    talk.submit()
+    tries = [talk.unavailable("bbb"), talk.unavailable("ccc"), talk.said()]
+    assert [(hint_of(each), each.local, each.again) for each in tries] == [
+        ("aaa", False, False), ("bbb", False, False), ("local", True, False),
+    ]  # fmt: skip
+
+
+def test_work_goes_to_the_local_store_at_once_if_the_peer_reaches_no_partition() -> None:
+    talk = Talk()
+    talk.submit()
+    talk.unavailable()
+    said = talk.said()
+    assert (hint_of(said), said.local) == ("local", True)
+
+
+@pytest.mark.parametrize("how", ["unconfirmed", "broken"])
+def test_work_that_a_partition_may_have_never_goes_to_a_local_store(how: str) -> None:
+    talk = Talk()
+    talk.submit()
+    if how == "unconfirmed":
+        first = talk.refuse("Unconfirmed")
+        talk.wait(1)
+    else:
+        first = talk.said()
+        talk.core.connected("bert", "bbb")
+    talk.unavailable("ccc")
+    talk.wait(1)
+    said = talk.said()
+    assert (said.keys, said.local, said.again) == (first.keys, False, True)
+
+
+def test_local_work_is_submitted_again_at_the_same_peer() -> None:
+    talk = Talk()
+    talk.submit()
+    talk.unavailable()
+    first = talk.said()
+    talk.core.connected("anna", "bbb")
+    said = talk.said()
+    assert (said.keys, said.local, said.again) == (first.keys, True, True)
+
+
+def test_another_peer_is_only_asked_for_the_outcome_of_acknowledged_local_work() -> None:
+    talk = Talk()
+    entry = talk.submit()
+    talk.unavailable()
+    talk.core.receive(Accepted(request=talk.said().request, tasks=["t"]))
+    talk.core.connected("bert", "bbb")
+    asked = talk.said()
+    assert isinstance(asked, Ask)
+    assert msgspec.msgpack.decode(asked.arguments) == {"task": "t", "again": True}
+    talk.core.receive(Answer(request=asked.request, value=encode_value(SettledTask("t", "done"))))
+    assert isinstance(entry.outcome, SettledTask)
+
+
+def test_unanswered_local_work_has_an_unknown_outcome_at_another_peer() -> None:
+    talk = Talk()
+    entry = talk.submit()
+    talk.unavailable()
+    talk.said()
+    talk.core.connected("bert", "bbb")
+    assert not talk.core.has_outgoing
+    assert isinstance(entry.outcome, Refused)
+    assert entry.outcome.kind == "OutcomeUnknown"
+    assert "local store of peer anna" in entry.outcome.message
+
+
+def test_local_work_that_was_refused_is_new_work_at_another_peer() -> None:
+    talk = Talk()
+    talk.submit()
+    talk.unavailable()
+    talk.refuse("Busy")
+    talk.core.connected("bert", "bbb")
+    said = talk.said()
+    assert (hint_of(said), said.local, said.again) == ("bbb", False, False)
+
+
+def test_a_callers_key_waits_for_its_partition_without_end_by_default() -> None:
+    talk = Talk()
+    entry = talk.submit(key="order-7")
+    for _ in range(5):
+        said = talk.unavailable("bbb")
+        assert (said.keys, said.local, said.again) == (["order-7"], False, False)
+        talk.wait(100)
+    assert talk.core.until(entry) is None
+
+
+@pytest.mark.parametrize("limit", ["patience", "deadline"])
+def test_a_callers_key_is_unavailable_when_its_time_is_up(limit: str) -> None:
+    talk = Talk()
+    entry = talk.submit(key="order-7", **{limit: 4})
+    talk.now = 1
+    assert talk.unavailable().wait_ms == 4000
+    talk.wait(1)
+    assert talk.core.until(entry) == 4 + GRACE_S, "the answer to the last try is waited for"
+    assert talk.unavailable().wait_ms == 2000
+    assert talk.core.until(entry) == 4
+    error = talk.expire(entry)
+    assert (error.kind, error.retry_after) == ("Unavailable", 0.5)
+
+
+@pytest.mark.parametrize("how", ["unconfirmed", "broken", "unanswered"])
+def test_what_may_have_been_accepted_does_not_end_as_unavailable(how: str) -> None:
+    talk = Talk()
+    entry = talk.submit(key="order-7", patience=4)
+    if how == "broken":
+        talk.core.connected("bert", "bbb")
+    else:
+        talk.refuse("Unconfirmed" if how == "unconfirmed" else "Unavailable")
+        talk.wait(1)
+    if how != "unanswered":
+        talk.unavailable()
+    error = talk.expire(entry)
+    assert error.kind == "OutcomeUnknown"
+    assert "a retry with the key 'order-7' is safe" in error.message
+
+
+@pytest.mark.parametrize(
+    ("kind", "told"), [("UnknownSkill", "OutcomeUnknown"), ("KeyConflict", "KeyConflict")]
+)
+def test_a_refused_retry_says_nothing_of_the_first_try_unless_the_key_is_anothers(
+    kind: str, told: str
+) -> None:
+    talk = Talk()
+    entry = talk.submit(key="order-7")
+    talk.core.connected("bert", "bbb")
+    talk.refuse(kind, -1)
+    assert isinstance(entry.outcome, Refused)
+    assert entry.outcome.kind == told
+
+
+def test_a_deadline_that_passes_without_an_answer_says_that_the_outcome_is_unknown() -> None:
+    talk = Talk()
+    end = talk.expire(talk.submit(key="order-7", deadline=2))
+    assert end.state == "expired"
+    assert "the outcome is unknown" in end.error_message
+
+
+def test_an_acknowledged_task_is_followed_by_its_id_if_the_next_home_refuses_it() -> None:
+    talk = Talk()
+    entry = talk.submit()
+    talk.core.receive(Accepted(request=talk.said().request, tasks=["t"], copies=2))
+    talk.core.connected("bert", "bbb")
+    talk.refuse("UnknownSkill", -1)
+    assert entry.outcome is None
+    assert talk.said().verb == "outcome"
+
+
+def test_a_full_home_is_left_with_a_callers_key_too() -> None:
+    talk = Talk()
+    talk.submit(key="order-7")
+    talk.refuse("Busy")
+    talk.wait(1)
+    talk.refuse("Busy")
+    assert talk.core.rejection is not None
