@@ -57,8 +57,8 @@ async def failed(request: Request, error: TaskFailed) -> JSONResponse:
 
 @app.exception_handler(Refused)
 async def refused(request: Request, error: Refused) -> JSONResponse:
-    """Nothing was begun: the inputs do not fit, or the task is not known."""
-    status = 404 if error.kind == "UnknownTask" else 422
+    """The inputs do not fit, the task is not known, or its partition is away."""
+    status = {"UnknownTask": 404, "Unavailable": 503, "OutcomeUnknown": 503}.get(error.kind, 422)
     return JSONResponse({"kind": error.kind, "message": error.message}, status)
 
 

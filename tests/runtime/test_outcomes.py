@@ -1,4 +1,4 @@
-"""The verb ``outcome`` waits while a partition is away, and says `UnknownTask` only if that is so."""
+"""The verb ``outcome`` waits while a partition is away, and knows when a task is missing."""
 
 from collections.abc import Callable
 from typing import Any
