@@ -168,8 +168,10 @@ def open_tasks(folder: Path | None, key: str) -> list[str]:
     Raises:
         NoPeer: no local peer answers.
     """
+    from mesh.limits import DRAWN_MARK
+
+    def is_under_key(whole: str) -> bool:
+        return key in (whole, whole.partition(DRAWN_MARK)[0].rpartition("/")[0])
+
     rows = tasks_of_all(folder, {"states": list(UNSETTLED), "limit": LISTED_LIMIT})
-    return [
-        row["task"] for row in rows if (row["key"] and row["key"].rpartition("/")[0] == key)
-        or row["key"] == key
-    ]  # fmt: skip
+    return [row["task"] for row in rows if row["key"] and is_under_key(row["key"])]

@@ -700,7 +700,8 @@ class ClientCore:
         entries = [entry for entry in entries if self._live.get(entry.number) is entry]
         for entry in entries:
             entry.redraws += 1
-            if not refusal.hint or entry.redraws >= REDRAWS_LIMIT:
+            is_same = entry.key.endswith(DRAWN_MARK + self._hint)
+            if is_same or entry.redraws >= REDRAWS_LIMIT:
                 entry.local_at = self._peer
         self._submit_alike(entries)
 

@@ -78,7 +78,7 @@ class Refused(LocalMessage, frozen=True, tag="refused"):
     retry_after_ms: int = -1
     index: int = -1
     hint: str = ""
-    """With ``Unavailable``: a hint for a partition that the peer reaches, if there is one."""
+    """With ``Unavailable``: the connection's hint, for a partition that the peer reaches if any."""
     local_hint: str = ""
     """With ``Unavailable``: the hint for keys that are submitted with `Submit.local`."""
 
@@ -146,7 +146,7 @@ class Submit(LocalMessage, frozen=True, tag="submit"):
     """Accept these in the peer's local store. Their keys have its local hint, and are never
     submitted to another peer."""
     wait_ms: int = 0
-    """The longest that the peer may wait for a partition before it answers; 0 leaves it to it."""
+    """The longest that the peer may wait for a partition without a leader; 0 leaves it to it."""
 
 
 class Accepted(LocalMessage, frozen=True, tag="accepted"):

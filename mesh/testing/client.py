@@ -52,6 +52,7 @@ class ClientLink:
         self.submitter = "client"
         self.unanswered = self.unsent = 0
         self.tasks: dict[str, None] = {}
+        self.hint = executor.server.first_hint(self)
 
     @property
     def is_broken(self) -> bool:
@@ -280,7 +281,7 @@ class VirtualTransport:
         self._silent_since = None
         self._lost_at = None
         self._homes.found(peer.name)
-        self._core.connected(self._link.welcome.peer)
+        self._core.connected(self._link.welcome.peer, self._link.hint)
         self._send()
 
     def _send(self) -> None:

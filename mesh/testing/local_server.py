@@ -94,8 +94,6 @@ class Driver:
         """An event about a request, under the number that its service gave it."""
         if isinstance(event, TasksAccepted | ChildrenAccepted | SubmissionRefused):
             own = self._numbers.pop(event.request, 0)
-            if isinstance(event, ChildrenAccepted) and not all(event.tasks):
-                self._numbers[event.request] = own  # the rest follows
             return msgspec.structs.replace(event, request=own)
         if isinstance(event, PutInOrderDone):
             return msgspec.structs.replace(event, request=event.request - self._first_order)
@@ -120,8 +118,7 @@ class SimulatedLocalServer:
         self._views = Views(peer.core, peer.name, peer.door, 0)
         self._tasks = TaskService(
             self._driver, self._views.find_peer, self._views.name_of, new_trace=self._traceparent,
-            # The core is in the middle of a step when it tells an event.
-            user_of=lambda _: TESTER, soon=lambda act: after(0, act),
+            user_of=lambda _: TESTER, hints=peer.core.tasks,
         )  # fmt: skip
         self.questions = VirtualQuestions(world, peer, self._driver, self._views, files, after)
         self.welcome = Welcome(
@@ -132,6 +129,10 @@ class SimulatedLocalServer:
             version="",
             terms=True,
         )
+
+    def first_hint(self, link: Link) -> str:
+        """The hint for the keys of a client that has just connected."""
+        return self._tasks.first_hint(link)
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""

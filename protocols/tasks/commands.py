@@ -86,6 +86,8 @@ class SubmitTasks(msgspec.Struct, frozen=True):
     """Whoever submits has the inputs, and awaits the ends: no second disk is needed yet."""
     is_local: bool = False
     """Their keys were drawn for the local store, and their client retries at this peer alone."""
+    wait_ms: int = 0
+    """The longest that it may wait for a partition that has no leader; 0 for the usual time."""
 
 
 class CancelTasks(msgspec.Struct, frozen=True):

@@ -43,7 +43,7 @@ class Talk:
         )
         return said
 
-    def unavailable(self, hint: str = "") -> Submit:
+    def unavailable(self, hint: str = "aaa") -> Submit:
         return self.refuse("Unavailable", hint=hint, local_hint="local")
 
     def wait(self, seconds: float) -> None:
@@ -104,7 +104,7 @@ def test_unavailable_work_tries_another_partition_and_then_the_local_store() -> 
     ]  # fmt: skip
 
 
-def test_work_goes_to_the_local_store_at_once_if_the_peer_reaches_no_partition() -> None:
+def test_work_goes_to_the_local_store_at_once_if_the_peer_has_no_other_hint() -> None:
     talk = Talk()
     talk.submit()
     talk.unavailable()

@@ -43,7 +43,7 @@ class Service:
         self.hints = ["aaa", "bbb"]
 
     def hint(self, n: int) -> str:
-        return self.hints[n % len(self.hints)] if self.hints else ""
+        return self.hints[n % len(self.hints)]
 
     def local_hint(self) -> str:
         return "local"
@@ -190,15 +190,15 @@ def test_connections_are_spread_over_the_hints_and_told_when_theirs_changes() ->
     assert [told.hint for told in made.heard] == ["", "ccc", ""]
 
 
-@pytest.mark.parametrize("hints", [["ccc"], []])
-def test_an_unavailable_submission_is_told_where_else_it_can_go(hints: list[str]) -> None:
+def test_an_unavailable_submission_is_told_where_else_it_can_go() -> None:
     made = Service()
-    made.hints = hints
+    made.hints = ["ccc"]
     number = made.wants(submission()).request
     made.tasks.notify(events.SubmissionRefused(number, "Unavailable", "no leader", 10**9))
     (refused,) = made.heard
-    assert (refused.hint, refused.local_hint) == ("".join(hints), "local")
-    assert made.wants(submission(local=True)).is_local
+    assert (refused.hint, refused.local_hint) == ("ccc", "local")
+    command = made.wants(submission(local=True, wait_ms=7))
+    assert (command.is_local, command.wait_ms) == (True, 7)
 
 
 @pytest.mark.parametrize(("why", "kind"), [("no leader", "Unavailable"), ("", "UnknownTask")])

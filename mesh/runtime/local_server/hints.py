@@ -14,7 +14,7 @@ class Hints(Protocol):
     """Knows which partitions this peer leads and reaches."""
 
     def hint(self, n: int, /) -> str:
-        """A hint for a partition that it leads, or else for one that it reaches."""
+        """A hint for a partition that it leads, or else for one that it reaches, if it can."""
 
     def local_hint(self) -> str:
         """The hint for work that is to be accepted in its local store."""
@@ -30,7 +30,7 @@ class ConnectionHints:
         self._told: dict[Link, tuple[int, str]] = {}
 
     def fresh(self, connection: Link) -> str:
-        """The hint that a connection is about to be told; "" if no partition is reachable."""
+        """The hint that a connection is about to be told."""
         if self._hints is None:
             return ""
         number, _ = self._told.get(connection) or (next(self._numbers), "")

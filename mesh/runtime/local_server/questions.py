@@ -22,7 +22,7 @@ from protocols.identity import text_id
 from protocols.tasks.commands import AnswerQuestion, ListQuestions, SendToTask
 from protocols.tasks.events import GivenAnswered, QuestionsListed
 from protocols.tasks.messages import DONE, QUESTIONS_LIMIT, Answered, QuestionView
-from protocols.tasks.reaching import ID_LIMIT
+from protocols.tasks.requests.lookups import ID_LIMIT
 from protocols.wire import Signed, decode_as
 
 KEY_BYTES = 8
@@ -103,7 +103,7 @@ class QuestionService:
         if asked.id and not found.questions:
             if found.unavailable:
                 numbers = ", ".join(map(str, found.unavailable))
-                why = f"no leader answered for partition {numbers}"
+                why = f"no leader answered for partition {numbers} (`mesh partitions` shows why)"
                 raise unavailable(f"question {asked.id}", why)
             hint = f"; {', '.join(silent)} did not answer" if silent else ""
             raise Refused("UnknownQuestion", f"no peer knows a question {asked.id!r}{hint}")

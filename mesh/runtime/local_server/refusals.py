@@ -9,8 +9,7 @@ RETRY_NS = 500 * MILLISECOND_NS
 
 def unavailable(subject: str, why: str) -> Refused:
     """The refusal of a request about something whose partition has not answered."""
-    text = f"{subject} cannot be reached now: {why}; `mesh partitions` shows what is missing"
-    return Refused(UNAVAILABLE, text, RETRY_NS)
+    return Refused(UNAVAILABLE, f"{subject} cannot be reached now: {why}", RETRY_NS)
 
 
 def unknown_task(task: str, command: str = "tasks") -> Refused:

@@ -186,9 +186,10 @@ class TaskService:
         try:
             specs = self._specs(message, connection.submitter)
             homes = tuple(map(self._peer_id, message.homes[:HOMES_LIMIT]))
-            self._driver.submit(
-                SubmitTasks(number, specs, message.again, homes, message.awaited, message.local)
+            command = SubmitTasks(
+                number, specs, message.again, homes, message.awaited, message.local, message.wait_ms
             )
+            self._driver.submit(command)
         except Refused as error:
             self._end_submission(number)
             self._refuse_submission(connection, _refusal(message.request, error))

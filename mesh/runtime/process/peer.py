@@ -585,6 +585,7 @@ class PeerProcess:
             find_peer=self._views.find_peer,
             name_of=self._views.name_of,
             agents_are_up=lambda: self._ballots.agents_are_up,
+            hints=self._core.tasks,
         )
 
     async def _reload(self, arguments: Any) -> list[dict[str, Any]]:

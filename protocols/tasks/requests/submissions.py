@@ -451,7 +451,9 @@ class ClientSubmissions:
         elif is_stranded and self._accept_without_voter(order, now):
             return
         is_hopeless = is_stranded and may_go_elsewhere and not self._may_be_electing(mono)
-        if is_hopeless or mono >= self._patience_ends(order):
+        waited_ms = (mono - order.begun) // MILLISECOND_NS
+        is_overdue = is_stranded and 0 < order.command.wait_ms <= waited_ms
+        if is_hopeless or is_overdue or mono >= self._patience_ends(order):
             self._give_up(order)
         else:
             self._send(order, mono)
