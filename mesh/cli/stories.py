@@ -333,10 +333,11 @@ def _stories(folder: Path, ballot: str) -> dict[str, dict[str, Any]]:
         return {}
     stories = {}
     for task in found.roots:
-        leader = found.tasks[task].leader
-        if leader in addresses:
+        # A slow answer moves to its partition's leader. It is accepted by the voter itself.
+        voter = found.tasks[task].leader
+        if voter in addresses:
             try:
-                stories[leader] = ask(addresses[leader], "why", {"task": task})
+                stories[voter] = ask(addresses[voter], "why", {"task": task})
             except (NoAnswer, QuestionRefused):
                 continue
     return dict(sorted(stories.items()))

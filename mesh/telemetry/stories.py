@@ -59,6 +59,7 @@ class TaskStory(msgspec.Struct):
     span: str
     parent: str
     leader: str
+    """The peer that accepted it. Another one may lead it later."""
     accepted_us: int
     asked_us: int = 0
     """When the leader took it, before it was on disk; 0 where not known."""

@@ -58,6 +58,7 @@ class Failover:
                 self._custodian.questions.restore(each.told)
                 recovery.restore(each.task, partition)
         recovery.finish()
+        self._custodian.questions.imported({each.task.accepted.task for each in tasks})
 
     def _drop_local(self, ids: list[str]) -> None:
         """Delete calls from the local store that their partition has, too."""

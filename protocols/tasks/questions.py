@@ -10,7 +10,7 @@ Invariants:
 """
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from itertools import islice
 
 import msgspec
@@ -89,6 +89,18 @@ class Questions:
         self._closed.pop(question, None)
         self._open[question] = (task.id, step.place)
         self._untold[question] = None
+        self._announce(question, task, step)
+
+    def imported(self, tasks: Container[str]) -> None:
+        """Announce the questions of imported tasks of which nobody has been told yet."""
+        for question in self._untold:
+            task_id, place = self._open[question]
+            if task_id in tasks:
+                task = self._store.tasks[task_id]
+                assert task.steps is not None, "a question is a step"
+                self._announce(question, task, task.steps.by_place[place])
+
+    def _announce(self, question: str, task: Task, step: KeptStep) -> None:
         self._outbox.emit(
             QuestionOpened(
                 question, task.id, step.place, task.envelope.skill, self._run_of(task), step.body,

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from mesh.core.peer import PeerCore
+from mesh.limits import DRAWN_MARK
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.decisions import described
@@ -27,7 +28,14 @@ from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import SubmitTasks, TaskSpec
-from protocols.tasks.events import Settled, SubmissionRefused, TasksAccepted, TasksSettled
+from protocols.tasks.events import (
+    ChildrenAccepted,
+    ChildrenSettled,
+    Settled,
+    SubmissionRefused,
+    TasksAccepted,
+    TasksSettled,
+)
 from protocols.voting.ballot_history import REMEMBERED_LIMIT
 from protocols.voting.commands import (
     AdoptElectorate,
@@ -112,7 +120,10 @@ class _Waiting:
 class BallotService:
     """Has voters' questions answered by this peer's agents, and clients' by ballots."""
 
-    hears = (TasksAccepted, SubmissionRefused, TasksSettled, BallotDecided, BallotEnded, AnswerCast)
+    hears = (
+        TasksAccepted, ChildrenAccepted, SubmissionRefused, TasksSettled, ChildrenSettled,
+        BallotDecided, BallotEnded, AnswerCast,
+    )  # fmt: skip
 
     def __init__(
         self, core: PeerCore, driver: CommandSink, views: Views, waits: Waits | None = None
@@ -315,12 +326,13 @@ class BallotService:
         self._number -= 1
         number = self._number
         self._asked[number] = job
+        hint = self._core.tasks.local_hint()
         task = TaskSpec(
             job.skill,
             msgspec.Raw(job.question),
             version=job.version,
             # Its voter's own: the other voters' answers are tasks of other ids.
-            key=f"ballot/{job.ballot.hex()}/{text_id(self._me)}",
+            key=f"ballot/{job.ballot.hex()}/{text_id(self._me)}{DRAWN_MARK}{hint}",
             strategy="direct",
             to=self._me,
             deadline_ms=job.timeout_ms,
@@ -328,8 +340,8 @@ class BallotService:
             principal="ballot",
         )
         try:
-            # Nobody else can answer in this voter's name: no second disk needs it.
-            self._driver.submit(SubmitTasks(number, (task,), is_awaited=True))
+            # Nobody else can answer in this voter's name, so it must not wait for a partition.
+            self._driver.submit(SubmitTasks(number, (task,), is_awaited=True, is_local=True))
         except Refused as error:
             self._no_answer(number, error.kind, error.message)
         return True
@@ -337,11 +349,11 @@ class BallotService:
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""
         match event:
-            case TasksAccepted() if event.request in self._asked:
+            case TasksAccepted() | ChildrenAccepted() if event.request in self._asked:
                 self._tasks[event.tasks[0]] = self._asked.pop(event.request).ballot
             case SubmissionRefused() if event.request in self._asked:
                 self._no_answer(event.request, event.kind, event.message)
-            case TasksSettled() if self._tasks:
+            case TasksSettled() | ChildrenSettled(custodian=b"") if self._tasks:
                 for end in event.settled:
                     self._settled(end)
             case BallotDecided() | BallotEnded():
