@@ -173,7 +173,7 @@ class Workers:
     def _take(self, job: RunJob) -> None:
         handling = Handling(job)
         self.handlings[handling.key] = handling
-        handed = JobHanded(*handling.key, job.skill, job.fencing_token, job.term)
+        handed = JobHanded(*handling.key, job.skill, job.fencing_token)
         self._world.observe(self._peer, handed)
         self._waiting.setdefault(job.skill, deque()).append(handling)
         self._start(job.skill)

@@ -18,6 +18,7 @@ class Clocks:
     Attributes:
         drift_most_ppm: the greatest drift that there ever was, either way.
         jumped_ns: how far the wall clock has jumped in all, whatever the directions.
+        moved_ns: the same, together with the time that was passed over.
     """
 
     __slots__ = (
@@ -28,6 +29,7 @@ class Clocks:
         "_wall_ahead_ns",
         "drift_most_ppm",
         "jumped_ns",
+        "moved_ns",
     )
 
     def __init__(self, skew_ns: int) -> None:
@@ -38,7 +40,7 @@ class Clocks:
         """The drift counts from this instant of the world, at which the clock said `_local`."""
         self._local: Instant = 0
         self.drift_most_ppm = 0
-        self.jumped_ns = 0
+        self.jumped_ns = self.moved_ns = 0
 
     def at(self, instant: Instant) -> Now:
         """What they say."""
@@ -72,8 +74,10 @@ class Clocks:
         """So much time goes by while the machine is suspended: by the wall clock alone."""
         self._wall_ahead_ns += ns
         self._right_ns += ns
+        self.moved_ns += ns
 
     def jump(self, ns: int) -> None:
         """The wall clock is set."""
         self._wall_ahead_ns += ns
         self.jumped_ns += abs(ns)
+        self.moved_ns += abs(ns)

@@ -61,11 +61,11 @@ class Disk:
         always_sync: every group is synced: durability ``disk``.
         slow_ns: what a commit takes beyond what it should.
         stuck_for_ns: where set, the next commit takes so long, and its process with it.
-        store: Where the partitions keep their replicas, or None at a peer that holds none.
+        store: Where the partitions keep their replicas.
         is_store_a_copy: The store was restored, and its replicas have not been retired on disk.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, store: SimulatedStore | None = None) -> None:
         self._groups: list[Group] = []
         self._moved = 0
         """So many groups are in the main file."""
@@ -75,7 +75,7 @@ class Disk:
         self.always_sync = False
         self.slow_ns = 0
         self.stuck_for_ns = 0
-        self.store: SimulatedStore | None = None
+        self.store = store or SimulatedStore()
         self.is_store_a_copy = False
 
     def mend(self) -> None:
@@ -140,9 +140,10 @@ class Disk:
         """Whether these bytes are in any record; it looks at the newest first."""
         return any(text in record for group in reversed(self._groups) for record in group.records)
 
-    def contents(self) -> bytes:
-        """All its records, damaged or not."""
-        return b"".join(record for group in self._groups for record in group.records)
+    @property
+    def is_rotten(self) -> bool:
+        """Whether it is damaged. Damage in the log may still move into the main file."""
+        return any(group.rotten for group in self._groups)
 
     def __len__(self) -> int:
         """How many records a restart reads."""
@@ -159,8 +160,7 @@ class Disk:
 
     def lose_power(self, rng: random.Random) -> Instant | None:
         """What was synced is kept, and of the rest a prefix of whole groups."""
-        if self.store is not None:
-            self.store.lose_power()
+        self.store.lose_power()
         synced = 0
         for index, group in enumerate(self._groups):
             if group.synced:
@@ -191,14 +191,12 @@ class Disk:
 
     def copy(self, now: Instant) -> DiskImage:
         """A copy of what is there now."""
-        store = None if self.store is None else self.store.copy()
-        return DiskImage(now, self.boot, tuple(self._groups), self._moved, store)
+        return DiskImage(now, self.boot, tuple(self._groups), self._moved, self.store.copy())
 
     def restore(self, image: DiskImage) -> Instant:
         """Puts a copy in its place; everything since it was made is forgotten."""
-        if self.store is not None:
-            self.store.restore(image.store)
-            self.is_store_a_copy = bool(image.store.rows)
+        self.store.restore(image.store)
+        self.is_store_a_copy = bool(image.store.rows)
         self.boot = image.boot
         self._groups = list(image.groups)
         self._moved = image.moved

@@ -1,18 +1,27 @@
-"""Carries out a schedule: every fault at its time, and then the peace after it."""
+"""Carries out a schedule: every fault at its time, and then the peace after it.
+
+Faults stay within what the guarantees cover. One that destroys a disk or revokes a peer waits until
+every partition can bear it, which is decided from what the disks hold. It also never overlaps with
+an evacuation, which may leave a partition with fewer voters.
+"""
 
 import random
 from collections.abc import Callable, Sequence
+from functools import partial
 
 import msgspec
 
-from protocols.custody.commands import HandOver
 from protocols.gossip.commands import Leave as SayGoodbye
-from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
+from protocols.partitions.commands import TransferLeaderships
 from protocols.tasks.commands import Drain
+from simulations.ambushes import Ambushes
 from simulations.disk import DiskImage
+from simulations.evacuations import Evacuations
 from simulations.network import NetworkConditions
 from simulations.observations import PeerStopped
 from simulations.peer import SimulatedPeer
+from simulations.replica_disks import partitions_on
 from simulations.schedule import (
     ANY,
     Blackout,
@@ -31,16 +40,22 @@ from simulations.schedule import (
     Restore,
     Revoke,
     Slow,
+    names_in,
 )
 from simulations.world import World
 
-PeerFault = Crash | Leave | Pause | Slow | Cut | Clock | DiskTrouble | Restore | Lose
+PeerFault = Crash | Leave | Pause | Slow | Cut | Clock | DiskTrouble | Restore | Lose | Revoke
 LINK_DEAD_NS = 3 * SECOND_NS
 """After so long without an answer a link's heartbeat gives up."""
-CORRUPT = PeerStopped("corrupt")
 GOODBYE_NS = 300 * MILLISECOND_NS
-DRAINED_NS = 5 * SECOND_NS
-"""Who leaves for good is given so long to hand over."""
+POSTPONED_NS = 700 * MILLISECOND_NS
+"""A fault that the partitions cannot bear now is tried again after this long."""
+APART_ELECTIONS = 4
+"""An evacuation and the loss of a disk are at least this many election timeouts apart."""
+RETURNS = 0.4
+"""The share of evacuated peers that come back with their disks, instead of a spare peer."""
+SUDDEN = (Crash, Blackout, Pause, Cut, Partition, DiskTrouble, Restore, Lose)
+EMPTY_DISK = DiskImage(0, 0, (), 0)
 MEMBERS_LEAST = 3
 """So many peers stay: nobody leaves for good, or is lost, where there are no more."""
 PUT_BACK_MS = 50
@@ -56,22 +71,39 @@ class Injector:
     """Executes faults. It hears of processes that end, and starts each again."""
 
     hears = (PeerStopped,)
+    members_least = MEMBERS_LEAST
 
-    def __init__(self, faults: Sequence[Fault]) -> None:
-        """Takes a schedule, every `draw` of it drawn."""
+    def __init__(self, faults: Sequence[Fault], ambushes: float = 0.0) -> None:
+        """Takes a schedule, every `draw` of it drawn.
+
+        `ambushes` is the share of sudden faults that wait for a delicate moment.
+        """
         self._faults = faults
+        self._ambushed = ambushes
+        self._ambushes = Ambushes()
+        self.evacuations = Evacuations()
+        self._no_evacuation_until: Instant = 0
+        self._no_loss_until: Instant = 0
+        self._leaving: dict[SimulatedPeer, None] = {}
+        """Peers that are being evacuated, or have been and have not stopped yet."""
         self._is_over = False
         self._returns: dict[str, tuple[float, bool]] = {}
         """How long each peer that is about to die stays down, and whether it moves."""
         self._backups: dict[Restore | Disaster, dict[str, DiskImage]] = {}
-        self._images: dict[str, DiskImage] = {}
-        """What peers that are down are started on."""
         self._spares: list[SimulatedPeer] = []
         """Peers that have not begun yet."""
+
+    @property
+    def is_done(self) -> bool:
+        """Whether no peer is about to leave for good."""
+        return not (self._leaving or self.evacuations.under_way)
 
     def begin(self, world: World) -> None:
         """Plans all faults; now is their instant 0. Who has not begun yet is a spare."""
         self._spares = [peer for peer in world.peers if not peer.starts]
+        world.listen(self.evacuations)
+        if self._ambushed:
+            world.listen(self._ambushes)
         for fault in self._faults:
             if isinstance(fault, Restore | Disaster):  # first: both may be due at one instant
                 world.after(to_ns(max(0, fault.at_ms - fault.age_ms)), self._backup(world, fault))
@@ -84,7 +116,31 @@ class Injector:
 
         return strike
 
+    def _postpone(self, world: World, fault: Fault) -> None:
+        world.after(POSTPONED_NS, self._due(world, fault))
+
     def _strike(self, world: World, fault: Fault, rng: random.Random) -> None:
+        if self._ambushed and isinstance(fault, SUDDEN) and self._ambushed > rng.random():
+            self._ambushes.add(world, partial(self._strike_near, world, fault, rng), rng)
+        else:
+            self._strike_now(world, fault, rng)
+
+    def _strike_near(
+        self, world: World, fault: Fault, rng: random.Random, peer: SimulatedPeer | None
+    ) -> None:
+        """Strike from an ambush, at the peer in it unless the fault names its own."""
+        if self._is_over:
+            return
+        if peer is None or any(names_in(fault)) or isinstance(fault, Blackout):
+            self._strike_now(world, fault, rng)
+        elif isinstance(fault, Partition):
+            self._strike_now(world, msgspec.structs.replace(fault, near=(peer.name,)), rng)
+        elif isinstance(fault, Crash):
+            self._crash(world, msgspec.structs.replace(fault, fuse=None), peer)
+        elif isinstance(fault, PeerFault):
+            self._befall(world, fault, peer, rng)
+
+    def _strike_now(self, world: World, fault: Fault, rng: random.Random) -> None:
         match fault:
             case Partition():
                 self._partition(world, fault, rng)
@@ -94,8 +150,8 @@ class Injector:
                 self._begin_spare(world, fault)
             case Blackout():
                 self._black_out(world, fault, rng)
-            case Revoke() | Disaster():
-                pass  # they need partitions: see `partition_faults.py`
+            case Disaster():
+                pass  # no promise about tasks survives it: see `partition_faults.py`
             case _:
                 peer = self._victim(world, fault.peer, rng)
                 if peer is not None:
@@ -126,6 +182,8 @@ class Injector:
                 self._restore(world, fault, peer)
             case Lose():
                 self._lose(world, fault, peer)
+            case Revoke():
+                self._revoke(world, fault, peer, rng)
 
     def _victim(self, world: World, who: str, rng: random.Random) -> SimulatedPeer | None:
         """The peer that a fault means, where there is such a one now."""
@@ -134,7 +192,7 @@ class Injector:
             case "working":
                 peers = [p for p in peers if p.workers is not None and p.workers.handlings] or peers
             case "busy":
-                peers = [p for p in peers if p.core is not None and p.core.tasks.undecided] or peers
+                peers = [p for p in peers if p.core and p.core.tasks.kept_undecided] or peers
             case name if name != ANY:
                 return _named(world, name)
         return rng.choice(peers)
@@ -143,8 +201,6 @@ class Injector:
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Whatever a process died of, it is started again."""
-        if event == CORRUPT:
-            peer.is_gone = True
         # After peace too: a goodbye that was under way ends its process.
         if peer.is_gone:
             return
@@ -158,11 +214,6 @@ class Injector:
         if peer.core is not None or peer.is_gone or peer in self._spares:
             return
         peer.disk.mend()
-        image = self._images.pop(peer.name, None)
-        if image is not None:
-            # Whose disk is empty knows that. An older copy looks as good as any.
-            peer.forgot(peer.disk.restore(image))
-            peer.is_doubted |= image.boot > 0  # a journal notices that it is a copy
         if moved:
             world.coverage["a peer comes back at another door"] += 1
             peer.door = f"{peer.address}/{peer.disk.boot + 1}"
@@ -194,60 +245,144 @@ class Injector:
             if peer.core is not None:
                 self._returns[peer.name] = (down_ms, False)
                 peer.stop("power" if fault.power else "crash")
+        if fault.power:
+            world.coverage["all hosts lose power"] += 1
+            # A process that died earlier has left unsynced writes in its host's memory too.
+            for peer in world.peers:
+                peer.disk.store.lose_power()
+
+    # Orderly stops.
 
     def _leave(self, world: World, fault: Leave, peer: SimulatedPeer) -> None:
-        if not peer.is_running:
-            return
-        if fault.for_good:
-            self._retire(world, fault, peer)
-            return
-        note_strike(world, peer.name, fault, "leave")
-        peer.submit(SayGoodbye())
+        if not fault.for_good:
+            if peer.is_running:
+                note_strike(world, peer.name, fault, "leave")
+                self._stop_in_order(world, fault, peer)
+        elif world.now < self._no_evacuation_until or not self.is_done:
+            self._postpone(world, fault)
+        elif self._may_go(world, peer):
+            note_strike(world, peer.name, fault, "leave for good")
+            self._leaving[peer] = None
+            self.evacuations.start(world, peer, partial(self._drain, world, fault, peer))
+
+    def _stop_in_order(self, world: World, fault: Leave, peer: SimulatedPeer) -> None:
         core = peer.core
+
+        def say_goodbye() -> None:
+            if peer.core is core and peer.is_running:
+                peer.submit(SayGoodbye())
+            world.after(GOODBYE_NS, stop)
 
         def stop() -> None:
             if peer.core is core:
                 self._returns[peer.name] = (fault.down_ms, fault.moved)
                 peer.stop("left")
 
-        world.after(GOODBYE_NS, stop)
+        peer.submit(TransferLeaderships())
+        world.after(random.Random(fault.draw).randrange(GOODBYE_NS), say_goodbye)
 
-    def _retire(self, world: World, fault: Leave, peer: SimulatedPeer) -> None:
-        """Drained, it hands over what it keeps; then it says goodbye, and never comes back."""
-        if not self._may_go(world):
-            return
-        note_strike(world, peer.name, fault, "leave for good")
+    def _drain(self, world: World, fault: Leave, peer: SimulatedPeer) -> None:
+        """Wait until an evacuated peer has moved the open tasks of its local store away."""
+        core = peer.core
+        if core is not None and peer.is_running:
+            peer.submit(Drain())
+            if peer.core is core and not (core.tasks.undecided or core.tasks.importing):
+                self._go(world, fault, peer)
+                return
+        if peer.is_gone:
+            del self._leaving[peer]
+        else:
+            world.after(POSTPONED_NS, partial(self._drain, world, fault, peer))
+
+    def _go(self, world: World, fault: Leave, peer: SimulatedPeer) -> None:
+        """Stop a peer that has handed everything over, and count on its disk no more."""
+        peer.submit(SayGoodbye())
+        del self._leaving[peer]
+        self._no_loss_until = world.now + apart_ns(world)
+        self._note_loss(peer, is_replaced=True)
         peer.is_gone = True
-        peer.submit(Drain())
-        if peer.core is not None:
-            peer.submit(HandOver())
-
-        def say_goodbye() -> None:
-            if peer.core is not None:
-                peer.submit(SayGoodbye())
-            world.after(GOODBYE_NS, stop)
-
-        def stop() -> None:
-            peer.stop("left")
+        peer.stop("left")
+        if random.Random(fault.draw).random() < RETURNS:
+            world.after(to_ns(fault.down_ms), partial(self._come_back, world, peer))
+        else:
             peer.forgot(0)
+            world.after(to_ns(fault.down_ms), partial(self._begin_spare, world, fault))
 
-        world.after(DRAINED_NS, say_goodbye)
-        world.after(to_ns(fault.down_ms), lambda: self._begin_spare(world, fault))
+    def _come_back(self, world: World, peer: SimulatedPeer) -> None:
+        if self._is_over or not self.is_done:
+            peer.forgot(0)
+        else:
+            world.coverage["an evacuated peer comes back"] += 1
+            peer.is_gone = False
+            self._restart(world, peer)
 
-    def _may_go(self, world: World) -> bool:
-        """Whether enough peers are there without one more."""
-        there = [p for p in world.peers if not p.is_gone and p not in self._spares]
-        return len(there) > MEMBERS_LEAST
+    def _may_go(self, world: World, peer: SimulatedPeer) -> bool:
+        """Return whether enough peers are left without this one."""
+        sound = [each for each in world.holders if not each.disk.is_rotten]
+        return peer in sound and len(sound) > self.members_least
+
+    # Lost disks.
+
+    def _may_lose(self, world: World, fault: Fault, peer: SimulatedPeer) -> bool:
+        """Return whether the partitions can bear the loss of a peer's disk, or else postpone it."""
+        if peer not in world.members:
+            return False
+        sound = [each for each in world.members if not each.disk.is_rotten]
+        is_calm = self.is_done and world.now >= self._no_loss_until
+        if is_calm and all(
+            each.can_bear((peer.peer,)) for each in partitions_on(sound, world.layout.count)
+        ):
+            self._no_evacuation_until = max(self._no_evacuation_until, world.now + apart_ns(world))
+            return True
+        self._postpone(world, fault)
+        return False
+
+    def _note_loss(self, peer: SimulatedPeer, *, is_replaced: bool) -> None:
+        """Called when a store counts no more. Unless `is_replaced`, its peer is gone with it."""
+
+    def _restore(self, world: World, fault: Restore, peer: SimulatedPeer) -> None:
+        if self._may_lose(world, fault, peer):
+            note_strike(world, peer.name, fault, "restore")
+            image = EMPTY_DISK if fault.wiped else self._backups[fault][peer.name]
+            self._replace_disk(world, peer, image, fault.down_ms)
+
+    def _replace_disk(
+        self, world: World, peer: SimulatedPeer, image: DiskImage, down_ms: float
+    ) -> None:
+        world.coverage["a store is restored" if image.store.rows else "a store is wiped"] += 1
+        world.coverage["a disk is wiped"] += image is EMPTY_DISK
+        self._note_loss(peer, is_replaced=True)
+        self._returns[peer.name] = (max(PUT_BACK_MS, down_ms), False)
+        peer.stop()
+        peer.forgot(peer.disk.restore(image))
 
     def _lose(self, world: World, fault: Lose, peer: SimulatedPeer) -> None:
-        """The machine is gone, and what was on its disk."""
-        if peer.core is None or not self._may_go(world):
+        if self._may_go(world, peer) and self._may_lose(world, fault, peer):
+            note_strike(world, peer.name, fault, "lose")
+            self._lose_for_good(world, fault, peer)
+
+    def _lose_for_good(self, world: World, fault: Lose | Disaster, peer: SimulatedPeer) -> None:
+        self._note_loss(peer, is_replaced=False)
+        self._remove(peer, "crash")
+        world.after(to_ns(fault.down_ms), partial(self._begin_spare, world, fault))
+
+    def _remove(self, peer: SimulatedPeer, why: str) -> None:
+        if not peer.is_gone:
+            peer.is_gone = True
+            peer.stop(why)
+            peer.forgot(0)
+
+    def _revoke(self, world: World, fault: Revoke, peer: SimulatedPeer, rng: random.Random) -> None:
+        others = [each for each in world.homes if each is not peer]
+        if not (others and self._may_go(world, peer) and self._may_lose(world, fault, peer)):
             return
-        note_strike(world, peer.name, fault, "lose")
-        peer.is_gone = True
-        peer.stop()
-        peer.forgot(0)
-        world.after(to_ns(fault.down_ms), lambda: self._begin_spare(world, fault))
+        if world.revoke(rng.choice(others), peer):
+            note_strike(world, peer.name, fault, "revoke")
+            self._note_loss(peer, is_replaced=False)
+            down_ns = to_ns(fault.down_ms)
+            self._no_evacuation_until += down_ns
+            world.after(down_ns, partial(self._remove, peer, "left"))
+            world.after(down_ns, partial(self._begin_spare, world, fault))
 
     def _begin_spare(self, world: World, fault: Fault) -> None:
         """The next spare peer joins the mesh, where there is one."""
@@ -283,6 +418,9 @@ class Injector:
             case "slow":
                 disk.slow_ns = to_ns(fault.slow_ms)
             case "rot" | "rot-in-log":
+                # Rot keeps a peer from starting, which is the loss of its disk at an unknown time.
+                if not (self._may_go(world, peer) and self._may_lose(world, fault, peer)):
+                    return
                 if not disk.rot(fault.kind == "rot-in-log", rng):
                     return
         note_strike(world, peer.name, fault, f"disk: {fault.kind}")
@@ -300,17 +438,6 @@ class Injector:
 
         return take
 
-    def _restore(self, world: World, fault: Restore, peer: SimulatedPeer) -> None:
-        if peer.core is None:
-            return
-        note_strike(world, peer.name, fault, "restore")
-        self._returns[peer.name] = (max(PUT_BACK_MS, fault.down_ms), False)
-        if fault.wiped:
-            world.coverage["a disk is wiped"] += 1
-        image = DiskImage(0, 0, (), 0) if fault.wiped else self._backups[fault][peer.name]
-        self._images[peer.name] = image
-        peer.stop()
-
     def _trouble_clocks(self, world: World, fault: Clock, peer: SimulatedPeer) -> None:
         note_strike(world, peer.name, fault, "clock")
         if fault.drift_ppm:
@@ -318,7 +445,7 @@ class Injector:
             peer.clocks.drift(fault.drift_ppm, world.now)
             peer.clocks_changed()
         if fault.jump_ms:
-            if peer.core is not None and peer.core.tasks.undecided:
+            if peer.core is not None and peer.core.tasks.kept_undecided:
                 world.coverage["a wall clock jumps with tasks undecided"] += 1
             peer.clocks.jump(to_ns(fault.jump_ms))
 
@@ -388,6 +515,9 @@ class Injector:
         """Everything is mended and restarted; no fault follows."""
         self._is_over = world.is_at_peace = True
         world.network.heal()
+        for peer in world.honest:
+            if peer.peer in world.revoked:
+                self._remove(peer, "left")
         for peer in world.peers:
             peer.fuse = None
             peer.disk.mend()
@@ -395,6 +525,11 @@ class Injector:
             peer.clocks.mend(world.now)
             peer.clocks_changed()
             self._restart(world, peer)
+
+
+def apart_ns(world: World) -> int:
+    """Return the least time between an evacuation and the loss of a disk."""
+    return APART_ELECTIONS * world.settings.partitions.election_ns
 
 
 def note_strike(world: World, name: str, fault: Fault, what: str) -> None:

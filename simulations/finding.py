@@ -83,7 +83,7 @@ def resized(
         PlanError: the mesh would be too small, or too large.
     """
     if peers is not None:
-        least = max(PEERS_LEAST, len(scenario.liars) + 1)
+        least = max(min(PEERS_LEAST, scenario.peers), len(scenario.liars) + 1)
         if scenario.partitions is not None:
             least = scenario.spares + 1
         if not least <= peers <= PEERS_MOST:

@@ -1,6 +1,5 @@
 """What the world itself tells checkers, beside the events of cores."""
 
-from collections.abc import Mapping
 from typing import Any
 
 import msgspec
@@ -39,18 +38,10 @@ class DiskForgot(msgspec.Struct, frozen=True):
     is_synced: bool = True
 
 
-class ShardForgot(msgspec.Struct, frozen=True):
-    """No promise of that time binds the keeper of a peer's tasks any more; see `copies.py`.
+class TasksLost(msgspec.Struct, frozen=True):
+    """These tasks were not recorded in their partitions, and may be gone; see `promises.py`."""
 
-    `kept` are those of its tasks that other disks have: of them everything still binds.
-    """
-
-    since: Instant
-    kept: Mapping[str, None] = msgspec.field(default_factory=dict)
-
-    def frees(self, task: str) -> bool:
-        """Whether it is about that task."""
-        return task not in self.kept
+    tasks: tuple[str, ...]
 
 
 class JobHanded(msgspec.Struct, frozen=True):
@@ -61,8 +52,6 @@ class JobHanded(msgspec.Struct, frozen=True):
     attempt: int
     skill: str
     token: int = 0
-    term: int = 1
-    """Of its shard; 1 for a task that its custodian keeps alone, perhaps beside a copied one."""
 
 
 class JobFinished(msgspec.Struct, frozen=True):
@@ -199,7 +188,7 @@ class CancelAsked(msgspec.Struct, frozen=True):
 
 
 class RedriveAsked(msgspec.Struct, frozen=True):
-    """A client is about to have a task of this peer redriven."""
+    """A client is about to have a task redriven."""
 
     task: str
 
@@ -212,7 +201,7 @@ class RequestRefused(msgspec.Struct, frozen=True):
 
 
 OF_THE_WORLD = (
-    PeerStarted, AgentsTold, PeerStopped, DiskForgot, ShardForgot, JobHanded, JobFinished, Asked,
+    PeerStarted, AgentsTold, PeerStopped, DiskForgot, JobHanded, JobFinished, Asked,
     CancelAsked, RedriveAsked, RequestRefused, AttemptBegan, StepRan, StepSeen, ChildTold,
     UndoRegistered, UndoRan, MessageSent, HandlerRaised,
 )  # fmt: skip

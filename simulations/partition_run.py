@@ -1,4 +1,4 @@
-"""Runs of a plan whose scenario has partitions.
+"""Runs of a plan whose clients commit rows of their own, with tasks kept off the partitions.
 
 Load and faults begin with the first start of the peers, because a mesh must be safe from then on.
 When the faults have ended, the partitions have to serve again, and then come to rest.
@@ -12,11 +12,10 @@ import random
 from collections.abc import Callable
 from functools import partial
 
+import msgspec
+
+from mesh.core.settings import CoreSettings
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.partitions.founding import found
-from protocols.partitions.members import ZONE_LABEL
-from protocols.partitions.placement import Site
-from protocols.signals import host_of
 from simulations.checkers.blame import NobodyHonestIsBlamed
 from simulations.checkers.nothing_left import CoresHoldTheirInvariants
 from simulations.checkers.partition_replicas import (
@@ -28,13 +27,12 @@ from simulations.clients.partitions import PartitionClients
 from simulations.keyrings import keyrings_of
 from simulations.models.partition_history import History
 from simulations.partition_faults import PartitionInjector
-from simulations.partition_operator import Operator, members
+from simulations.partition_operator import Operator
 from simulations.peer import WATCHDOG_NS
 from simulations.plan import Plan
 from simulations.replica_disks import PartitionOnDisks, partitions_on
 from simulations.run import Report
-from simulations.store import SimulatedStore
-from simulations.world import Violation, World
+from simulations.world import Layout, Violation, World
 
 STEP_NS = 500 * MILLISECOND_NS
 RECONNECTED_NS = 10 * SECOND_NS
@@ -57,13 +55,15 @@ class PartitionRun:
         self._load = load = scenario.partitions
         self.history = history = History(load.count)
         self.clients = PartitionClients(load, history, self._rng("clients"))
-        self.operator = Operator(load.count, history, self._rng("operator"))
+        self.operator = Operator(load.count, history)
         self.injector = PartitionInjector(plan.faults, load, history, self.clients, self.operator)
         self._changes = MembershipChanges()
+        first = scenario.peers - scenario.spares
+        founders = min(first, load.founders or first)
         self.world = World(
             plan.seed,
             scenario.peers,
-            scenario.settings,
+            msgspec.structs.replace(scenario.settings or CoreSettings(), tasks_on_partitions=False),
             checkers=(
                 NobodyHonestIsBlamed(),
                 CoresHoldTheirInvariants(),
@@ -72,35 +72,20 @@ class PartitionRun:
                 self._changes,
                 self.operator,
                 self.injector,
-                self.injector.ambushes,
             ),
             keyrings=keyrings_of(scenario.signatures),
             hosts=scenario.hosts,
+            layout=Layout(load.count, load.replication, founders, load.zones),
         )
-        self._first = self.world.peers[: scenario.peers - scenario.spares]
-        self._found()
+        self._first = self.world.peers[:first]
+        for peer in self.world.peers:
+            peer.disk.store.on_durable = partial(history.synced, peer.name)
+        if load.fixed_membership:
+            founded = partitions_on(self._first[:founders], load.count)
+            self._changes.founded = [each.configurations[0] for each in founded]
 
     def _rng(self, purpose: str) -> random.Random:
         return random.Random(f"{self.plan.scenario.name} {self.plan.seed} {purpose}")
-
-    def _found(self) -> None:
-        load, peers, hosts = self._load, self.world.peers, self.plan.scenario.hosts
-        founders = self._first[: load.founders or None]
-        # All peers of a host are in one zone.
-        zones = [
-            f"zone-{(index % hosts if hosts else index) % load.zones}" if load.zones else ""
-            for index in range(len(peers))
-        ]
-        sites = [Site(p.peer, host_of(p.door), z) for p, z in zip(founders, zones, strict=False)]
-        for peer, zone in zip(peers, zones, strict=True):
-            peer.labels = (ZONE_LABEL + zone,) if zone else ()
-            store = peer.disk.store = SimulatedStore(self._rng(peer.name))
-            store.on_durable = partial(self.history.synced, peer.name)
-            if peer in founders:
-                store.apply(found(peer.peer, sites, load.count, load.replication))
-        if load.fixed_membership:
-            founded = partitions_on(founders, load.count)
-            self._changes.founded = [each.configurations[0] for each in founded]
 
     def start(self) -> None:
         """Start the peers that are no spares, the faults, the operator and the load."""
@@ -143,16 +128,15 @@ class PartitionRun:
     def _is_mended(self) -> bool:
         """Return whether the last pause, orderly stop and hanging write have ended."""
         return all(
-            peer.is_running and peer.disk.store is not None and peer.disk.store.under_way is None
-            for peer in members(self.world)
+            peer.is_running and peer.disk.store.under_way is None for peer in self.world.members
         )
 
     def _await_operator(self, is_done: Callable[[], bool]) -> None:
         if not self.world.run_until(is_done, OPERATIONS_NS, STEP_NS):
+            leaving = [peer.name for peer in self.injector.evacuations.under_way]
             raise Violation(
-                f"operations-end: the peers {[peer.name for peer in self.operator.evacuations]} "
-                f"are not evacuated, and the partitions {list(self.operator.recoveries)} "
-                "are not recovered"
+                f"operations-end: the peers {leaving} are not evacuated, and the partitions "
+                f"{list(self.operator.recoveries)} are not recovered"
             )
 
     def _await_service(self) -> None:
@@ -174,7 +158,7 @@ class PartitionRun:
 
     def _reboot_all(self) -> None:
         """Cut the power of all hosts for longer than it takes to replace a replica."""
-        world, rng, peers = self.world, self._rng("reboot"), members(self.world)
+        world, rng, peers = self.world, self._rng("reboot"), self.world.members
         for peer in peers:
             peer.is_gone = True
             peer.stop("power")
@@ -196,7 +180,7 @@ class PartitionRun:
         since, before = world.now, None
         self.clients.compared.clear()
         while True:
-            peers = members(world)
+            peers = world.members
             partitions = partitions_on(peers, self._load.count)
             now = [each.configurations for each in partitions]
             fault = find_fault(peers, partitions, self._load.replication, self.history)

@@ -26,7 +26,6 @@ from protocols.identity import Keyring
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.partitions.commands import RetireReplicas
 from protocols.partitions.store import Write
-from protocols.signals import DiskDoubted
 from protocols.tasks.commands import HostSkills
 from protocols.voting.commands import AskVoter
 from simulations.adversary import Adversary
@@ -35,6 +34,7 @@ from simulations.blob_files import BLOB_JOBS, BlobFiles
 from simulations.clock import SKEW_MOST_NS, Clocks
 from simulations.disk import Disk
 from simulations.observations import AgentsTold, DiskForgot, PeerStarted, PeerStopped
+from simulations.store import SimulatedStore
 from simulations.store_driver import StoreDriver
 from simulations.trace import FrameArrived, RecordsWritten, kind_of
 
@@ -51,6 +51,8 @@ WATCHDOG_NS = 10 * SECOND_NS
 """A process whose disk does not answer for so long ends itself; see `mesh/storage/watchdog.py`."""
 CHECKPOINT_RECORDS = 400
 JOIN_CONTACTS = 3
+OF_PARTITIONS = b"partitions."
+"""How the tags of their messages begin. A tag follows two bytes of headers."""
 
 
 class SimulatedPeer:
@@ -61,6 +63,8 @@ class SimulatedPeer:
         fuse_why: what it then dies of.
         starts: how many processes it had. A restored disk's boot counter repeats; this does not.
         is_gone: nobody starts it any more.
+        may_hold_replicas: if False, none of its messages about partitions arrive, so it is never
+            given a replica. That is for liars, because Raft does not tolerate them.
         liar: what bends this peer's messages, where it is an adversary.
         machine: what it runs on, perhaps with others; they lose power together.
         address: its first door; it may have moved since.
@@ -77,7 +81,7 @@ class SimulatedPeer:
         self.credential = credential
         self.peer = keyring.peer
         self.address = self.door = f"sim://{host}:{name}" if host else f"sim://{name}"
-        self.disk = Disk()
+        self.disk = Disk(SimulatedStore(random.Random(f"{world.seed} {name} store")))
         self.blobs = BlobFiles()
         self.core: PeerCore | None = None
         self.paused_until: Instant = 0
@@ -91,9 +95,7 @@ class SimulatedPeer:
         self.steps = 0
         self.starts = 0
         self.is_gone = False
-        self.is_corrupt = False
-        self.is_doubted = False
-        """The machine lost power, or the log was damaged: its next process is told so."""
+        self.may_hold_replicas = True
         self.links: dict[bytes, FrameWriter] = {}
         self.workers: Executor | None = None
         self._store_driver: StoreDriver | None = None
@@ -118,6 +120,7 @@ class SimulatedPeer:
         """Starts it, or starts it again from its disk; its agents attach so much later."""
         assert self.core is None, f"{self.name} is running"
         world, store = self._world, self.disk.store
+        store.open()
         core = self.core = PeerCore(
             world.settings,
             self.keyring,
@@ -129,9 +132,7 @@ class SimulatedPeer:
             compile_schema,
             store,
         )
-        if store is not None:
-            store.open()
-            self._store_driver = StoreDriver(world, self, store, WATCHDOG_NS)
+        self._store_driver = StoreDriver(world, self, store, WATCHDOG_NS)
         if skills is not None:
             self.skills = skills
         self.links.clear()
@@ -141,26 +142,20 @@ class SimulatedPeer:
         self.fuse = None
         self.paused_until = 0
         self.starts += 1
-        world.copies.begin(world)
         world.observe(self, PeerStarted(self.disk.boot))
-        torn_since = self.disk.recover()
-        self.is_doubted |= torn_since is not None
-        self.forgot(torn_since)
+        self.forgot(self.disk.recover())
         try:
             core.restore(self.disk, self.clock())
         except StorageCorrupt:
             # It refuses to start, whoever tries; all that it kept is lost to the mesh.
             world.coverage["a damaged journal: the peer refuses to start"] += 1
-            self.is_corrupt = True
+            self.is_gone = True
             self.forgot(0)
             self.stop("corrupt")
             return
         self.blobs.keep_only([blob for blob, _, _ in core.blobs.listed()])
         if self.disk.is_store_a_copy:
             self.submit(RetireReplicas())
-        if self.is_doubted:
-            self.is_doubted = False
-            self.submit(DiskDoubted())
         self.submit(Announce(self.name, self.door))
         self.sick = ()
         if agents_ns:
@@ -196,18 +191,15 @@ class SimulatedPeer:
             self.disk.append(self._group[:kept], world.now)
         if self.workers is not None and self.workers.handlings:
             world.coverage["crash with handlers running"] += 1
-        if self.core.tasks.undecided:
+        if self.core.tasks.kept_undecided:
             world.coverage["crash with tasks undecided"] += 1
-        world.copies.stops(world, self)
-        if self.disk.store is not None:
-            if self.disk.store.under_way is not None:
-                world.coverage["crash during a write to the store"] += 1
-            self.disk.store.crash()
+        if self.disk.store.under_way is not None:
+            world.coverage["crash during a write to the store"] += 1
+        self.disk.store.crash()
         self.core = None
         self.workers = None
         world.observe(self, PeerStopped(why))
         if why == "power":
-            self.is_doubted = not self.disk.always_sync
             self.forgot(self.disk.lose_power(world.faults_rng), is_synced=False)
             self.blobs.lose_power(world.faults_rng)
         for other in world.peers:
@@ -220,7 +212,6 @@ class SimulatedPeer:
         if since is not None:
             self._world.coverage["a disk forgets what it held"] += 1
             self._world.observe(self, DiskForgot(since, is_synced))
-            self._world.copies.forgot(self._world, self, since)
 
     def clocks_changed(self) -> None:
         """Its timers are set anew, by the clocks as they run now."""
@@ -426,6 +417,8 @@ class SimulatedPeer:
         target = world.by_id.get(to)
         if target is None:
             return
+        if not self.may_hold_replicas:
+            messages = tuple(each for each in messages if not each.startswith(OF_PARTITIONS, 2))
         if self.liar is not None:
             messages = self.liar.sending(world, self, to, messages)
         writer = self.links.get(to) or self._dial(core, target)

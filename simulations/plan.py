@@ -72,11 +72,11 @@ def draw(scenario: Scenario, seed: int) -> Plan:
 
 
 def _check_fit(scenario: Scenario, faults: list[Fault]) -> None:
-    """Refuse what only works with partitions, or only without them."""
+    """Refuse what only works with a ``[partitions]`` table, or only without one."""
     if scenario.partitions is not None and scenario.liars:
         raise PlanError(f"{scenario.name}: partitions do not tolerate liars; remove `liars`")
     for fault in faults:
-        if scenario.partitions is None and isinstance(fault, Revoke | Disaster):
+        if scenario.partitions is None and isinstance(fault, Disaster):
             raise PlanError(
                 f"{scenario.name}: the fault {kind_of(fault)!r} needs a [partitions] table"
             )
@@ -239,6 +239,17 @@ def _blackout(at_ms: float, rates: Rates, rng: random.Random) -> Blackout:
     return Blackout(at_ms=at_ms, down_ms=_down(rates, rng), power=rng.random() < rates.power)
 
 
+def _absence(at_ms: float, rates: Rates, rng: random.Random) -> Pause | Crash | Partition:
+    for_ms = round(rng.uniform(0.5, 1) * rates.absence_ms, 3)
+    return rng.choice(
+        (
+            Pause(at_ms=at_ms, peer=_victim(rng), for_ms=for_ms),
+            Crash(at_ms=at_ms, peer=_victim(rng), down_ms=for_ms),
+            Partition(at_ms=at_ms, for_ms=for_ms),
+        )
+    )
+
+
 def _revoke(at_ms: float, rates: Rates, rng: random.Random) -> Revoke:
     return Revoke(at_ms=at_ms, peer=_victim(rng), down_ms=_long(rates, rng))
 
@@ -267,6 +278,7 @@ _MAKERS: dict[
     "losses": (lambda rates: rates.losses, _lose),
     "joins": (lambda rates: rates.joins, _join),
     "blackouts": (lambda rates: rates.blackouts, _blackout),
+    "absences": (lambda rates: rates.absences, _absence),
     "revocations": (lambda rates: rates.revocations, _revoke),
     "disasters": (lambda rates: rates.disasters, _disaster),
 }

@@ -55,8 +55,14 @@ def replicas_in(image: StoreImage, is_copy: bool = False) -> list[DiskReplica]:
 
 def image_of(peer: SimulatedPeer) -> StoreImage:
     """Return what a peer's store holds now."""
-    assert peer.disk.store is not None, "the peer has a store"
     return peer.disk.store.copy()
+
+
+def committed_keys(peers: Iterable[SimulatedPeer]) -> bytes:
+    """Return the keys of all rows that the replicas at these peers have applied, in one string."""
+    return b" ".join(
+        key for peer in peers for replica in replicas_in(image_of(peer)) for key in replica.rows
+    )
 
 
 class PartitionOnDisks:

@@ -2,6 +2,9 @@
 
 Faults last for the first part of a run. In the second everything is healed and
 restarted, and the mesh has to finish what it accepted: the liveness phase.
+
+Invariants:
+    peers-can-leave: once faults have ended, a peer that is to leave is soon evacuated and drained.
 """
 
 import random
@@ -13,6 +16,7 @@ import msgspec
 
 from mesh.core.settings import CoreSettings
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.commands import AttachTasks
 from simulations.adversaries import ADVERSARIES
 from simulations.agents import HostedSkill
 from simulations.checkers.accepted import AcceptedTasksEnd
@@ -29,12 +33,6 @@ from simulations.checkers.board import (
 )
 from simulations.checkers.children import ChildrenFollow
 from simulations.checkers.claims import ClaimsAreHonoured
-from simulations.checkers.custody import (
-    CopiedIsOnTwoDisks,
-    LowerTermsAreRefused,
-    OneCustodianATerm,
-    ShardsAreLed,
-)
 from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons
 from simulations.checkers.keys import OneKeyOneTask
 from simulations.checkers.membership import (
@@ -44,7 +42,9 @@ from simulations.checkers.membership import (
     WhatIsToldIsLearnt,
 )
 from simulations.checkers.nothing_left import CoresHoldTheirInvariants, NothingIsLeft
+from simulations.checkers.partition_replicas import MembershipChanges
 from simulations.checkers.promptness import LossesAreSeenAtOnce, NobodyWaitsBehindASlowOne
+from simulations.checkers.replication import CopiesAreReal, PartitionsServeTasks
 from simulations.checkers.results import ResultsAreRight
 from simulations.checkers.revoked import RevokedStayOut
 from simulations.checkers.slots import OneWinnerPerSlot
@@ -53,6 +53,7 @@ from simulations.checkers.workflows import WorkflowsGoOn
 from simulations.clients.agents import AgentClients, AgentLoad
 from simulations.clients.blobs import BlobClients
 from simulations.clients.board import BoardClients
+from simulations.clients.callers import Callers
 from simulations.clients.homes import HomeClients
 from simulations.clients.people import People
 from simulations.clients.queries import Queries
@@ -78,10 +79,11 @@ from simulations.schedule import (
     Partition,
     Pause,
     Restore,
+    Revoke,
     Slow,
 )
 from simulations.trace import Tracer
-from simulations.world import Checker, World
+from simulations.world import Checker, Layout, Violation, World
 
 SETTLING_NS = 3 * SECOND_NS
 """After so long every peer knows every other, before the load begins."""
@@ -89,6 +91,9 @@ STALLED_NS = 120 * SECOND_NS
 """After faults stop, some task ends at least as often as this until all have."""
 QUIET_NS = 5 * SECOND_NS
 """So long after the last task ended, slots have gone back and leases have run out."""
+LEAVING_NS = 90 * SECOND_NS
+ATTACHED_NS = 10 * SECOND_NS
+ATTACH_REQUEST = 1 << 37
 CONVERGED_NS = 45 * SECOND_NS
 """So long after faults stop every peer sees every other: three push-pulls."""
 
@@ -98,8 +103,8 @@ class Report(msgspec.Struct, frozen=True):
 
     Attributes:
         tasks: how many were accepted.
-        states: how many of them ended how; ``forgotten`` are those of which their custodian's
-            disk lost even that they had been accepted.
+        states: how many of them ended how; ``forgotten`` are those that were lost before
+            they were recorded in their partition.
     """
 
     scenario: str
@@ -160,15 +165,6 @@ def _hears_everybody(plan: Plan) -> bool:
     )
 
 
-def _hears_whoever_is_there(plan: Plan) -> bool:
-    """Whether frames arrive in good time that no cut stops, though some may be lost."""
-    return not plan.scenario.liars and all(
-        _is_mild(msgspec.structs.replace(fault, loss=0.0)) and fault.loss <= LOSS_BORNE
-        for fault in plan.faults
-        if isinstance(fault, Conditions)
-    )
-
-
 def _can_fail(plan: Plan) -> bool:
     """Whether a task may fail without anybody's fault."""
     sick = plan.scenario.behaviour
@@ -193,14 +189,12 @@ def _is_poison_clear(plan: Plan) -> bool:
 
 
 def checkers_of(plan: Plan) -> tuple[Checker, ...]:
-    """Every invariant that holds in a run of this plan."""
+    """The checkers for a run of this plan, beside those that the run consults itself."""
     liars = plan.scenario.liars
-    away = Crash | Pause | Cut | Partition | Restore | Lose | Blackout
+    away = Crash | Pause | Cut | Partition | Restore | Lose | Blackout | Revoke
     is_somebody_away = any(isinstance(fault, away) for fault in plan.faults)
     settings = plan.scenario.settings or CoreSettings()
-    holders = settings.custody.holders
     return (
-        AcceptedTasksEnd(),
         ResultsAreRight(),
         OneKeyOneTask(),
         AttemptsRunOnce(),
@@ -223,10 +217,9 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         NobodyIsBuriedAlive(_is_peaceful(plan) or bool(liars and not is_somebody_away)),
         CoresHoldTheirInvariants(),
         MembershipConverges(),
-        ShardsAreLed(holders, is_prompt=_hears_whoever_is_there(plan)),
-        CopiedIsOnTwoDisks(),
-        OneCustodianATerm(),
-        LowerTermsAreRefused(),
+        CopiesAreReal(),
+        MembershipChanges(),
+        PartitionsServeTasks(),
         NothingIsLeft(),
         AgentsAreHeeded(_is_poison_clear(plan)),
         BoardConverges(),
@@ -262,21 +255,25 @@ class Run:
         self.plan = plan
         scenario = plan.scenario
         rng = random.Random(f"{scenario.name} {plan.seed}")
-        self.clients = Clients(scenario.load, random.Random(rng.getrandbits(64)))
-        self.injector = Injector(plan.faults)
+        self.callers = callers = Callers(random.Random(rng.getrandbits(64)))
+        self.clients = Clients(scenario.load, callers, random.Random(rng.getrandbits(64)))
+        self.accepted = AcceptedTasksEnd()
+        self.injector = Injector(plan.faults, scenario.rates.ambushes)
         self.writers = BoardClients(
             scenario.board, random.Random(f"{scenario.name} {plan.seed} board")
         )
         self.agents = AgentClients(
-            scenario.agents, random.Random(f"{scenario.name} {plan.seed} agents")
+            scenario.agents, callers, random.Random(f"{scenario.name} {plan.seed} agents")
         )
         self.blobs = BlobClients(
             scenario.blobs, random.Random(f"{scenario.name} {plan.seed} blobs")
         )
-        self.runners = RunClients(scenario.runs, random.Random(f"{scenario.name} {plan.seed} runs"))
+        self.runners = RunClients(
+            scenario.runs, callers, random.Random(f"{scenario.name} {plan.seed} runs")
+        )
         self.people = People(scenario.people, random.Random(f"{scenario.name} {plan.seed} people"))
         self.home_clients = HomeClients(
-            scenario.homes, random.Random(f"{scenario.name} {plan.seed} homes")
+            scenario.homes, callers, random.Random(f"{scenario.name} {plan.seed} homes")
         )
         self.queries = Queries(
             scenario.queries, random.Random(f"{scenario.name} {plan.seed} queries")
@@ -286,6 +283,7 @@ class Run:
             scenario.voting, random.Random(f"{scenario.name} {plan.seed} voting")
         )
         self._handlers = Handlers(scenario.runs, bool(scenario.homes.clients))
+        honest = scenario.peers - len(scenario.liars)
         self.world = World(
             plan.seed,
             scenario.peers,
@@ -294,18 +292,21 @@ class Run:
                 self.blobs,
                 self.queries,
                 *voting_checkers(plan, self.electorate, self.voters),
+                self.accepted,
+                callers,
                 *checkers_of(plan),
-                self.clients,
                 self.runners,
                 self.people,
-                self.home_clients,
                 self.injector,
             ),
             keyrings=keyrings or keyrings_of(scenario.signatures),
             make_executor=self._handlers.executor,
             curators=scenario.curators,
             hosts=scenario.hosts,
+            layout=Layout(scenario.partition_count, founders=honest - scenario.spares),
         )
+        for liar in self.world.peers[honest:]:
+            liar.may_hold_replicas = False
         self.world.tracer = tracer
         self.voters.elect(self.world)
         self.electorate.read(self.world)
@@ -341,15 +342,18 @@ class Run:
         world.run(duration_ns)
         self.injector.make_peace(world)
         peace = world.now
+        if not world.run_until(lambda: self.injector.is_done, LEAVING_NS, SECOND_NS):
+            raise Violation("peers-can-leave: a peer still has replicas, or open tasks of its own")
         self._serve()
         left_ns = peace + CONVERGED_NS - world.now
         if scenario.ends_early:
             world.run_until(self._is_whole, left_ns - QUIET_NS, SECOND_NS)
             left_ns = 0
         world.run(max(QUIET_NS, left_ns))
-        if self._is_busy():  # with the tasks of a shard that nobody led at first
+        if self._is_busy():  # with the tasks of a partition that had no leader at first
             self._serve()
             world.run(QUIET_NS)
+        self._ask_for_untold_ends()
         return self._report(world.finish())
 
     def _start_peers(self) -> None:
@@ -380,37 +384,42 @@ class Run:
         How long that takes is the scenario's: a skill that only two slow peers host is
         busy for minutes. What must not be is that the mesh stands still.
         """
-        clients, others, ended = self.clients, self.home_clients, -1
+        ended = -1
 
         def are_served() -> bool:
-            return not self._is_busy() and clients.are_served and others.are_served
+            return self.callers.are_served and not self._is_busy()
 
-        while not are_served() and ended != clients.told:
-            ended = clients.told
+        while not are_served() and ended != self.accepted.told:
+            ended = self.accepted.told
             self.world.run_until(are_served, STALLED_NS, 250 * MILLISECOND_NS)
 
+    def _ask_for_untold_ends(self) -> None:
+        """An end that was committed just before a failover is told only to whoever asks."""
+        world = self.world
+        if (tasks := self.accepted.open_tasks(world)) and world.homes:
+            world.homes[0].submit(AttachTasks(ATTACH_REQUEST, tuple(tasks)))
+            world.run_until(lambda: not self.accepted.open_tasks(world), ATTACHED_NS, SECOND_NS)
+
     def _is_whole(self) -> bool:
-        """Whether all peers run idle, see each other, and show all copies of each shard."""
+        """Whether all peers run idle and see each other, and every partition has a leader."""
         world = self.world
         peers = [peer for peer in world.peers if peer.core is not None]
-        return all(
+        return world.promises.is_led() and all(
             peer.is_running
-            and not peer.is_gone
             and not (peer.workers and peer.workers.handlings)
             and {*peer.core.gossip.alive(), peer.peer} == {each.peer for each in peers}
-            and world.copies.keeps_its_own(peer)
-            and not any(view.why for view in peer.core.custody.listed())
             for peer in world.peers
             if peer.core is not None
         )
 
     def _is_busy(self) -> bool:
-        """Whether tasks go on: no client waits for those that a disk may have forgotten."""
+        """Whether tasks go on, or may do so once their partition has a leader."""
         cores = (peer.core for peer in self.world.honest if peer.core is not None)
-        return any(core.tasks.kept_undecided for core in cores)
+        return not self.world.promises.is_led() or any(core.tasks.kept_undecided for core in cores)
 
     def _report(self, digest: str) -> Report:
-        world, ends = self.world, self.clients.ends
+        world = self.world
+        ends = [end or "forgotten" for end in self.accepted.accepted.values()]
         coverage = dict(sorted(world.coverage.items()))
         return Report(
             self.plan.scenario.name,
@@ -419,7 +428,7 @@ class Run:
             world.now / SECOND_NS,
             world.events,
             len(ends),
-            dict(sorted(Counter(ends.values()).items())),
+            dict(sorted(Counter(ends).items())),
             coverage,
         )
 

@@ -8,6 +8,7 @@ import msgspec
 
 from mesh.core.settings import CoreSettings
 from mesh.local.texts import parse_toml, read_at_most
+from protocols.partitions.parameters import PARTITIONS_LIMIT
 from simulations.agents import Behaviour
 from simulations.clients.agents import AgentLoad
 from simulations.clients.blobs import BlobLoad
@@ -21,6 +22,7 @@ from simulations.clients.tasks import Load
 from simulations.clients.voting import VotingLoad
 from simulations.keyrings import Signatures
 from simulations.schedule import DiskKind, Fault, Milliseconds, Share
+from simulations.world import PARTITIONS
 
 PEERS_MOST = 1_000
 FOLDER = Path(__file__).parent / "scenarios"
@@ -114,12 +116,18 @@ class Rates(
     joins: Rate = 0.0
     blackouts: Rate = 0.0
     """All processes die at once."""
+    absences: Rate = 0.0
+    """A peer is paused, down or cut off until its replicas have been replaced, and comes back."""
+    absence_ms: Milliseconds = 12_000
+    """An absence lasts up to this long, and at least half as long."""
     revocations: Rate = 0.0
-    """Peers that are revoked. Only scenarios with partitions have them."""
+    """Peers that are revoked."""
     disasters: Rate = 0.0
-    """Failures of a majority of a partition's disks. Only scenarios with partitions have them."""
+    """Failures of a majority of a partition's disks. They need a ``[partitions]`` table."""
     slow: Share = 0.0
     """The share of peers that are slow, four to twenty times."""
+    ambushes: Share = 0.0
+    """The share of sudden faults that wait for a commit, a vote or the like; see `ambushes.py`."""
     skipped: Share = 0.0
     """The chance of each kind of fault to be left out of a seed, so that seeds differ more."""
     down_most_ms: Milliseconds = 6_000
@@ -151,10 +159,12 @@ class Scenario(
     """So many of the peers, the last ones, begin only when a fault has them take a place."""
     hosts: Annotated[int, msgspec.Meta(ge=0)] = 0
     """The peers are on so many machines, in turn; 0: each has its own."""
+    partition_count: Annotated[int, msgspec.Meta(ge=1, le=PARTITIONS_LIMIT)] = PARTITIONS
+    """The number of partitions that hold the tasks."""
     duration_s: Annotated[float, msgspec.Meta(gt=0)] = 15.0
     """How long load and faults last; peace follows."""
     ends_early: bool = False
-    """Peace ends soon after work has, once all see each other and have all their copies."""
+    """Peace ends soon after work has, once all see each other and all partitions have leaders."""
     start: Start = Start()
     load: Load = Load()
     agents: AgentLoad = AgentLoad()
@@ -166,7 +176,7 @@ class Scenario(
     blobs: BlobLoad = BlobLoad()
     voting: VotingLoad = VotingLoad()
     partitions: PartitionLoad | None = None
-    """If set, peers have stores, and clients of the partitions are the only load."""
+    """If set, the only load is that of clients who commit rows of their own."""
     rates: Rates = Rates()
     faults: tuple[Fault, ...] = ()
     """Faults that strike in every run, beside those that are drawn."""

@@ -59,13 +59,13 @@ class Crash(_Fault, frozen=True, tag="crash"):
 
 
 class Leave(_Fault, frozen=True, tag="leave"):
-    """A peer says goodbye, stops, and comes back."""
+    """A peer hands its leaderships over, says goodbye, stops, and comes back."""
 
     peer: str = ANY
     down_ms: Milliseconds = 1_000
     moved: bool = False
     for_good: bool = False
-    """It is drained first, and does not come back; a spare peer begins after `down_ms`."""
+    """It is evacuated and drained first. After `down_ms` it joins anew, or a spare peer does."""
 
 
 class Lose(_Fault, frozen=True, tag="lose"):
@@ -183,10 +183,7 @@ class Restore(_Fault, frozen=True, tag="restore"):
 
 
 class Revoke(_Fault, frozen=True, tag="revoke"):
-    """A peer is revoked, and goes on running for `down_ms`. Then a spare peer takes its place.
-
-    Only scenarios with partitions have this fault.
-    """
+    """A peer is revoked, and goes on running for `down_ms`. Then a spare peer takes its place."""
 
     peer: str = ANY
     down_ms: Milliseconds = 1_000
@@ -195,7 +192,7 @@ class Revoke(_Fault, frozen=True, tag="revoke"):
 class Disaster(_Fault, frozen=True, tag="disaster"):
     """Several disks fail at once, and an operator recovers the partitions that lost a majority.
 
-    Only scenarios with partitions have this fault.
+    Only scenarios with a ``[partitions]`` table have this fault.
     """
 
     kind: DisasterKind = "lost"

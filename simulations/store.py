@@ -251,6 +251,15 @@ class SimulatedStore:
 
     # Backups, and what checkers look at.
 
+    def has(self, text: bytes) -> bool:
+        """Return whether these bytes are in the key or the value of any row."""
+        self._show(False)
+        return any(
+            text in key or text in value
+            for rows in self._rows.values()
+            for key, value in reversed(rows.items())
+        )
+
     def copy(self) -> StoreImage:
         """Return a copy with every write that has ended."""
         self._show(False)

@@ -7,11 +7,11 @@ import msgspec
 
 from mesh.core.schemas import compile_schema
 from protocols.tasks.commands import RedriveTasks
-from protocols.tasks.events import Settled, TasksAccepted, TasksRedriven, TasksResumed
+from protocols.tasks.events import ChildrenAccepted, Settled, TasksAccepted, TasksResumed
 from protocols.tasks.messages import COMPENSATED
 from protocols.tasks.skills import KnownSkill
 from protocols.tasks.task import DEAD, DONE, FAILED, UNDECIDED
-from simulations.observations import AgentsTold, JobFinished, JobHanded, RedriveAsked
+from simulations.observations import AgentsTold, ChildTold, JobFinished, JobHanded, RedriveAsked
 
 if TYPE_CHECKING:
     from simulations.peer import SimulatedPeer
@@ -25,8 +25,8 @@ class Workflows:
     """Hears every event before the checkers do."""
 
     hears = (
-        AgentsTold, TasksAccepted, JobHanded, JobFinished, RedriveTasks, RedriveAsked,
-        TasksRedriven, TasksResumed,
+        AgentsTold, TasksAccepted, ChildrenAccepted, JobHanded, JobFinished, RedriveTasks,
+        RedriveAsked, ChildTold, TasksResumed,
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -37,8 +37,6 @@ class Workflows:
         """By task."""
         self._undone: Counter[str] = Counter()
         self._reopened: dict[str, None] = {}
-        self._requests: dict[tuple[bytes, int], dict[str, tuple[bytes, ...]]] = {}
-        """Redrives without an answer, by peer and number: their tasks, and whose these are."""
 
     def skill_of(self, task: str) -> str:
         """The skill of a task that was accepted or has run; empty for any other."""
@@ -46,7 +44,11 @@ class Workflows:
 
     def is_workflow(self, task: str) -> bool:
         """Whether a task's skill was hosted as a workflow."""
-        return self._is_workflow.get(self.skill_of(task), False)
+        return self.is_workflow_skill(self.skill_of(task))
+
+    def is_workflow_skill(self, skill: str) -> bool:
+        """Whether a peer has hosted a skill as a workflow."""
+        return self._is_workflow.get(skill, False)
 
     def was_undone(self, end: Settled) -> bool:
         """Whether undo steps came before an end: they ran, or its error says why they did not."""
@@ -59,15 +61,14 @@ class Workflows:
         is_workflow = self.is_workflow(end.task)
         return end.state == DEAD or (is_workflow and is_unfinished and end.state != DONE)
 
-    def may_have_gone_on(self, task: str) -> bool:
-        """Whether somebody has asked to redrive a task, or a redrive has resumed it."""
-        return task in self._reopened
+    def may_have_gone_on(self, world: "World", task: str) -> bool:
+        """Whether a task may have been redriven, resumed by a redrive, or called once more."""
+        return any(each in self._reopened for each in world.promises.lineage(task))
 
     def is_undoing(self, world: "World", task: str) -> bool:
         """Whether a peer shows, to whoever asks, that a workflow ends after its undo steps."""
-        views = (peer.core.tasks.view(task) for peer in world.peers if peer.core is not None)
         return self.is_workflow(task) and any(
-            view is not None and view.state in UNDECIDED and bool(view.ends_as) for view in views
+            view.state in UNDECIDED and bool(view.ends_as) for _, view in world.views(task)
         )
 
     def event(self, world: "World", peer: "SimulatedPeer", event: msgspec.Struct) -> None:
@@ -78,18 +79,22 @@ class Workflows:
             case TasksAccepted():
                 for task in event.tasks:
                     self._skills.setdefault(task, event.skill)
+            case ChildrenAccepted():
+                for task, spec in zip(event.tasks, world.requests[event.request], strict=True):
+                    self._skills.setdefault(task, spec.skill)
+            case ChildTold() if event.key:
+                self._reopened[event.child] = None
             case JobHanded():
                 self._skills[event.task] = event.skill
             case JobFinished() if event.status == COMPENSATED:
                 self._undone[event.task] += 1
             case RedriveTasks():
-                self._redrive(world, peer, event)
+                for task in event.tasks or self._unnamed(world, event):
+                    world.observe(peer, RedriveAsked(task))
             case RedriveAsked():
                 self._reopened[event.task] = None
             case TasksResumed():
                 self._reopened.update(dict.fromkeys(event.tasks))
-            case TasksRedriven() if (peer.peer, event.request) in self._requests:
-                self._answered(world, peer, event)
 
     def _hosted(self, peer: "SimulatedPeer") -> None:
         for spec in (skill.spec() for skill in peer.skills):
@@ -98,37 +103,17 @@ class Workflows:
                 if KnownSkill(spec, compile_schema).is_workflow:
                     self._is_workflow[spec.name] = True
 
-    def _redrive(self, world: "World", peer: "SimulatedPeer", command: RedriveTasks) -> None:
-        """A client is about to ask a peer: checkers hear of it at the owner of each task."""
-        asked = self._requests[peer.peer, command.request] = {}
-        for task in command.tasks or self._unnamed(world, command):
-            owners = world.copies.owners(task)
-            asked[task] = tuple(each for each in owners if command.everywhere or each == peer.peer)
-            for owner in asked[task]:
-                world.observe(world.by_id[owner], RedriveAsked(task))
-
     def _unnamed(self, world: "World", command: RedriveTasks) -> list[str]:
         """The tasks that a request without names is about, as peers show them now."""
-        cores = [peer.core for peer in world.peers if peer.core is not None]
         return [
             task
             for task, skill in self._skills.items()
             if command.skill in ("", skill)
             if any(
                 view.state == DEAD or (view.state == FAILED and command.with_failed)
-                for view in (core.tasks.view(task) for core in cores)
-                if view is not None
+                for _, view in world.views(task)
             )
         ]
-
-    def _answered(self, world: "World", peer: "SimulatedPeer", answer: TasksRedriven) -> None:
-        """Checkers hear of a refusal at the owner of its task, too."""
-        asked = self._requests.pop((peer.peer, answer.request))
-        for refusal in answer.refused:
-            for owner in asked.get(refusal[0], ()):
-                if owner != peer.peer:
-                    told = TasksRedriven(0, (), (refusal,), answer.silent)
-                    world.observe(world.by_id[owner], told)
 
     def finish(self, world: "World") -> None:
         """Nothing is left to say."""

@@ -11,7 +11,7 @@ Invariants:
 import hashlib
 import random
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from heapq import heappop, heappush
 from typing import Any, Protocol
 
@@ -33,21 +33,24 @@ from protocols.errors import Refused
 from protocols.gossip.commands import Proclaim
 from protocols.identity import Keyring
 from protocols.machine import SECOND_NS, Instant
+from protocols.partitions.founding import found
+from protocols.partitions.members import ZONE_LABEL
+from protocols.partitions.placement import Site
+from protocols.signals import host_of
 from protocols.statements import Revocation
 from protocols.tasks.commands import SubmitTasks, TaskSpec
-from protocols.tasks.events import ChildrenAccepted, ChildrenSettled, TasksAccepted, TasksSettled
-from protocols.tasks.keepers import FOR_CUSTODIANS
-from protocols.tasks.messages import DONE, InShard
+from protocols.tasks.events import ChildrenSettled, TasksSettled, TaskView
+from protocols.tasks.task import DEAD, DONE, SETTLED
 from protocols.voting.electorate import Root, make_bundle
 from protocols.wire import Message, seal, tag_of
 from simulations.adversary import Adversary
 from simulations.agents import MakeExecutor, Workers
 from simulations.clock import EPOCH_WALL_NS, SKEW_MOST_NS
-from simulations.copies import Copies
 from simulations.keyrings import MakeKeyring, simulated_keyrings
 from simulations.network import Network, NetworkConditions
 from simulations.observations import OF_THE_WORLD, Asked, RequestRefused, Sent
 from simulations.peer import SimulatedPeer
+from simulations.promises import Promises
 from simulations.trace import FrameStrayed, Kind, TraceEntry, Tracer
 from simulations.workflows import Workflows
 
@@ -58,7 +61,8 @@ CURATORS_ROLES = (ROLE_POLICIES, "curator")
 """Of peers that may set policies of the blackboard, and write where only curators may."""
 YEAR_S = 365 * 24 * 3600
 HASHED_BYTES = 32 * 1024
-IN_SHARD = tag_of(InShard).encode()
+PARTITIONS = 3
+"""Fewer than a real mesh has, because each one costs processor time even when it is idle."""
 
 _encode_into = msgspec.msgpack.Encoder().encode_into
 
@@ -81,6 +85,21 @@ class Violation(AssertionError):
     """An invariant was broken. The message names it."""
 
 
+class Layout(msgspec.Struct, frozen=True):
+    """How the partitions of a world are founded.
+
+    Attributes:
+        founders: The first this many peers found them, or all peers if it is 0. The others start
+            with empty stores.
+        zones: The hosts are in this many zones, in turn.
+    """
+
+    count: int = PARTITIONS
+    replication: int = 3
+    founders: int = 0
+    zones: int = 0
+
+
 class World:
     """The heap of events, the peers, and what they see of each other."""
 
@@ -98,8 +117,9 @@ class World:
         make_executor: MakeExecutor = Workers,
         curators: int = 0,
         hosts: int = 0,
+        layout: Layout | None = None,
     ) -> None:
-        """Makes the peers, not yet started; see `SimulatedPeer.start`.
+        """Makes the peers and founds their partitions. None is started yet.
 
         The first so many peers are `curators` (`CURATORS_ROLES`). They are on so many `hosts`,
         in turn; 0: each has one of its own.
@@ -121,19 +141,14 @@ class World:
         self._listeners: dict[type[msgspec.Struct], list[Checker]] = {}
         self._overheard: dict[bytes, type[Message]] = {}
         """The kinds of messages that checkers want to hear, by the bytes that name them."""
-        self.workflows = Workflows()
-        for checker in (self.workflows, *checkers):
-            for kind in checker.hears:
-                self._listeners.setdefault(kind, []).append(checker)
-                if issubclass(kind, Message):
-                    self._overheard[tag_of(kind).encode()] = kind
         self.settings = settings or CoreSettings()
-        self.copies = Copies(self.settings.custody.holders)
-        """What may be forgotten of tasks."""
+        self.layout = layout or Layout()
+        self.workflows = Workflows()
+        self.promises = Promises(self.layout.count)
+        for checker in (self.promises, self.workflows, *checkers):
+            self.listen(checker)
         self.requests: dict[int, tuple[TaskSpec, ...]] = {}
         """What was submitted under each request number, by clients and by handlers."""
-        self.submitted_again: dict[int, None] = {}
-        """Requests for what other peers may have accepted before."""
         self.revoked: dict[bytes, None] = {}
         """The peers that were revoked."""
         self.bundle = b""
@@ -162,6 +177,24 @@ class World:
             for number in range(1, peers + 1)
         ]
         self.by_id = {peer.peer: peer for peer in self.peers}
+        self._found(hosts or peers)
+
+    def _found(self, hosts: int) -> None:
+        layout, sites = self.layout, []
+        for index, peer in enumerate(self.peers):
+            zone = f"zone-{index % hosts % layout.zones}" if layout.zones else ""
+            peer.labels = (ZONE_LABEL + zone,) if zone else ()
+            sites.append(Site(peer.peer, host_of(peer.door), zone))
+        founders = sites[: layout.founders or None]
+        for peer in self.peers[: len(founders)]:
+            peer.disk.store.apply(found(peer.peer, founders, layout.count, layout.replication))
+
+    def listen(self, checker: Checker) -> None:
+        """Tell a checker of the events that it hears from now on."""
+        for kind in checker.hears:
+            self._listeners.setdefault(kind, []).append(checker)
+            if issubclass(kind, Message):
+                self._overheard[tag_of(kind).encode()] = kind
 
     def entropy(self, size: int) -> bytes:
         """Secret bytes, the same in every run of a seed."""
@@ -197,6 +230,36 @@ class World:
     def honest(self) -> list[SimulatedPeer]:
         """The peers that no adversary bends."""
         return [peer for peer in self.peers if peer.liar is None]
+
+    @property
+    def members(self) -> list[SimulatedPeer]:
+        """The peers that have joined and are neither gone nor revoked. Some may be down."""
+        return [p for p in self.peers if p.starts and not p.is_gone and p.peer not in self.revoked]
+
+    @property
+    def holders(self) -> list[SimulatedPeer]:
+        """The members that may hold replicas."""
+        return [peer for peer in self.members if peer.may_hold_replicas]
+
+    @property
+    def homes(self) -> list[SimulatedPeer]:
+        """The peers that a client may use now: the honest members that are running."""
+        return [peer for peer in self.members if peer.liar is None and peer.is_running]
+
+    def views(self, task: str) -> Iterator[tuple[SimulatedPeer, TaskView]]:
+        """Yield the peers that hold a task, each with what it shows to whoever asks."""
+        for peer in self.peers:
+            if peer.core is not None and (view := peer.core.tasks.view(task)) is not None:
+                yield peer, view
+
+    def shows_end(self, task: str, ends: Container[str] = SETTLED) -> bool:
+        """Return whether a peer shows that a task has ended. A failover may leave that untold."""
+        return any(view.state in ends for _, view in self.views(task))
+
+    def may_have_expired(self) -> bool:
+        """Return whether the wall clocks have moved so far that ended tasks may be forgotten."""
+        moved_ns = self.now + sum(peer.clocks.moved_ns for peer in self.peers)
+        return moved_ns + 2 * SKEW_MOST_NS >= self.settings.tasks.settled_age_ns
 
     # Time.
 
@@ -262,32 +325,28 @@ class World:
     # What happens.
 
     def observe(self, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """Tells the checkers. To them a custodian is a name, whichever peer speaks in it."""
+        """Tells the checkers."""
         if self.tracer is not None and isinstance(event, OF_THE_WORLD):
             self.note(peer.name, "world", event)
-        if getattr(event, "shard", b""):
-            speaker, peer = peer, self.by_id[event.shard]  # type: ignore[attr-defined]
-            if speaker is not peer:
-                self.copies.moved(peer.peer)
-            if peer.is_gone and type(event) is TasksSettled:
-                self.coverage["a task outlives its peer's disk"] += 1
-        if type(event) is TasksAccepted:
-            self.copies.accepted(self, peer.peer, event)
-        elif type(event) is ChildrenAccepted and "" in event.tasks:
-            # Others have some of them; the rest is accepted here, and answered once more.
-            specs = zip(event.tasks, self.requests[event.request], strict=True)
-            self.requests[event.request] = tuple(spec for task, spec in specs if not task)
-            self.submitted_again[event.request] = None
-        elif type(event) is ChildrenSettled:
-            for end in self.copies.ends(event):
-                (settled,) = end.settled
-                # A step's record may still hold the end that its child had before a redrive.
-                if settled.state == DONE or not self.workflows.may_have_gone_on(settled.task):
-                    self.observe(peer, end)
+        if type(event) is ChildrenSettled:
+            self._observe_relayed_ends(peer, event)
         listeners = self._listeners.get(type(event))
         if listeners is not None:
             for checker in listeners:
                 checker.event(self, peer, event)
+
+    def _observe_relayed_ends(self, peer: SimulatedPeer, event: ChildrenSettled) -> None:
+        """Hold the ends that a peer passes on to the same rules as those that a leader tells.
+
+        An end that comes from the record of a step does not say who did the task, and may be the
+        one that a child had before it went on.
+        """
+        for settled in event.settled:
+            is_whole = settled.attempts and (settled.producer or settled.state not in (DONE, DEAD))
+            if is_whole and (
+                settled.state == DONE or not self.workflows.may_have_gone_on(self, settled.task)
+            ):
+                self.observe(peer, TasksSettled((settled,)))
 
     def overhear(self, peer: SimulatedPeer, to: bytes, messages: tuple[bytes, ...]) -> None:
         """Tells the checkers of the messages to another peer whose kind they want to hear."""
@@ -295,23 +354,12 @@ class World:
             # An array's header, a short string's header, and the tag: see `protocols/wire.py`.
             tag = data[2 : 2 + (data[1] & 0x1F)]
             kind = self._overheard.get(tag)
-            if tag == IN_SHARD:
-                self._overhear_in_shard(peer, to, msgspec.msgpack.decode(data, type=InShard))
             if kind is not None:
                 if data is not self._heard[0]:  # else it goes to several peers
                     self._heard = (data, msgspec.msgpack.decode(data, type=kind))
                 sent = Sent(to, self._heard[1])
                 for checker in self._listeners[kind]:
                     checker.event(self, peer, sent)
-
-    def _overhear_in_shard(self, peer: SimulatedPeer, to: bytes, message: InShard) -> None:
-        """Said by the custodian of that name, or to it."""
-        data = bytes(message.message)
-        if self._overheard.get(data[2 : 2 + (data[1] & 0x1F)]) in FOR_CUSTODIANS:
-            to = message.shard
-        else:
-            peer = self.by_id.get(message.shard, peer)
-        self.overhear(peer, to, (data,))
 
     def note(self, peer: str, kind: Kind, detail: msgspec.Struct | None = None) -> None:
         """Tells the tracer, where there is one. `peer` is a name, or "" for the whole mesh."""
@@ -344,13 +392,11 @@ class World:
         """The same with all that a submission may say; it gets a number of its own."""
         request = len(self.requests) + 1
         self.requests[request] = command.tasks
-        if command.again:
-            self.submitted_again[request] = None
+        self.promises.asked(self, peer, command)
         self.observe(peer, Asked(request))
         then(request)
         refused = peer.submit(msgspec.structs.replace(command, request=request))
         if refused is not None:
-            self.coverage[f"refused: {refused.kind}"] += 1
             self.observe(peer, RequestRefused(request, refused.kind))
         return refused
 

@@ -13,7 +13,7 @@ Invariants:
 import msgspec
 
 from protocols.tasks.commands import TaskSpec
-from protocols.tasks.events import TasksAccepted, TasksSettled
+from protocols.tasks.events import ChildrenAccepted, TasksAccepted, TasksSettled
 from simulations.agents import POISON
 from simulations.observations import AgentsTold, JobFinished, JobHanded
 from simulations.peer import SimulatedPeer
@@ -31,7 +31,7 @@ class AgentsAreHeeded:
     runs in which it is the only one and no peer is stopped, cut off or killed.
     """
 
-    hears = (TasksAccepted, AgentsTold, JobHanded, JobFinished, TasksSettled)
+    hears = (TasksAccepted, ChildrenAccepted, AgentsTold, JobHanded, JobFinished, TasksSettled)
 
     def __init__(self, is_poison_clear: bool) -> None:
         """`is_poison_clear`: only the poison task ends processes."""
@@ -46,7 +46,7 @@ class AgentsAreHeeded:
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Follows tasks from their acceptance to their end."""
         match event:
-            case TasksAccepted() if event.request in world.requests:
+            case TasksAccepted() | ChildrenAccepted() if event.request in world.requests:
                 specs = world.requests[event.request]
                 for task, spec in zip(event.tasks, specs, strict=True):
                     if spec.requires or POISON in msgspec.msgpack.decode(spec.input):

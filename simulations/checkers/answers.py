@@ -1,19 +1,25 @@
-"""Every request is answered, as long as its peer lives.
+"""Every submission is answered as long as its peer lives, and the answer is true.
 
 Invariants:
-    requests-answered: every submission is answered once, and while its peer lives soon; a
-        handler's waits for its custodian, and one for the second time for its first peer.
+    requests-answered: every submission is answered once, and soon while its peer lives. A handler's
+        may wait for as long as its partition has no leader.
+    refused-is-void: a task never runs if every submission of its key was refused, unless a refusal
+        said that the outcome is unknown.
 """
+
+from collections import Counter
 
 import msgspec
 
 from protocols.machine import SECOND_NS, Instant
 from protocols.tasks.events import ChildrenAccepted, SubmissionRefused, TasksAccepted
-from simulations.observations import Asked, PeerStopped, RequestRefused
+from protocols.tasks.ids import keyed_id
+from simulations.observations import Asked, JobHanded, PeerStopped, RequestRefused
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World
 
-PATIENCE_NS = 5 * SECOND_NS
+PATIENCE_NS = 15 * SECOND_NS
+"""Longer than a caller's key waits for its partition."""
 
 
 class RequestsAreAnswered:
@@ -21,34 +27,48 @@ class RequestsAreAnswered:
 
     hears = (
         Asked, TasksAccepted, ChildrenAccepted, SubmissionRefused, RequestRefused, PeerStopped,
+        JobHanded,
     )  # fmt: skip
 
     def __init__(self) -> None:
         self._open: dict[int, tuple[SimulatedPeer, Instant]] = {}
+        self._unrefused: Counter[str] = Counter()
+        """How many submissions of each keyed task may have had an effect."""
+        self._ran: dict[str, None] = {}
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """Follows requests."""
+        """Follow requests."""
         match event:
-            case _ if getattr(event, "request", 0) in world.submitted_again:
-                pass  # answered for each task, once it is known who has it
             case Asked():
                 self._open[event.request] = (peer, world.now)
-            case TasksAccepted() | ChildrenAccepted() | SubmissionRefused() | RequestRefused() if (
-                event.request
-            ):
-                asked = self._open.pop(event.request, None)
-                if asked is None:
-                    raise Violation(f"requests-answered: request {event.request} is answered again")
+                self._unrefused.update(_keyed_tasks(world, event.request))
+            case TasksAccepted() | ChildrenAccepted() if event.request:
+                self._answered(event.request)
+            case SubmissionRefused() | RequestRefused() if event.request:
+                self._answered(event.request)
+                if event.kind != "Unconfirmed":
+                    self._unrefused.subtract(_keyed_tasks(world, event.request))
+            case JobHanded() if event.task in self._unrefused:
+                self._ran[event.task] = None
             case PeerStopped():
-                gone = [request for request, asked in self._open.items() if asked[0] is peer]
-                for request in gone:
-                    del self._open[request]
+                self._open = {key: each for key, each in self._open.items() if each[0] is not peer}
+
+    def _answered(self, request: int) -> None:
+        if self._open.pop(request, None) is None:
+            raise Violation(f"requests-answered: request {request} is answered again")
 
     def finish(self, world: World) -> None:
-        """Nothing old is open."""
+        """Nothing old is open, and nothing has run that was refused."""
+        for task in self._ran:
+            if not self._unrefused[task]:
+                raise Violation(f"refused-is-void: {task} was refused, and has run")
         for request, (peer, asked_at) in self._open.items():
-            is_in_parts = request in world.submitted_again
-            if is_in_parts or any(spec.parent for spec in world.requests.get(request, ())):
-                continue
-            if asked_at + PATIENCE_NS < world.now:
+            is_child = any(spec.parent for spec in world.requests.get(request, ()))
+            if not is_child and asked_at + PATIENCE_NS < world.now:
                 raise Violation(f"requests-answered: {peer.name} never answered request {request}")
+
+
+def _keyed_tasks(world: World, request: int) -> list[str]:
+    """Return the ids of the tasks of a request that have keys."""
+    specs = world.requests.get(request, ())
+    return [keyed_id(spec.space, spec.key) for spec in specs if spec.key]

@@ -1,8 +1,8 @@
-"""What handlers call is kept by their task's custodian: joined after a loss, stopped with the run.
+"""What handlers call is kept with their task: joined after a loss, stopped with the run.
 
 Invariants:
     children-follow: what is below a task that was cancelled, expired or failed is stopped there, at
-        any depth, within seconds in which its custodian runs. A workflow there shows by then that
+        any depth, within seconds in which its leader runs. A workflow there shows by then that
         its undo steps are due, and what these call goes on.
     stopped-everywhere: once the network is whole, no handler whose task has ended runs on at a peer
         that is not paused.
@@ -49,7 +49,6 @@ from simulations.observations import (
     PeerStarted,
     RedriveAsked,
     Sent,
-    ShardForgot,
 )
 from simulations.peer import SimulatedPeer
 from simulations.programs import RELAY, WORKFLOWS
@@ -63,13 +62,10 @@ CLAIMED_NS = 3 * SECOND_NS
 HEALED_NS = 20 * SECOND_NS
 """So long after faults stop every worker has heard what its custodian wants stopped."""
 CLAIM_NS = 30 * SECOND_NS
-WAKING_NS = 10 * MILLISECOND_NS
 LOST = "lost"
 STOPPED = (CANCELLED, DEAD, EXPIRED, FAILED)
 OWN_ENDS = ("failed", "timeout")
 """How attempts end after which a plain handler's children are made anew."""
-Name = tuple[bytes, str]
-"""A task, by its custodian and its id."""
 
 
 class Called(NamedTuple):
@@ -96,6 +92,8 @@ class Kept:
         self.attempt = 0
         self.peer = b""
         """Who has its newest attempt."""
+        self.leader: SimulatedPeer | None = None
+        """Who started that attempt."""
         self.spent = 0
         """The newest attempt that ended with a child's error which no retry can help."""
         self.started_at: Instant = 0
@@ -121,27 +119,24 @@ class Kept:
 
 
 class ChildrenFollow:
-    """Follows all tasks of each custodian, and who called whom."""
+    """Follows all tasks, and who called whom."""
 
     hears = (
         StepsTold, TasksAccepted, TasksSettled, AttemptsStarted, AttemptsFailed, JobHanded,
         JobFinished, ChildTold, CancelAsked, RedriveAsked, TasksRedriven, TasksResumed, PeerStarted,
-        ShardForgot,
     )  # fmt: skip
 
     def __init__(self, claim_ns: int = CLAIM_NS) -> None:
         """`claim_ns`: when an open child is stopped that nobody has asked for again."""
         self._claim_ns = claim_ns
-        self._tasks: dict[Name, Kept] = {}
-        self._up_since: dict[bytes, Instant] = {}
+        self._tasks: dict[str, Kept] = {}
         self._whole_since: Instant | None = None
         self._looks = False
 
-    def _of(self, custodian: bytes, task: str) -> Kept:
-        name = (custodian, task)
-        kept = self._tasks.get(name)
+    def _of(self, task: str) -> Kept:
+        kept = self._tasks.get(task)
         if kept is None:
-            kept = self._tasks[name] = Kept()
+            kept = self._tasks[task] = Kept()
         return kept
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
@@ -149,68 +144,56 @@ class ChildrenFollow:
         match event:
             case TasksAccepted() if event.parent:
                 for task in event.tasks:
-                    kept = self._of(peer.peer, task)
+                    kept = self._of(task)
                     if kept.state == "cancelled" and not kept.is_cancelled:
                         kept.state = ""  # nobody had asked for it any more, and now somebody does
-                    self._link(peer.peer, event.parent, task)
+                    self._link(event.parent, task)
             case ChildTold():
-                if not world.copies.may_be_forgotten(event.custodian, event.task):
+                if not world.promises.may_repeat(event.task):
                     self._told(world, event)
             case Sent(to, StepsTold() as told) if told.number and not told.refusal:
-                kept = self._of(peer.peer, told.task)
+                kept = self._of(told.task)
                 is_other = told.attempt == kept.attempt and to != kept.peer
                 is_old = kept.peer and (is_other or told.attempt < kept.attempt)
-                if is_old and not self._has_two_keepers(world, peer, told.task):
+                # A deposed leader may still tell of what it had committed.
+                if is_old and peer is kept.leader and not world.promises.may_repeat(told.task):
                     where = world.by_id[to].name
                     raise Violation(f"current-attempt-alone: {where} has steps of {told.task} kept")
             case JobHanded():
-                self._of(event.custodian, event.task).skill = event.skill
+                self._of(event.task).skill = event.skill
             case AttemptsStarted():
                 for key in event.attempts:
-                    kept = self._of(peer.peer, key.task)
-                    if not world.copies.is_twofold(peer.peer, key.task):
+                    kept = self._of(key.task)
+                    if not world.promises.may_repeat(key.task):
                         self._may_begin(world, key.task, kept)
                     kept.attempt, kept.started_at = key.attempt, world.now
-                    kept.peer = event.peer
+                    kept.peer, kept.leader = event.peer, peer
             case JobFinished() if event.status == SPENT:
-                self._of(event.custodian, event.task).spent = event.attempt
+                self._of(event.task).spent = event.attempt
             case AttemptsFailed():
                 for task, attempt, status, _, _ in event.attempts:
-                    self._of(peer.peer, task).ends[attempt] = status
+                    self._of(task).ends[attempt] = status
             case TasksSettled():
                 for settled in event.settled:
-                    self._ended(world, peer, settled)
+                    self._ended(world, settled)
             case RedriveAsked():
-                kept = self._of(peer.peer, event.task)
+                kept = self._of(event.task)
                 kept.before = (kept.state, kept.redriven_at)
                 kept.state, kept.redriven_at = "", world.now
             case TasksResumed():
                 for task in event.tasks:
-                    self._resumed(world, peer.peer, task)
+                    self._resumed(world, task)
             case CancelAsked():
-                for each in world.peers:
-                    self._of(each.peer, event.task).is_cancelled = True
+                self._of(event.task).is_cancelled = True
             case TasksRedriven():
                 for task, _ in event.refused:
-                    kept = self._of(peer.peer, task)
+                    kept = self._of(task)
                     if not kept.state and not event.silent:
                         kept.state, kept.redriven_at = kept.before
             case PeerStarted():
-                self._up_since[peer.peer] = world.now
                 if not self._looks:
                     self._looks = True
                     world.after(LOOKED_EVERY_NS, partial(self._look, world))
-            case ShardForgot():
-                # What it had accepted may be gone, and be accepted once more.
-                for name in [name for name in self._tasks if name[0] == peer.peer]:
-                    if event.frees(name[1]):
-                        del self._tasks[name]
-
-    def _has_two_keepers(self, world: World, peer: SimulatedPeer, task: str) -> bool:
-        """Whether it is there twice, or its peer wakes up and has yet to read of its successor."""
-        wakes = peer.paused_until <= world.now < peer.paused_until + WAKING_NS
-        is_replaced = wakes and world.copies.has_moved(peer.peer)
-        return is_replaced or world.copies.is_twofold(peer.peer, task)
 
     def _may_begin(self, world: World, task: str, kept: Kept) -> None:
         """No attempt follows one that was spent, as far as the custodian heard how it ended."""
@@ -222,27 +205,27 @@ class ChildrenFollow:
                 )
             kept.must_undo = True
 
-    def _resumed(self, world: World, custodian: bytes, task: str) -> None:
+    def _resumed(self, world: World, task: str) -> None:
         world.coverage["a redrive resumes a child"] += 1
-        kept = self._of(custodian, task)
-        is_asked = any(each.redriven_at for each in self._above(custodian, task))
-        if not is_asked and kept.parents and not world.copies.may_be_forgotten(custodian, task):
+        kept = self._of(task)
+        is_asked = any(each.redriven_at for each in self._above(task))
+        if not is_asked and kept.parents and not world.promises.may_repeat(task):
             raise Violation(f"resumed-by-redrive: {task} goes on, and nothing above was redriven")
         kept.state, kept.spent, kept.is_cancelled, kept.is_resumed = "", 0, False, True
 
-    def _link(self, custodian: bytes, parent: str, child: str) -> None:
-        self._of(custodian, parent).children[child] = None
-        self._of(custodian, child).parents[parent] = None
+    def _link(self, parent: str, child: str) -> None:
+        self._of(parent).children[child] = None
+        self._of(child).parents[parent] = None
 
     # Who was told of which child.
 
     def _told(self, world: World, event: ChildTold) -> None:
-        parent = self._of(event.custodian, event.task)
-        self._link(event.custodian, event.task, event.child)
+        parent = self._of(event.task)
+        self._link(event.task, event.child)
         if event.key:
-            self._of(event.custodian, event.child).is_shared = True
+            self._of(event.child).is_shared = True
         if event.is_raced:
-            self._of(event.custodian, event.child).is_raced = True
+            self._of(event.child).is_raced = True
         called = Called(
             event.attempt, event.generation, event.place, event.child, event.call, event.is_fresh,
             event.key, event.asked,
@@ -251,38 +234,34 @@ class ChildrenFollow:
         if parent.redriven_at or parent.is_resumed or event.key:
             return
         if parent.skill in WORKFLOWS:
-            self._at_one_place(event.custodian, event.task, parent, called)
+            self._at_one_place(event.task, parent, called)
         elif parent.skill == RELAY:
-            self._only_one(event.custodian, event.task, parent)
+            self._only_one(event.task, parent)
         else:
-            self._joined(world, event.custodian, event.task, parent, called)
+            self._joined(world, event.task, parent, called)
 
-    def _is_kept(self, custodian: bytes, called: Called) -> bool:
+    def _is_kept(self, called: Called) -> bool:
         """Whether a child can be joined: it was not stopped since nobody asked for it in time."""
-        child = self._of(custodian, called.child)
+        child = self._of(called.child)
         return child.state != "cancelled" and not child.redriven_at
 
-    def _at_one_place(self, custodian: bytes, task: str, parent: Kept, called: Called) -> None:
+    def _at_one_place(self, task: str, parent: Kept, called: Called) -> None:
         for other in parent.called:
-            is_same_place = other[1:3] == called[1:3] and self._is_kept(custodian, other)
+            is_same_place = other[1:3] == called[1:3] and self._is_kept(other)
             if is_same_place and other.child != called.child:
                 raise Violation(
                     f"joined-not-doubled: at {called.place} of {task} attempt {other.attempt} had "
                     f"{other.child}, and attempt {called.attempt} has {called.child}"
                 )
 
-    def _only_one(self, custodian: bytes, task: str, parent: Kept) -> None:
-        children = {
-            called.child: None for called in parent.called if self._is_kept(custodian, called)
-        }
+    def _only_one(self, task: str, parent: Kept) -> None:
+        children = {called.child: None for called in parent.called if self._is_kept(called)}
         if len(children) > 1 and not any(end in OWN_ENDS for end in parent.ends.values()):
             raise Violation(
                 f"retries-do-not-multiply: {task} calls once, and had {list(children)} for it"
             )
 
-    def _joined(
-        self, world: World, custodian: bytes, task: str, parent: Kept, called: Called
-    ) -> None:
+    def _joined(self, world: World, task: str, parent: Kept, called: Called) -> None:
         equals = [each for each in parent.called if each.call == called.call]
         mine = {each.child for each in equals if each.attempt == called.attempt}
         for attempt in sorted({each.attempt for each in equals if each.attempt < called.attempt}):
@@ -301,7 +280,7 @@ class ChildrenFollow:
                     )
             elif None not in ends:
                 world.coverage["a later attempt has the children of an earlier one"] += 1
-                theirs = {each.child for each in others if self._is_kept(custodian, each)}
+                theirs = {each.child for each in others if self._is_kept(each)}
                 if len(mine | theirs) > max(each.asked for each in equals):
                     raise Violation(
                         f"joined-not-doubled: attempts {attempt} and {called.attempt} at {task} "
@@ -310,73 +289,67 @@ class ChildrenFollow:
 
     # Ends.
 
-    def _ended(self, world: World, peer: SimulatedPeer, settled: Settled) -> None:
+    def _ended(self, world: World, settled: Settled) -> None:
         task, state, message = settled.task, settled.state, settled.error_message
-        kept = self._of(peer.peer, task)
+        kept = self._of(task)
         if kept.state:
             return
-        if kept.must_undo and not world.workflows.was_undone(settled):
+        if kept.must_undo and not (
+            world.workflows.was_undone(settled) or world.promises.may_repeat(task)
+        ):
             raise Violation(f"retries-do-not-multiply: {task} was tried again after {kept.spent}")
         kept.must_undo = False
         kept.state, kept.ended_at = state, world.now
-        if state == "cancelled" and world.copies.may_be_forgotten(peer.peer, task):
-            kept.redriven_at = 0  # with its death forgotten there was nothing to redrive
         if message.startswith(SUPERSEDED):  # What became of its undo steps may follow.
             world.coverage["a child stops, since its parent had returned elsewhere"] += 1
             kept.is_cancelled = True
         if state == "cancelled" and not kept.is_cancelled:
             # What its parent's attempt ended with is told right after.
-            world.after(MILLISECOND_NS, partial(self._had_reason, world, peer.peer, task, kept))
+            world.after(MILLISECOND_NS, partial(self._had_reason, world, task, kept))
 
-    def _had_reason(self, world: World, custodian: bytes, task: str, kept: Kept) -> None:
+    def _had_reason(self, world: World, task: str, kept: Kept) -> None:
         """Nobody cancelled this one: whoever called it no longer wants it."""
-        if any(each.is_cancelled for each in self._above(custodian, task)):
+        if world.promises.may_repeat(task) or any(each.is_cancelled for each in self._above(task)):
             return
         if kept.is_raced:
             world.coverage["a child that a workflow may give up is stopped"] += 1
             return
-        if kept.redriven_at > max(
-            (self._of(custodian, name).ended_at for name in kept.parents), default=0
-        ):
+        if kept.redriven_at > max((self._of(name).ended_at for name in kept.parents), default=0):
             raise Violation(f"redriven-goes-on: {task} is stopped")
         for name in kept.parents:
-            parent = self._of(custodian, name)
+            parent = self._of(name)
             if parent.skill in WORKFLOWS:
-                self._workflow_had_reason(world, custodian, task, name)
+                self._workflow_had_reason(world, task, name)
                 continue
             latest = [each for each in parent.called if each.attempt == parent.attempt]
             if all(each.child != task for each in latest) or parent.attempt in parent.ends:
                 continue
             if parent.state == DONE and not kept.is_shared:
-                if not any(each.is_stopped for each in self._above(custodian, name)):
+                if not any(each.is_stopped for each in self._above(name)):
                     raise Violation(f"returned-run-on: {task} is stopped, and {name} had returned")
-            elif not parent.state and not self._has_moved_on(world, custodian, name):
+            elif not parent.state and not self._has_moved_on(world, name):
                 raise Violation(f"shared-stops-last: {task} is stopped, and {name} awaits it")
 
-    def _has_moved_on(self, world: World, custodian: bytes, task: str) -> bool:
+    def _has_moved_on(self, world: World, task: str) -> bool:
         """Whether a peer shows an end or a newer attempt that a crash or a failover left untold."""
-        attempt = self._of(custodian, task).attempt
-        views = (peer.core.tasks.view(task) for peer in world.peers if peer.core is not None)
+        attempt = self._of(task).attempt
         return any(
             view.state in STOPPED or any(each.attempt > attempt for each in view.history)
-            for view in views
-            if view is not None and (view.shard or view.custodian) == custodian
+            for _, view in world.views(task)
         )
 
-    def _workflow_had_reason(self, world: World, custodian: bytes, task: str, parent: str) -> None:
+    def _workflow_had_reason(self, world: World, task: str, parent: str) -> None:
         """Whichever attempt called it, and also where the workflow is suspended."""
-        is_told = any(each.child == task for each in self._of(custodian, parent).called)
-        if not is_told or self._of(custodian, task).is_shared:
+        is_told = any(each.child == task for each in self._of(parent).called)
+        if not is_told or self._of(task).is_shared:
             return  # Nothing says that it was not in a race.
-        if world.copies.may_be_forgotten(custodian, parent):
-            return
-        is_ending = any(each.is_stopped for each in self._above(custodian, parent))
+        is_ending = any(each.is_stopped for each in self._above(parent))
         # Its end may be shown, and not told yet.
-        is_ending = is_ending or world.copies.shows_end(world, custodian, parent, STOPPED)
+        is_ending = is_ending or world.shows_end(parent, STOPPED)
         if not (is_ending or world.workflows.is_undoing(world, parent)):
             raise Violation(f"history-keeps-children: {task} is stopped, and {parent} wants it")
 
-    def _above(self, custodian: bytes, task: str) -> Iterator[Kept]:
+    def _above(self, task: str) -> Iterator[Kept]:
         seen: dict[str, None] = {}
         todo = [task]
         while todo:
@@ -384,7 +357,7 @@ class ChildrenFollow:
             if name in seen:
                 continue
             seen[name] = None
-            kept = self._of(custodian, name)
+            kept = self._of(name)
             yield kept
             todo += kept.parents
 
@@ -396,68 +369,59 @@ class ChildrenFollow:
 
     def finish(self, world: World) -> None:
         """Looks at all that is open."""
-        for (custodian, task), kept in list(self._tasks.items()):
-            if world.copies.is_twofold(custodian, task):
-                continue
-            peer = world.by_id[custodian]
-            if peer.liar is not None or not peer.is_running:
-                continue
-            since = max(self._up_since.get(custodian, 0), peer.paused_until)
-            if not kept.state:
-                self._is_wanted(world, custodian, task, kept, since)
-                self._is_claimed(world, custodian, task, kept, since)
+        for task, kept in list(self._tasks.items()):
+            if not kept.state and not world.promises.may_repeat(task):
+                since = world.promises.steady_since(world, task)
+                self._is_wanted(world, task, kept, since)
+                self._is_claimed(world, task, kept, since)
         if world.is_at_peace:
             self._look_at_handlers(world)
 
-    def _is_wanted(
-        self, world: World, custodian: bytes, task: str, kept: Kept, since: Instant
-    ) -> None:
+    def _is_wanted(self, world: World, task: str, kept: Kept, since: Instant) -> None:
         """Above an open task somebody is left who wants it, at any height."""
-        has_lost = kept.is_raced and all(self._of(custodian, name).state for name in kept.parents)
-        is_wanted = not has_lost and any(self._is_wanted_by(custodian, p) for p in kept.parents)
+        has_lost = kept.is_raced and all(self._of(name).state for name in kept.parents)
+        is_wanted = not has_lost and any(self._is_wanted_by(p) for p in kept.parents)
         if not kept.parents or kept.redriven_at or is_wanted:
             return
-        stopped_at = max(each.ended_at for each in self._above(custodian, task))
+        stopped_at = max(each.ended_at for each in self._above(task))
         if max(stopped_at, since) + FOLLOWED_NS < world.now:
-            if world.copies.shows_end(world, custodian, task):
-                return  # its custodian lost the shard before it could tell
-            if self._serves_undo(world, custodian, task):
+            if world.shows_end(task):
+                return  # its leader failed before it could tell
+            if self._serves_undo(world, task):
                 return
             rule = "shared-stops-last" if kept.is_shared else "children-follow"
             rule = "history-keeps-children" if has_lost else rule
             raise Violation(f"{rule}: {task} goes on, and {list(kept.parents)} have ended")
 
-    def _serves_undo(self, world: World, custodian: bytes, task: str) -> bool:
+    def _serves_undo(self, world: World, task: str) -> bool:
         """Whether a task runs its undo steps, or is below one that does."""
-        kept = self._of(custodian, task)
+        kept = self._of(task)
         return not kept.is_stopped and (
             world.workflows.is_undoing(world, task)
-            or any(self._serves_undo(world, custodian, name) for name in kept.parents)
+            or any(self._serves_undo(world, name) for name in kept.parents)
         )
 
-    def _is_wanted_by(self, custodian: bytes, task: str) -> bool:
-        kept = self._of(custodian, task)
+    def _is_wanted_by(self, task: str) -> bool:
+        kept = self._of(task)
         if kept.is_stopped:
             return False
         parents = kept.parents
         if not parents or kept.redriven_at:  # whoever had it redriven wants it
             return True
-        return any(self._is_wanted_by(custodian, name) for name in parents)
+        return any(self._is_wanted_by(name) for name in parents)
 
-    def _is_claimed(
-        self, world: World, custodian: bytes, task: str, kept: Kept, since: Instant
-    ) -> None:
+    def _is_claimed(self, world: World, task: str, kept: Kept, since: Instant) -> None:
         """An open plain task has no open child that its running attempt never asked for."""
         if kept.attempt in kept.ends or not kept.called or kept.skill in WORKFLOWS:
             return
         if max(kept.started_at, since) + self._claim_ns + CLAIMED_NS > world.now:
             return
         running = (peer.workers.handlings for peer in world.peers if peer.workers is not None)
-        if not any((custodian, task, kept.attempt) in handlings for handlings in running):
+        if not any(key[1:] == (task, kept.attempt) for each in running for key in each):
             return
         claimed = {each.child for each in kept.called if each.attempt == kept.attempt}
         for child in kept.children:
-            other = self._of(custodian, child)
+            other = self._of(child)
             is_wanted = child in claimed or other.is_shared or other.redriven_at
             if not (is_wanted or other.state or world.workflows.is_undoing(world, child)):
                 raise Violation(f"unclaimed-stops: {child} goes on, and {task} never asked for it")
@@ -468,9 +432,9 @@ class ChildrenFollow:
         if self._whole_since + HEALED_NS > world.now:
             return
         for peer in world.honest:
-            for custodian, task, attempt in peer.workers.handlings if peer.workers else ():
-                kept = self._tasks.get((custodian, task))
-                if kept is None or not kept.state:
+            for _, task, attempt in peer.workers.handlings if peer.workers else ():
+                kept = self._tasks.get(task)
+                if kept is None or not kept.state or world.promises.may_repeat(task):
                     continue
                 # A pause may outlast the other faults, and a paused process hears nothing.
                 if max(kept.ended_at, peer.paused_until) + FOLLOWED_NS < world.now:

@@ -8,7 +8,8 @@ Invariants:
         those of the attempts at its task before it. Only the attempt that follows a suspension may
         have the token of the one before.
     exclusive-suspended: nothing else runs under the key of a suspended workflow, unless a process
-        ended meanwhile, faults let its lease run out, or a task below it needs that key.
+        ended meanwhile, faults or a change of leader let its lease run out, or a task below it
+        needs that key.
     exclusive-time: no attempt under a key begins after one with a greater token, or beside one
         whose peer is not stopped. Where clocks are right.
     exclusive-result: the result that counts is of the last attempt, and the log has renewed its
@@ -21,6 +22,7 @@ from functools import partial
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
+from protocols.partitions.events import LeadershipEnded
 from protocols.tasks.events import AttemptsFailed, AttemptsStarted, TasksAccepted, TasksSettled
 from protocols.tasks.messages import ANEW, AWAY, SPENT
 from protocols.voting.blocks import Block, Order
@@ -32,7 +34,7 @@ from simulations.observations import JobFinished, JobHanded, PeerStopped
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World
 
-Attempt = tuple[bytes, str, int]
+Attempt = tuple[str, int]
 LOOKED_EVERY_NS = SECOND_NS
 OVERRULED = ("ok", "failed", "rejected", ANEW, SPENT)
 """An attempt that ends like this counts as suspended where undo steps are due."""
@@ -68,6 +70,7 @@ class ExclusiveTasks:
         JobHanded,
         JobFinished,
         PeerStopped,
+        LeadershipEnded,
         TasksSettled,
         AttemptsStarted,
         AttemptsFailed,
@@ -80,13 +83,13 @@ class ExclusiveTasks:
         self._is_timely = is_timely
         self._handed: list[_Handed] = []
         self._open: dict[tuple[bytes, Attempt], _Handed] = {}
-        self._done: dict[tuple[bytes, str], tuple[bytes, int]] = {}
-        """By custodian and task: who did it, and how many attempts had been begun by then."""
-        self._suspended: dict[tuple[bytes, str], _Handed] = {}
+        self._done: dict[str, tuple[bytes, int]] = {}
+        """By task: who did it, and how many attempts had been begun by then."""
+        self._suspended: dict[str, _Handed] = {}
         self._parents: dict[str, str] = {}
-        self._newest: dict[tuple[bytes, str], int] = {}
+        self._newest: dict[str, int] = {}
         """The attempt that a custodian waits for; 0 for none."""
-        self._undone: dict[tuple[bytes, str], None] = {}
+        self._undone: dict[str, None] = {}
         self._has_stopped = False
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
@@ -97,18 +100,20 @@ class ExclusiveTasks:
             case JobHanded() if event.token:
                 self._begun(world, peer, event)
             case JobFinished():
-                attempt = (event.custodian, event.task, event.attempt)
+                attempt = (event.task, event.attempt)
                 handed = self._open.pop((peer.peer, attempt), None)
                 if handed is not None:
                     handed.ended, handed.status = world.now, event.status
-                    if event.status == AWAY and self._newest.get(attempt[:2]) == event.attempt:
-                        self._suspended[attempt[:2]] = handed
+                    if event.status == AWAY and self._newest.get(attempt[0]) == event.attempt:
+                        self._suspended[attempt[0]] = handed
             case AttemptsStarted():
                 for job in event.attempts:
-                    self._awaits(peer.peer, job.task, job.attempt)
+                    self._awaits(job.task, job.attempt)
             case AttemptsFailed():
                 for task, *_ in event.attempts:
-                    self._awaits(peer.peer, task, 0)
+                    self._awaits(task, 0)
+            case LeadershipEnded():
+                self._has_stopped = True
             case PeerStopped():
                 self._has_stopped = True
                 self._suspended.clear()
@@ -116,19 +121,19 @@ class ExclusiveTasks:
                     del self._open[key]
             case TasksSettled():
                 for settled in event.settled:
-                    self._awaits(peer.peer, settled.task, 0)
+                    self._awaits(settled.task, 0)
                     if world.workflows.was_undone(settled):
-                        self._undone[peer.peer, settled.task] = None
+                        self._undone[settled.task] = None
                     if settled.state == "done":
                         seen = (settled.producer, len(self._handed))
-                        self._done.setdefault((peer.peer, settled.task), seen)
+                        self._done.setdefault(settled.task, seen)
 
-    def _awaits(self, custodian: bytes, task: str, attempt: int) -> None:
-        self._newest[custodian, task] = attempt
-        self._suspended.pop((custodian, task), None)
+    def _awaits(self, task: str, attempt: int) -> None:
+        self._newest[task] = attempt
+        self._suspended.pop(task, None)
 
     def _begun(self, world: World, peer: SimulatedPeer, event: JobHanded) -> None:
-        attempt = (event.custodian, event.task, event.attempt)
+        attempt = (event.task, event.attempt)
         if not self._handed:
             self._look(world)
         beside = tuple(
@@ -136,7 +141,7 @@ class ExclusiveTasks:
             for (where, _), other in self._open.items()
             if world.by_id[where].is_running and other.token != event.token
         )
-        self._suspended.pop(attempt[:2], None)
+        self._suspended.pop(attempt[0], None)
         is_calm = not (self._has_stopped or _had_trouble(world))
         suspended = tuple(self._suspended.values())
         handed = _Handed(attempt, event.token, peer.peer, beside, suspended, is_calm)
@@ -183,31 +188,31 @@ class ExclusiveTasks:
             world.coverage["an attempt is exclusive"] += 1
             if handed.status == "ok" and not self._counts(handed):
                 world.coverage["a result of an exclusive attempt does not count"] += 1
-        for (custodian, task), (producer, seen) in self._done.items():
-            attempts = list(self._of(custodian, task, seen))
-            if attempts and not world.copies.may_be_forgotten(custodian, task):
+        for task, (producer, seen) in self._done.items():
+            attempts = list(self._of(task, seen))
+            if attempts and not world.promises.may_repeat(task):
                 world.coverage["an exclusive task is done"] += 1
                 self._check_result(granted, attempts, producer)
 
-    def _of(self, custodian: bytes, task: str, seen: int) -> Iterator[_Handed]:
+    def _of(self, task: str, seen: int) -> Iterator[_Handed]:
         for handed in self._handed[:seen]:
-            if handed.attempt[:2] == (custodian, task):
+            if handed.attempt[0] == task:
                 yield handed
 
     def _counts(self, handed: _Handed) -> bool:
         """Whether its task is done by who had this attempt, as far as anybody was told."""
-        done = self._done.get(handed.attempt[:2])
-        later = (each for each in self._handed if each.attempt[:2] == handed.attempt[:2])
-        return done is not None and handed is max(later, key=lambda each: each.attempt[2])
+        done = self._done.get(handed.attempt[0])
+        later = (each for each in self._handed if each.attempt[0] == handed.attempt[0])
+        return done is not None and handed is max(later, key=lambda each: each.attempt[1])
 
     def _check_tokens(self, world: World, granted: dict[int, _Granted]) -> None:
         whose: dict[int, _Handed] = {}
-        newest: dict[tuple[bytes, str], tuple[int, int]] = {}
+        newest: dict[str, tuple[int, int]] = {}
         for handed in self._handed:
-            custodian, task, number = handed.attempt
+            task, number = handed.attempt
             if handed.token not in granted:
                 raise Violation(f"exclusive-token: nobody granted {handed.token} of {task}")
-            if world.copies.may_be_forgotten(custodian, task):
+            if world.promises.may_repeat(task):
                 continue
             holder = whose.setdefault(handed.token, handed)
             if self._resumes(handed, holder):
@@ -215,17 +220,17 @@ class ExclusiveTasks:
                 whose[handed.token] = handed
             elif holder.attempt != handed.attempt:
                 raise Violation(f"exclusive-token: two attempts have {handed.token} of {task}")
-            before, token = newest.get((custodian, task), (0, 0))
+            before, token = newest.get(task, (0, 0))
             is_other = number != before and handed.token != token
             if is_other and (number > before) != (handed.token > token):
                 raise Violation(f"exclusive-token: attempt {number} at {task} has a lower one")
-            newest[custodian, task] = max((before, token), (number, handed.token))
+            newest[task] = max((before, token), (number, handed.token))
 
     def _resumes(self, handed: _Handed, before: _Handed) -> bool:
         """Whether an attempt is the next one after a suspension."""
-        custodian, task, number = before.attempt
-        is_overruled = before.status in OVERRULED and (custodian, task) in self._undone
-        is_next = handed.attempt == (custodian, task, number + 1)
+        task, number = before.attempt
+        is_overruled = before.status in OVERRULED and task in self._undone
+        is_next = handed.attempt == (task, number + 1)
         return is_next and (before.status == AWAY or is_overruled)
 
     def _check_suspensions(self, world: World, granted: dict[int, _Granted]) -> None:
@@ -235,16 +240,16 @@ class ExclusiveTasks:
                 # An attempt with an earlier lease of the key was held up on its way.
                 if lease.name != granted[handed.token].name or handed.token < other.token:
                     continue
-                is_known = not world.copies.may_be_forgotten(*other.attempt[:2])
+                is_known = not world.promises.may_repeat(other.attempt[0])
                 is_kept = is_known and (lease.is_released or handed.is_calm)
-                if is_kept and not self._is_needed_below(other.attempt[1], lease.name, granted):
+                if is_kept and not self._is_needed_below(other.attempt[0], lease.name, granted):
                     raise Violation(
-                        f"exclusive-suspended: {handed.attempt[1]} runs under {lease.name} while "
-                        f"{other.attempt[1]} is suspended"
+                        f"exclusive-suspended: {handed.attempt[0]} runs under {lease.name} while "
+                        f"{other.attempt[0]} is suspended"
                     )
 
     def _is_needed_below(self, workflow: str, name: str, granted: dict[int, _Granted]) -> bool:
-        below = {each.attempt[1] for each in self._handed if granted[each.token].name == name}
+        below = {each.attempt[0] for each in self._handed if granted[each.token].name == name}
         while below and workflow not in (below := {self._parents.get(each, "") for each in below}):
             below.discard("")
         return bool(below)
@@ -262,8 +267,8 @@ class ExclusiveTasks:
     def _check_result(
         self, granted: dict[int, _Granted], attempts: list[_Handed], producer: bytes
     ) -> None:
-        last = max(attempts, key=lambda handed: handed.attempt[2])
-        task = last.attempt[1]
+        last = max(attempts, key=lambda handed: handed.attempt[1])
+        task = last.attempt[0]
         if last.peer != producer or last.status != "ok":
             raise Violation(f"exclusive-result: {task} is done by an earlier attempt")
         ended_ms = (EPOCH_WALL_NS + last.ended) // MILLISECOND_NS

@@ -2,8 +2,8 @@
 
 Invariants:
     idle-is-quiet: without work a peer makes few steps a second.
-    no-orphan-handlers: when every task has ended no handler runs; one whose custodian is gone, and
-        kept its task alone, or whose shard was lost with two disks, runs until its time is up.
+    no-orphan-handlers: when every task has ended no handler runs; one whose task was not recorded,
+        and may have been lost with its peer, runs until its time is up.
     drained-is-idle: a peer that is drained says so, has nothing undecided, and starts nothing.
 """
 
@@ -14,7 +14,6 @@ import msgspec
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import Drain
 from protocols.tasks.events import Drained
-from protocols.tasks.parameters import TERM
 from simulations.observations import JobHanded, PeerStarted
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World
@@ -62,8 +61,6 @@ class NothingIsLeft:
 
     def __init__(self) -> None:
         self._drained: dict[str, int] = {}
-        self._alone: dict[tuple[bytes, str, int], None] = {}
-        """Attempts at tasks that their custodians kept alone."""
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Takes note of who has drained."""
@@ -72,8 +69,6 @@ class NothingIsLeft:
                 self._drained[peer.name] = event.undecided
             case JobHanded() if peer.name in self._drained:
                 raise Violation(f"drained-is-idle: {peer.name} still starts {event.task}")
-            case JobHanded() if event.term <= TERM:
-                self._alone[event.custodian, event.task, event.attempt] = None
 
     def _handlings(self, world: World) -> list[tuple[str, tuple[bytes, str, int]]]:
         """What runs, and where."""
@@ -93,8 +88,7 @@ class NothingIsLeft:
             if steps > STEPS_PER_SECOND_LIMIT and len(world.honest) == len(world.peers):
                 raise Violation(f"idle-is-quiet: {peer.name} makes {steps} steps a second")
         for name, key in self._handlings(world):
-            is_gone = key in self._alone and world.by_id[key[0]].core is None
-            if not is_gone and not world.copies.is_lost(world, key[0]):
+            if not world.promises.may_be_lost(key[1]):
                 raise Violation(f"no-orphan-handlers: {key[1]}/{key[2]} runs at {name}")
         world.run_until(lambda: not self._handlings(world), LONGEST_NS, SECOND_NS)
         for name, key in self._handlings(world):

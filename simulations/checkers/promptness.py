@@ -9,6 +9,7 @@ Invariants:
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
+from protocols.partitions.events import LeadershipEnded
 from protocols.tasks.events import AttemptsFailed, AttemptsStarted, TasksSettled
 from protocols.tasks.messages import ANEW, AWAY, RETURNED, Rejected
 from simulations.observations import JobFinished, PeerStarted, PeerStopped, Sent
@@ -16,6 +17,8 @@ from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World
 
 PROMPT_NS = 500 * MILLISECOND_NS
+CAUGHT_UP_NS = 5 * SECOND_NS
+"""The replicas of a peer that has started count towards a majority again after this long."""
 IN_VAIN_NS = SECOND_NS
 """Custodians that compete for few slots take some hundred milliseconds to hand them round."""
 LOOK_NS = 50 * MILLISECOND_NS
@@ -24,13 +27,18 @@ LOOK_NS = 50 * MILLISECOND_NS
 class LossesAreSeenAtOnce:
     """Where no link is cut and nobody is held up, a closed port frees the work behind it."""
 
-    hears = (AttemptsStarted, AttemptsFailed, TasksSettled, JobFinished, PeerStopped)
+    hears = (
+        AttemptsStarted, AttemptsFailed, TasksSettled, JobFinished, PeerStarted, PeerStopped,
+        LeadershipEnded,
+    )  # fmt: skip
 
     def __init__(self, applies: bool) -> None:
         """Only in scenarios whose links always work."""
         self._applies = applies
-        self._out: dict[tuple[bytes, str], tuple[bytes, int]] = {}
-        self._lost: dict[tuple[bytes, str], tuple[bytes, Instant]] = {}
+        self._out: dict[str, tuple[SimulatedPeer, bytes]] = {}
+        """The leader and the worker of each task that has an attempt."""
+        self._lost: dict[str, tuple[SimulatedPeer, Instant]] = {}
+        self._started_at: dict[SimulatedPeer, Instant] = {}
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Follows attempts, and the deaths of the peers they are at."""
@@ -40,7 +48,7 @@ class LossesAreSeenAtOnce:
             case AttemptsStarted():
                 for key in event.attempts:
                     self._ended(world, peer, key.task)
-                    self._out[peer.peer, key.task] = (event.peer, key.attempt)
+                    self._out[key.task] = (peer, event.peer)
             case AttemptsFailed():
                 for attempt in event.attempts:
                     self._ended(world, peer, attempt[0])
@@ -48,33 +56,46 @@ class LossesAreSeenAtOnce:
                 for settled in event.settled:
                     self._ended(world, peer, settled.task)
             case JobFinished() if event.status in (AWAY, ANEW):
-                self._out.pop((event.custodian, event.task), None)
+                self._out.pop(event.task, None)
+            case PeerStarted() if peer.starts > 1:
+                self._started_at[peer] = world.now
             case PeerStopped():
                 self._stopped(world, peer)
+            case LeadershipEnded():
+                self._deposed(peer)
 
     def _ended(self, world: World, peer: SimulatedPeer, task: str) -> None:
-        self._out.pop((peer.peer, task), None)
-        lost = self._lost.pop((peer.peer, task), None)
+        self._out.pop(task, None)
+        lost = self._lost.pop(task, None)
         if lost is not None:
             world.coverage["an attempt is lost with its peer"] += 1
-            if world.copies.has_moved(peer.peer):
-                return  # its custodian was lost too; see `custody.py`
             late = world.now - lost[1]
-            if late > PROMPT_NS:
+            if late > PROMPT_NS and peer is lost[0] and not world.promises.may_repeat(task):
                 raise Violation(f"losses-seen: {peer.name} finds {task} lost after {late} ns")
 
+    def _deposed(self, peer: SimulatedPeer) -> None:
+        self._out = {task: out for task, out in self._out.items() if out[0] is not peer}
+        self._lost = {task: lost for task, lost in self._lost.items() if lost[0] is not peer}
+
     def _stopped(self, world: World, peer: SimulatedPeer) -> None:
-        for attempts in (self._out, self._lost):
-            for key in [key for key in attempts if key[0] == peer.peer]:
-                del attempts[key]
-        for key, (where, _) in self._out.items():
-            if where == peer.peer:
-                self._lost.setdefault(key, (where, world.now))
+        self._deposed(peer)
+        for task, (leader, worker) in tuple(self._out.items()):
+            if worker == peer.peer:
+                self._lost[task] = (leader, world.now)
+                del self._out[task]
+        # With a second peer missing, a leader may lack the majority to record the loss.
+        if any(
+            other.core is None
+            or self._started_at.get(other, -CAUGHT_UP_NS) + CAUGHT_UP_NS > world.now
+            for other in world.peers
+            if other.starts and other is not peer
+        ):
+            self._lost.clear()
 
     def finish(self, world: World) -> None:
         """What was lost has been found out."""
         if self._lost:
-            raise Violation(f"losses-seen: {next(iter(self._lost))[1]} is still out")
+            raise Violation(f"losses-seen: {next(iter(self._lost))} is still out")
 
 
 class NobodyWaitsBehindASlowOne:

@@ -7,7 +7,7 @@ Invariants:
 
 import msgspec
 
-from protocols.tasks.events import TasksAccepted, TasksSettled
+from protocols.tasks.events import ChildrenAccepted, TasksAccepted, TasksSettled
 from simulations.agents import WRONG, answer
 from simulations.observations import WrongAnswer
 from simulations.peer import SimulatedPeer
@@ -22,29 +22,29 @@ class ResultsAreRight:
     results of their parents.
     """
 
-    hears = (TasksAccepted, TasksSettled, WrongAnswer)
+    hears = (TasksAccepted, ChildrenAccepted, TasksSettled, WrongAnswer)
 
     def __init__(self) -> None:
-        self._expected: dict[tuple[bytes, str], object] = {}
-        self._wrong: dict[tuple[bytes, str], None] = {}
+        self._expected: dict[str, object] = {}
+        self._wrong: dict[str, None] = {}
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Compares results with what was submitted under each request number."""
-        if isinstance(event, TasksAccepted) and event.request:
+        if isinstance(event, TasksAccepted | ChildrenAccepted) and event.request:
             specs = world.requests[event.request]
             if len(specs) != len(event.tasks):
                 raise Violation(f"right-result: {len(event.tasks)} ids for {len(specs)} tasks")
             for task, spec in zip(event.tasks, specs, strict=True):
                 expected = answer(spec.skill, msgspec.msgpack.decode(spec.input))
-                self._expected[peer.peer, task] = expected
+                self._expected[task] = expected
         elif isinstance(event, WrongAnswer):
-            self._wrong[event.custodian, event.task] = None
+            self._wrong[event.task] = None
         elif isinstance(event, TasksSettled):
             for settled in event.settled:
-                expected = self._expected.get((peer.peer, settled.task))
+                expected = self._expected.get(settled.task)
                 if settled.state == "done" and expected is not None:
                     value = msgspec.msgpack.decode(settled.value)
-                    is_wrong = value == WRONG and (peer.peer, settled.task) in self._wrong
+                    is_wrong = value == WRONG and settled.task in self._wrong
                     if is_wrong:
                         world.coverage["a wrong answer is believed"] += 1
                     elif value != expected:

@@ -34,7 +34,6 @@ from simulations.observations import (
     HandlerRaised,
     JobFinished,
     RedriveAsked,
-    ShardForgot,
     StepRan,
     StepSeen,
     UndoRan,
@@ -45,8 +44,6 @@ from simulations.programs import state_after
 from simulations.workflows import UNDO_TROUBLE
 from simulations.world import Violation, World
 
-Name = tuple[bytes, str]
-"""A task, by its custodian and its id."""
 EXPECTED = (
     "ConnectionError", "NoRetry", "StepFailed", "Unanswered", "OutcomeUnknown", "TaskFailed",
     "Refused", "Cancelled",
@@ -96,52 +93,43 @@ class Followed:
 
 
 class WorkflowsGoOn:
-    """Compares all that the attempts at a workflow get to know with each other.
-
-    Where its custodian's disk forgot something a workflow may find less than there was; of those
-    that ran then nothing is said.
-    """
+    """Compares all that the attempts at a workflow get to know with each other."""
 
     hears = (
         AttemptBegan, StepRan, StepSeen, UndoRegistered, UndoRan, HandlerRaised, JobFinished,
-        TasksSettled, RedriveAsked, TasksResumed, ShardForgot,
+        TasksSettled, RedriveAsked, TasksResumed,
     )  # fmt: skip
 
     def __init__(self) -> None:
-        self._flows: dict[Name, Followed] = {}
-        self._forgotten: dict[Name, None] = {}
+        self._flows: dict[str, Followed] = {}
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Follows attempts and their steps."""
         match event:
-            case AttemptBegan():
+            case AttemptBegan() if not world.promises.may_repeat(event.task):
                 self._began(world, event)
             case HandlerRaised():
-                self._raised(event)
+                self._raised(world, event)
             case StepRan() | StepSeen() | UndoRegistered() | UndoRan() | JobFinished():
-                flow = self._flows.get((event.custodian, event.task))
+                flow = self._covered(world, event.task)
                 if flow is not None and event.attempt in flow.attempts:
                     _follow(world, flow, event)
             case TasksSettled():
                 for settled in event.settled:
-                    if (flow := self._flows.get((peer.peer, settled.task))) is not None:
+                    if (flow := self._covered(world, settled.task)) is not None:
                         _ended(world, flow, settled)
             case RedriveAsked() | TasksResumed():
                 for task in event.tasks if isinstance(event, TasksResumed) else (event.task,):
-                    if (flow := self._flows.get((peer.peer, task))) is not None:
+                    if (flow := self._flows.get(task)) is not None:
                         world.coverage["a workflow is redriven"] += 1
                         flow.is_redriven = True
-            case ShardForgot():
-                for name in [name for name in self._flows if name[0] == peer.peer]:
-                    if event.frees(name[1]):
-                        del self._flows[name]
-                        self._forgotten[name] = None
+
+    def _covered(self, world: World, task: str) -> Followed | None:
+        flow = self._flows.get(task)
+        return None if flow is None or world.promises.may_repeat(task) else flow
 
     def _began(self, world: World, event: AttemptBegan) -> None:
-        name, generation = (event.custodian, event.task), event.generation
-        if name in self._forgotten:
-            return
-        flow = self._flows.setdefault(name, Followed())
+        flow, generation = self._flows.setdefault(event.task, Followed()), event.generation
         if flow.attempts:
             world.coverage["a workflow is replayed"] += 1
         if generation and generation not in flow.states:
@@ -152,9 +140,9 @@ class WorkflowsGoOn:
             raise Violation(f"same-state: {event.task} has two states in generation {generation}")
         flow.attempts[event.attempt] = Played(generation)
 
-    def _raised(self, event: HandlerRaised) -> None:
+    def _raised(self, world: World, event: HandlerRaised) -> None:
         if event.kind == "WorkflowChanged":
-            if (event.custodian, event.task) not in self._forgotten:
+            if not world.promises.may_repeat(event.task):
                 raise Violation(f"replays-alike: {event.task}: {event.message}")
         elif event.kind not in EXPECTED:
             raise Violation(f"no-internal-error: {event.task}: {event.kind}: {event.message}")
@@ -272,7 +260,6 @@ def _ended(world: World, flow: Followed, settled: Settled) -> None:
         registered = [path for each in flow.of_generation(generation) for path in each.undos]
         if missing := [path for path in registered if path not in flow.undone]:
             raise Violation(f"undo-complete: {task} is {settled.state} without undoing {missing}")
-    views = (peer.core.tasks.view(task) for peer in world.peers if peer.core is not None)
-    for warning in (each for view in views if view is not None for each in view.warnings):
+    for warning in (each for _, view in world.views(task) for each in view.warnings):
         if "on record" in warning or "another order" in warning:
             raise Violation(f"replays-alike: {task}: {warning}")

@@ -9,6 +9,7 @@ from protocols.auction.commands import SetPrice
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import TaskSpec
 from simulations.agents import POISON
+from simulations.clients.callers import Callers
 from simulations.peer import SimulatedPeer
 from simulations.world import World
 
@@ -42,8 +43,9 @@ class AgentClients:
 
     hears = ()
 
-    def __init__(self, load: AgentLoad, rng: random.Random) -> None:
+    def __init__(self, load: AgentLoad, callers: Callers, rng: random.Random) -> None:
         self._load = load
+        self._callers = callers
         self._rng = rng
 
     def prepare(self, world: World) -> None:
@@ -69,7 +71,7 @@ class AgentClients:
         self, world: World, do: Callable[[World, SimulatedPeer], None]
     ) -> Callable[[], None]:
         def act() -> None:
-            running = [peer for peer in world.honest if peer.is_running]
+            running = world.homes
             if running:
                 do(world, self._rng.choice(running))
 
@@ -123,7 +125,8 @@ class AgentClients:
     ) -> None:
         index = self._rng.getrandbits(40)
         more = {POISON: 1} if poison else {}
-        world.ask(
+        self._callers.submit(
+            world,
             peer,
             tuple(
                 TaskSpec(
@@ -134,5 +137,4 @@ class AgentClients:
                 )
                 for each in range(count)
             ),
-            lambda request: None,
         )

@@ -63,8 +63,8 @@ class People:
         self._load = load
         self._rng = rng
         self._number = NUMBERS
-        self._flows: dict[str, bytes] = {}
-        """Workflows that began, and who keeps them."""
+        self._flows: dict[str, None] = {}
+        """Workflows that began."""
         self._given: dict[int, Given] = {}
         self._open: dict[int, Given] = {}
         """What nobody has said anything of yet."""
@@ -82,7 +82,7 @@ class People:
                 world.after(self._rng.randrange(duration_ns), partial(action, world))
 
     def _somewhere(self, world: World) -> SimulatedPeer | None:
-        running = [peer for peer in world.honest if peer.is_running]
+        running = world.homes
         return self._rng.choice(running) if running else None
 
     def _look(self, world: World) -> None:
@@ -138,7 +138,7 @@ class People:
             case GivenAnswered():
                 self._answered(world, event)
             case AttemptBegan():
-                self._flows[event.task] = event.custodian
+                self._flows[event.task] = None
             case MessageSent():
                 given = Given(MESSAGE, event.task, event.name, event.value, "")
                 self._values[event.task, event.value] = given
@@ -161,20 +161,18 @@ class People:
         if given is None:
             return
         world.coverage[f"{given.kind}: {event.refusal or 'taken'}"] += 1
-        if event.refusal or given.kind != ANSWER or self._is_forgotten(world, given.task):
+        may_be_gone = world.promises.may_be_lost(given.task) or world.may_have_expired()
+        if event.refusal == "UnknownTask" and not may_be_gone:
+            raise Violation(f"no-accepted-task-lost: the {given.kind} finds no task {given.task}")
+        if event.refusal or given.kind != ANSWER or world.promises.may_repeat(given.task):
             return
         name = (given.task, given.place)
         if self._counts.setdefault(name, given.value) != given.value:
             raise Violation(f"first-answer-counts: two answers count at {given.place} of {name[0]}")
 
-    def _is_forgotten(self, world: World, task: str) -> bool:
-        """Who was told that an answer counts may be wrong then, as the manual says."""
-        keeper = self._flows.get(task)
-        return keeper is not None and world.copies.may_be_forgotten(keeper, task)
-
     def _told(self, world: World, event: StepSeen) -> None:
         value = _read(event.value)
-        if value is None or self._is_forgotten(world, event.task):
+        if value is None or world.promises.may_repeat(event.task):
             return
         given = self._values.get((event.task, event.value))
         if given is None or (given.kind == ANSWER and given.place != event.path):
@@ -193,7 +191,7 @@ class People:
         """What was said to count is what the workflow was told."""
         for (task, place), value in self._seen.items():
             is_other = self._counts.get((task, place), value) != value
-            if is_other and not self._is_forgotten(world, task):
+            if is_other and not world.promises.may_repeat(task):
                 raise Violation(f"first-answer-counts: another answer is at {place} of {task}")
 
 

@@ -1,8 +1,9 @@
 """People who ask any peer how a task stands, whoever keeps it.
 
 Invariants:
-    shown-as-told: any peer that shows how a task ended shows the end that was told.
-    shown-anywhere: once faults are over every running peer shows every task that a second disk has.
+    shown-as-told: once the end of a task has been told, every peer that finds it shows that end.
+    shown-anywhere: no peer says that an acknowledged task does not exist, and once faults are over
+        every running peer shows it.
 """
 
 import random
@@ -10,17 +11,10 @@ from functools import partial
 
 import msgspec
 
-from protocols.machine import SECOND_NS, Instant
+from protocols.machine import SECOND_NS
 from protocols.tasks.commands import LookUpTask
-from protocols.tasks.events import (
-    TaskLookedUp,
-    TasksAccepted,
-    TasksRedriven,
-    TasksResumed,
-    TasksSettled,
-)
-from protocols.tasks.task import KEYED_ID_LENGTH, SETTLED
-from simulations.observations import RedriveAsked, ShardForgot
+from protocols.tasks.events import ChildrenAccepted, TaskLookedUp, TasksAccepted, TasksSettled
+from protocols.tasks.task import SETTLED
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World
 
@@ -37,21 +31,18 @@ class QueryLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
 
 
 class Queries:
-    """Ask about tasks without a key, of which there is one at most."""
+    """Ask about tasks that were acknowledged."""
 
-    hears = (
-        TasksAccepted, TasksSettled, TaskLookedUp, TasksRedriven, TasksResumed, RedriveAsked,
-        ShardForgot,
-    )  # fmt: skip
+    hears = (TasksAccepted, ChildrenAccepted, TasksSettled, TaskLookedUp)
 
     def __init__(self, load: QueryLoad, rng: random.Random) -> None:
         self._load = load
         self._rng = rng
         self._number = NUMBERS
-        self._tasks: dict[str, tuple[bytes, Instant]] = {}
-        """Whose they are, and when they were accepted."""
+        self._tasks: dict[str, None] = {}
         self._ends: dict[str, str] = {}
-        self._asked: dict[int, tuple[str, SimulatedPeer]] = {}
+        self._asked: dict[int, tuple[str, SimulatedPeer, str]] = {}
+        """What was asked where, and the end that had been told of it by then."""
         self._is_strict = False
 
     def begin(self, world: World, duration_ns: int) -> None:
@@ -60,51 +51,41 @@ class Queries:
             world.after(self._rng.randrange(duration_ns), partial(self._ask, world))
 
     def _ask(self, world: World) -> None:
-        running = [peer for peer in world.honest if peer.is_running]
+        running = world.homes
         if running and self._tasks:
             task = self._rng.choice(list(self._tasks))
             peer = self._rng.choice(running)
             self._number += 1
-            self._asked[self._number] = (task, peer)
+            self._asked[self._number] = (task, peer, self._ends.get(task, ""))
             peer.submit(LookUpTask(self._number, task))
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Compares what is shown with what was told."""
         match event:
-            case TasksAccepted() if event.copies > 1:
-                for task in event.tasks:
-                    if len(task) < KEYED_ID_LENGTH:
-                        self._tasks[task] = (peer.peer, world.now)
-                        self._ends.pop(task, None)  # it may have been stopped, and go on
+            case TasksAccepted() | ChildrenAccepted():
+                self._tasks.update(dict.fromkeys(event.tasks))
             case TasksSettled():
-                for settled in event.settled:
-                    if settled.task in self._tasks:
-                        self._ends[settled.task] = settled.state
-            case RedriveAsked() | TasksRedriven() | TasksResumed():
-                for task in (event.task,) if isinstance(event, RedriveAsked) else event.tasks:
-                    self._tasks.pop(task, None)
-            case ShardForgot():
-                for task, (shard, _) in tuple(self._tasks.items()):
-                    if shard == peer.peer and event.frees(task):
-                        del self._tasks[task]
+                self._ends.update({settled.task: settled.state for settled in event.settled})
             case TaskLookedUp() if event.request in self._asked:
                 self._shown(world, event)
 
     def _shown(self, world: World, event: TaskLookedUp) -> None:
-        task, where = self._asked.pop(event.request)
-        if task not in self._tasks:
-            return
+        task, where, end = self._asked.pop(event.request)
         if event.view is None:
-            world.coverage["a task is not found"] += 1
-            if self._is_strict:
-                raise Violation(f"shown-anywhere: {where.name} does not find {task}")
+            world.coverage["a task is unavailable" if event.unavailable else "a task is gone"] += 1
+            is_excused = world.promises.may_be_lost(task) or world.may_have_expired()
+            if not is_excused and (self._is_strict or not event.unavailable):
+                why = event.unavailable or "it is said not to exist"
+                raise Violation(f"shown-anywhere: {where.name} does not find {task}: {why}")
             return
         world.coverage["a task is shown at any peer"] += 1
-        end = self._ends.get(task)
-        if end is not None and event.view.state in SETTLED and event.view.state != end:
-            raise Violation(
-                f"shown-as-told: {task} was {end}, and {where.name} shows {event.view.state}"
-            )
+        state, is_told_before = event.view.state, bool(end)
+        end = self._ends.get(task, state)
+        may_differ = world.promises.may_repeat(task) or world.workflows.may_have_gone_on(
+            world, task
+        )
+        if state != end and (is_told_before or state in SETTLED) and not may_differ:
+            raise Violation(f"shown-as-told: {task} was {end}, and {where.name} shows {state}")
 
     def finish(self, world: World) -> None:
         """Asks once more, when nothing stands in the way."""
@@ -116,5 +97,5 @@ class Queries:
             self._ask(world)
         world.run_until(lambda: not self._asked, ANSWERED_NS, SECOND_NS // 4)
         if self._asked:
-            task, where = next(iter(self._asked.values()))
+            task, where, _ = next(iter(self._asked.values()))
             raise Violation(f"shown-anywhere: {where.name} says nothing of {task}")

@@ -7,8 +7,8 @@ import msgspec
 
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import CancelTasks, RedriveTasks, TaskSpec
-from protocols.tasks.events import TasksAccepted, TasksSettled
-from simulations.copies import is_keyed
+from protocols.tasks.events import TasksSettled
+from simulations.clients.callers import Callers, Manner
 from simulations.observations import CancelAsked, RedriveAsked
 from simulations.peer import SimulatedPeer
 from simulations.programs import CREW, FLOW, RELAY, SAGA, WORKFLOWS, encoded
@@ -19,6 +19,7 @@ CANCELLED_WITHIN_NS = 8 * SECOND_NS
 REDRIVEN_WITHIN_NS = 3 * SECOND_NS
 FORCED = 0.1
 """Of the cancels: those that skip undo steps."""
+AWAITED = 0.4
 LOCKS = 2
 NUMBERS = 1 << 33
 """The first number of these clients' questions; others count from elsewhere."""
@@ -56,12 +57,14 @@ class RunLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
 class RunClients:
     """Start runs, cancel some, and have some that failed redriven."""
 
-    hears = (TasksAccepted, TasksSettled)
+    hears = (TasksSettled,)
 
-    def __init__(self, load: RunLoad, rng: random.Random) -> None:
+    def __init__(self, load: RunLoad, callers: Callers, rng: random.Random) -> None:
         self._load = load
         self._rng = rng
-        self._mine: dict[int, None] = {}
+        self._callers = callers
+        self._considered: set[tuple[str, int]] = set()
+        """The ends for which a redrive has been drawn, by task and attempts. Several tell each."""
         self._questions = NUMBERS
 
     def begin(self, world: World, duration_ns: int) -> None:
@@ -73,7 +76,7 @@ class RunClients:
                 world.after(self._rng.randrange(duration_ns), partial(self._start, world, skill))
 
     def _start(self, world: World, skill: str) -> None:
-        running = [peer for peer in world.honest if peer.is_running]
+        running = world.homes
         if not running:
             return
         rng, load = self._rng, self._load
@@ -85,25 +88,28 @@ class RunClients:
         lock = f"workflow-{rng.randrange(LOCKS)}" if is_exclusive else None
         deadline_ms = rng.randint(500, 20_000) if rng.random() < load.deadline else 0
         spec = TaskSpec(skill=skill, input=encoded(value), deadline_ms=deadline_ms, exclusive=lock)
-        world.ask(rng.choice(running), (spec,), lambda request: self._mine.update({request: None}))
+        manner: Manner = "awaited" if rng.random() < AWAITED else "submitted"
+        then = partial(self._plan_cancel, world) if rng.random() < load.cancelled else None
+        self._callers.submit(world, rng.choice(running), (spec,), manner, then)
+
+    def _plan_cancel(self, world: World, peer: SimulatedPeer, tasks: tuple[str, ...]) -> None:
+        cancel = partial(self._cancel, world, peer, tasks[0])
+        world.after(self._rng.randrange(CANCELLED_WITHIN_NS), cancel)
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """Cancels and redrives."""
+        """Has some of the tasks redriven that may be."""
+        assert isinstance(event, TasksSettled), "it hears nothing else"
         rng, load = self._rng, self._load
-        match event:
-            case TasksAccepted() if event.request in self._mine:
-                del self._mine[event.request]
-                if rng.random() < load.cancelled:
-                    delay = rng.randrange(CANCELLED_WITHIN_NS)
-                    world.after(delay, partial(self._cancel, world, peer, event.tasks[0]))
-            case TasksSettled() if load.is_any:
-                for settled in event.settled:
-                    if world.workflows.may_be_redriven(settled) and rng.random() < load.redriven:
-                        delay = rng.randrange(REDRIVEN_WITHIN_NS)
-                        world.after(delay, partial(self._redrive, world, peer, settled.task))
+        for settled in event.settled if load.is_any else ():
+            end = (settled.task, settled.attempts)
+            if end not in self._considered and world.workflows.may_be_redriven(settled):
+                self._considered.add(end)
+                if rng.random() < load.redriven:
+                    delay = rng.randrange(REDRIVEN_WITHIN_NS)
+                    world.after(delay, partial(self._redrive, world, settled.task))
 
     def _cancel(self, world: World, peer: SimulatedPeer, task: str) -> None:
-        running = [each for each in world.honest if each.is_running]
+        running = world.homes
         at = peer if peer.is_running else self._rng.choice(running) if running else None
         if at is not None:
             self._questions += 1
@@ -111,13 +117,12 @@ class RunClients:
             world.observe(at, CancelAsked(task))
             at.submit(CancelTasks(self._questions, task, force=self._rng.random() < FORCED))
 
-    def _redrive(self, world: World, peer: SimulatedPeer, task: str) -> None:
-        if peer.is_running and not world.is_at_peace:
+    def _redrive(self, world: World, task: str) -> None:
+        if world.homes and not world.is_at_peace:
+            peer = self._rng.choice(world.homes)
             self._questions += 1
             world.observe(peer, RedriveAsked(task))
-            # One with a key may be there twice, and somebody may want only one of them again.
-            everywhere = not is_keyed(task)
-            peer.submit(RedriveTasks(self._questions, (task,), everywhere=everywhere))
+            peer.submit(RedriveTasks(self._questions, (task,)))
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""

@@ -1,43 +1,23 @@
-"""Clients: who submits what, where and when, changes its mind, and comes back after a crash."""
+"""Clients: who submits what, where and when, uses a key again elsewhere, and changes its mind."""
 
 import random
-from collections.abc import Callable
 from functools import partial
 from typing import Annotated
 
 import msgspec
 
-from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
-from protocols.tasks.commands import AttachTasks, CancelTasks, TaskSpec
-from protocols.tasks.events import (
-    AttemptsStarted,
-    CancelAnswered,
-    ChildrenSettled,
-    SubmissionRefused,
-    TasksAccepted,
-    TasksAttached,
-    TasksLeft,
-    TasksRedriven,
-    TasksResumed,
-    TasksSettled,
-)
-from protocols.tasks.task import CANCELLED, DEAD
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.commands import CancelTasks, TaskSpec
 from simulations.agents import Behaviour, ModelledSkill
-from simulations.observations import (
-    CancelAsked,
-    PeerStarted,
-    PeerStopped,
-    RedriveAsked,
-    RequestRefused,
-    ShardForgot,
-)
+from simulations.clients.callers import Callers, Manner
+from simulations.observations import CancelAsked
 from simulations.peer import SimulatedPeer
 from simulations.programs import NEST
 from simulations.schedule import Share
 from simulations.world import World
 
-RESUBMITTED_AFTER_NS = SECOND_NS
-ATTACHED_AGAIN_NS = SECOND_NS
+REUSED = 0.7
+"""The share of callers' keys that are used again at any peer, at once or within two seconds."""
 EXCLUSIVE_TIMEOUT_MS = 40_000
 """Long enough for leases to end, and to be renewed, while handlers run."""
 
@@ -49,6 +29,10 @@ class Load(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     batches: Share = 0.3
     batch_most: int = 24
     keyed: Share = 0.25
+    awaited: Share = 0.4
+    """Their client awaits them. Without a caller's key they start on the fast path."""
+    keyless: Share = 0.15
+    """Of those that are neither keyed nor awaited: the peer draws their ids, not the client."""
     direct: Share = 0.1
     offered: Share = 0.0
     """Claimed from the blackboard, of those that are not direct."""
@@ -77,61 +61,30 @@ def skills_of(load: Load, index: int, behaviour: Behaviour) -> tuple[ModelledSki
 
 
 class Clients:
-    """Submits a load; a checker too, since clients hear what peers tell.
+    """Submits a load. `callers.py` sees each submission through."""
 
-    Attributes:
-        accepted: where each task was accepted, (custodian's id, task), and when; without
-            those that their custodian's disk forgot.
-        settled: how tasks ended whose last end was told; those that went on since are not there.
-        told: how many ends were told, those of tasks that went on included.
-        ends: how each task that was ever accepted ended first, ``forgotten`` by its disk
-            perhaps; empty for none.
-    """
-
-    hears = (
-        TasksAccepted, SubmissionRefused, RequestRefused, TasksSettled, CancelAnswered,
-        PeerStopped, PeerStarted, ShardForgot, RedriveAsked, TasksRedriven, ChildrenSettled,
-        TasksLeft, TasksAttached, AttemptsStarted, TasksResumed,
-    )  # fmt: skip
-
-    def __init__(self, load: Load, rng: random.Random) -> None:
+    def __init__(self, load: Load, callers: Callers, rng: random.Random) -> None:
         self._load = load
+        self._callers = callers
         self._rng = rng
-        self.accepted: dict[tuple[bytes, str], Instant] = {}
-        self.settled: dict[tuple[bytes, str], str] = {}
-        self.told = 0
-        self._begun: dict[tuple[bytes, str], None] = {}
-        """Tasks that run, though their peer was lost before it could say that it has them."""
-        self.ends: dict[tuple[bytes, str], str] = {}
-        self._redriven: dict[tuple[bytes, str], None] = {}
-        self._cancels: dict[int, int] = {}
-        self._unanswered: dict[int, SimulatedPeer] = {}
         self._questions = 1 << 32
-        self._attached: set[int] = set()
-
-    # What they do.
 
     def begin(self, world: World, duration_ns: int) -> None:
         """Plans all submissions."""
         for _ in range(self._load.submissions):
-            world.after(self._rng.randrange(duration_ns), self._submission(world))
+            world.after(self._rng.randrange(duration_ns), partial(self._submit_new, world))
 
-    def _submission(self, world: World) -> Callable[[], None]:
+    def _submit_new(self, world: World) -> None:
         rng, load = self._rng, self._load
-
-        def submit() -> None:
-            running = [peer for peer in world.honest if peer.is_running]
-            if not running:
-                return
-            peer = rng.choice(running)
-            count = rng.randint(2, load.batch_most) if rng.random() < load.batches else 1
-            specs = self._specs(world, count)
-            self._submit(world, peer, specs)
-            if specs[0].key and rng.random() < 0.7:
-                delay = rng.randrange(1, 2 * SECOND_NS)
-                world.after(delay, lambda: self._submit_again(world, specs, None))
-
-        return submit
+        count = rng.randint(2, load.batch_most) if rng.random() < load.batches else 1
+        specs = self._specs(world, count)
+        self._submit(world, specs)
+        while specs[0].key and rng.random() < REUSED:
+            world.coverage["a key is submitted again"] += 1
+            delay_ns = rng.choice((0, rng.randrange(2 * SECOND_NS)))
+            world.after(delay_ns, partial(self._submit, world, specs))
+            if delay_ns:
+                break
 
     def _specs(self, world: World, count: int) -> tuple[TaskSpec, ...]:
         rng, load = self._rng, self._load
@@ -180,153 +133,26 @@ class Clients:
             return None
         return rng.choice(("", *(f"lock-{number}" for number in range(load.locks))))
 
-    def _submit(self, world: World, peer: SimulatedPeer, specs: tuple[TaskSpec, ...]) -> None:
-        def asks(request: int) -> None:
-            self._unanswered[request] = peer
-            if self._rng.random() < self._load.cancelled:
-                self._cancels[request] = self._rng.randrange(1, 200 * MILLISECOND_NS)
+    def _submit(self, world: World, specs: tuple[TaskSpec, ...]) -> None:
+        rng, load, homes = self._rng, self._load, world.homes
+        if not homes:
+            return
+        manner: Manner = "submitted"
+        if rng.random() < load.awaited:
+            manner = "awaited"
+        elif not specs[0].key and rng.random() < load.keyless:
+            manner = "keyless"
+        then = partial(self._plan_cancel, world) if rng.random() < load.cancelled else None
+        self._callers.submit(world, rng.choice(homes), specs, manner, then)
 
-        world.ask(peer, specs, asks)
-
-    def _submit_again(
-        self, world: World, specs: tuple[TaskSpec, ...], at: SimulatedPeer | None
-    ) -> None:
-        running = [peer for peer in world.honest if peer.is_running]
-        if running:
-            peer = at if at is not None and at in running else self._rng.choice(running)
-            world.coverage["a key is submitted again"] += 1
-            self._submit(world, peer, specs)
-
-    def _later_again(
-        self, world: World, specs: tuple[TaskSpec, ...], at: SimulatedPeer | None
-    ) -> None:
-        delay = self._rng.randrange(1, RESUBMITTED_AFTER_NS)
-        world.after(delay, lambda: self._submit_again(world, specs, at))
-
-    # What they hear.
-
-    def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """Follows requests and tasks; acts on crashes and restarts."""
-        match event:
-            case TasksAccepted() if peer.liar is None:
-                self._accepted(world, peer, event)
-            case RequestRefused():
-                self._unanswered.pop(event.request, None)
-            case SubmissionRefused():
-                self._unanswered.pop(event.request, None)
-                world.coverage[f"refused later: {event.kind}"] += 1
-            case AttemptsStarted():
-                for attempt in event.attempts:
-                    key = (peer.peer, attempt.task)
-                    if key not in self.accepted:
-                        self._begun[key] = None
-                    elif key in self._redriven:
-                        self.settled.pop(key, None)
-            case TasksLeft():
-                self._attach(world, peer, event.tasks)
-            case TasksAttached() if event.request in self._attached:
-                # Nobody kept them just then; they exist, and are asked for again.
-                self._attached.remove(event.request)
-                if event.unknown:
-                    world.coverage["a client asks again for what nobody keeps now"] += 1
-                    again = partial(self._attach, world, peer, event.unknown)
-                    world.after(ATTACHED_AGAIN_NS, again)
-            case TasksSettled() | ChildrenSettled():
-                for settled in event.settled:
-                    key = (peer.peer, settled.task)
-                    if isinstance(event, ChildrenSettled) and key not in self.accepted:
-                        continue
-                    self.settled[key] = settled.state
-                    self.told += 1
-                    if self.ends.get(key) == "":
-                        self.ends[key] = settled.state
-            case CancelAnswered():
-                world.coverage[f"cancel answered: {event.state or 'unknown'}"] += 1
-            case PeerStopped():
-                self._stopped(world, peer)
-                # Whether it had them redriven shows when they run.
-                mine = [key for key in self._redriven if key[0] == peer.peer]
-                self.settled.update({key: DEAD for key in mine if key not in self.settled})
-            case RedriveAsked() | TasksResumed():
-                for task in event.tasks if isinstance(event, TasksResumed) else (event.task,):
-                    if self.settled.pop((peer.peer, task), ""):
-                        self._redriven[peer.peer, task] = None
-            case TasksRedriven():
-                refused = [(peer.peer, task) for task, _ in event.refused]
-                self.settled.update({key: DEAD for key in refused if key in self._redriven})
-            case ShardForgot():
-                # It may have forgotten that they go on.
-                freed = [k for k in self._redriven if k[0] == peer.peer and event.frees(k[1])]
-                self.settled.update(dict.fromkeys(freed, DEAD))
-                for key in [k for k in self._begun if k[0] == peer.peer and event.frees(k[1])]:
-                    del self._begun[key]
-                mine = [k for k in self.accepted if k[0] == peer.peer and event.frees(k[1])]
-                for key in mine:
-                    if self.accepted[key] >= event.since:
-                        del self.accepted[key]
-                        self.ends[key] = self.ends[key] or "forgotten"
-            case PeerStarted():
-                world.after(1, lambda: self._attach(world, peer))
-
-    def _accepted(self, world: World, peer: SimulatedPeer, event: TasksAccepted) -> None:
-        self._unanswered.pop(event.request, None)
-        for task in event.tasks:
-            if (peer.peer, task) in self.accepted:
-                world.coverage["a key attaches"] += 1
-            if event.parent and self.settled.get((peer.peer, task)) == CANCELLED:
-                # Nobody had asked for it any more, and now somebody does: it goes on.
-                del self.settled[peer.peer, task]
-            self.accepted.setdefault((peer.peer, task), world.now)
-            self.ends.setdefault((peer.peer, task), "")
-        delay = self._cancels.pop(event.request, None)
-        if delay is not None:
-            task = self._rng.choice(event.tasks)
-            world.after(delay, lambda: self._cancel(world, peer, task))
+    def _plan_cancel(self, world: World, peer: SimulatedPeer, tasks: tuple[str, ...]) -> None:
+        cancel = partial(self._cancel, world, peer, self._rng.choice(tasks))
+        world.after(self._rng.randrange(1, 200 * MILLISECOND_NS), cancel)
 
     def _cancel(self, world: World, peer: SimulatedPeer, task: str) -> None:
-        running = [each for each in world.honest if each.is_running]
-        at = self._rng.choice(running) if running and self._rng.random() < 0.3 else peer
+        homes = world.homes
+        at = self._rng.choice(homes) if homes and self._rng.random() < 0.3 else peer
         if at.is_running:
             self._questions += 1
             world.observe(at, CancelAsked(task))
             at.submit(CancelTasks(self._questions, task))
-
-    def _stopped(self, world: World, peer: SimulatedPeer) -> None:
-        for request, where in tuple(self._unanswered.items()):
-            if where is not peer:
-                continue
-            del self._unanswered[request]
-            world.coverage["a submission meets a crash"] += 1
-            specs = world.requests[request]
-            if specs[0].key:
-                back = peer if self._rng.random() < 0.5 else None
-                self._later_again(world, specs, back)
-
-    def _attach(
-        self, world: World, peer: SimulatedPeer, tasks: tuple[str, ...] | None = None
-    ) -> None:
-        """Clients of a peer ask for what they still wait for: after a restart for all of it."""
-        if peer.core is None:
-            return
-        is_restarted = tasks is None
-        open_tasks = tuple(
-            task
-            for custodian, task in self.accepted
-            if custodian == peer.peer
-            and (custodian, task) not in self.settled
-            and (tasks is None or task in tasks)
-        )
-        if open_tasks:
-            what = "after a restart" if is_restarted else "wherever its tasks are"
-            world.coverage[f"a client attaches {what}"] += 1
-            self._questions += 1
-            self._attached.add(self._questions)
-            peer.submit(AttachTasks(self._questions, open_tasks, everywhere=not is_restarted))
-
-    def finish(self, world: World) -> None:
-        """Nothing is left to say."""
-
-    @property
-    def are_served(self) -> bool:
-        """Whether all that was accepted has ended, and what runs though nobody was told."""
-        return all(task in self.settled for tasks in (self.accepted, self._begun) for task in tasks)

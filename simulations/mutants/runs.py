@@ -1,4 +1,4 @@
-"""Guards of runs: steps, what is below a task, people, and clients that lose their home."""
+"""Guards of runs: steps, what is below a task, and people."""
 
 from typing import Any
 from unittest.mock import patch
@@ -9,7 +9,6 @@ from protocols.machine import Now
 from protocols.tasks import messages, open_steps
 from protocols.tasks.answers import Answers
 from protocols.tasks.consequences import Consequences
-from protocols.tasks.joining import Joining
 from protocols.tasks.keeping import Keeping
 from protocols.tasks.messages import NIL, SPENT
 from protocols.tasks.open_steps import OpenSteps
@@ -137,10 +136,5 @@ RUN_MUTANTS = (
         "a message is received again and again",
         lambda: patch.object(open_steps, "taken_of", _kept_letter),
         _FLOWS,
-    ),
-    Mutant(
-        "a client's tasks are accepted anew at once",
-        lambda: patch.object(Joining, "_may_be_found", lambda *_: False),
-        ("failover",),
     ),
 )

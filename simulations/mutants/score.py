@@ -11,7 +11,6 @@ import time
 from collections.abc import Iterator
 
 from simulations.mutants.board import BOARD_MUTANTS
-from simulations.mutants.custody import CUSTODY_MUTANTS
 from simulations.mutants.machines import MACHINE_MUTANTS
 from simulations.mutants.partitions import PARTITION_MUTANTS
 from simulations.mutants.patches import Mutant
@@ -31,7 +30,6 @@ MUTANTS = (
     *VOTING_MUTANTS,
     *RUN_MUTANTS,
     *REPLAY_MUTANTS,
-    *CUSTODY_MUTANTS,
     *PARTITION_MUTANTS,
 )
 

@@ -12,13 +12,19 @@ import msgspec
 from mesh.core.outward import Accuse, Execute, Notify, Transmit
 from protocols.machine import SECOND_NS
 from protocols.signals import MemberDown, MemberSuspected, MemberUp
-from protocols.tasks.events import AttemptsFailed, ChildrenSettled, TasksAccepted, TasksSettled
+from protocols.tasks.events import (
+    AttemptsFailed,
+    ChildrenAccepted,
+    ChildrenSettled,
+    TasksAccepted,
+    TasksSettled,
+)
 from simulations.observations import (
     JobFinished,
     JobHanded,
     PeerStarted,
     PeerStopped,
-    ShardForgot,
+    TasksLost,
 )
 from simulations.outcome import Outcome, execute
 from simulations.plan import Plan
@@ -107,7 +113,7 @@ class Story:
         self.processes: dict[str, list[Span]] = {name: [] for name in self.peers}
         self.views: dict[tuple[str, str], list[Span]] = {}
         """By (subject, observer): ``alive``, ``suspect``, ``dead`` or ``left``."""
-        self.tasks: dict[tuple[str, str], TaskStory] = {}
+        self.tasks: dict[str, TaskStory] = {}
         self.attempts: list[Attempt] = []
         self.faults: list[Struck] = []
         self.detections: list[Detection] = []
@@ -120,6 +126,8 @@ class Story:
         """Bytes by sender."""
         self.lost: dict[int, int] = {}
         self.end = 0.0
+        self._lost: dict[str, float] = {}
+        """When tasks were lost that had not been recorded. A client may submit one again."""
         self._running: dict[tuple[str, bytes, str, int], Attempt] = {}
 
     def hear(self, entry: TraceEntry) -> None:
@@ -130,8 +138,8 @@ class Story:
                 self._event(at, entry.peer, event)
             case Transmit(_, messages):
                 self._sends(at, entry.peer, messages)
-            case ShardForgot():
-                self._forgets(at, entry.peer, entry.detail)
+            case TasksLost(tasks):
+                self._lost.update(dict.fromkeys(tasks, at))
             case PeerStarted() | PeerStopped() | JobHanded() | JobFinished():
                 self._befalls(at, entry.peer, entry.detail)
             case FrameStrayed(_, _, "lost"):
@@ -150,6 +158,10 @@ class Story:
                 spans[-1].end = self.end
         for attempt in self._running.values():
             attempt.end = self.end
+        for name, at in self._lost.items():
+            task = self.tasks.get(name)
+            if task is not None and task.ended is None:
+                task.ended, task.state = max(at, task.accepted), "forgotten"
 
     @property
     def shown_until(self) -> float:
@@ -169,8 +181,6 @@ class Story:
     # Members.
 
     def _event(self, at: float, peer: str, event: msgspec.Struct) -> None:
-        # Whoever keeps the tasks of another peer speaks in its name.
-        peer = self._names.get(getattr(event, "shard", b""), peer)
         match event:
             case MemberUp():
                 self._sees(at, peer, event.peer, "alive")
@@ -178,32 +188,25 @@ class Story:
                 self._sees(at, peer, event.peer, "suspect")
             case MemberDown():
                 self._sees(at, peer, event.peer, event.reason)
-            case TasksAccepted():
+            case TasksAccepted() | ChildrenAccepted():
                 for task in event.tasks:
-                    story = TaskStory(task, peer, event.skill, at)
-                    self.tasks.setdefault((peer, task), story)
+                    story = TaskStory(task, peer, getattr(event, "skill", ""), at)
+                    self.tasks.setdefault(task, story)
             case TasksSettled() | ChildrenSettled():
                 for settled in event.settled:
-                    known = self.tasks.get((peer, settled.task))
+                    known = self.tasks.get(settled.task)
                     if known is not None and known.ended is None:
                         known.ended, known.state = at, settled.state
             case AttemptsFailed():
                 for task, number, status, _, _ in event.attempts:
-                    self._failed(peer, task, number, status)
+                    self._failed(task, number, status)
 
-    def _failed(self, custodian: str, task: str, number: int, status: str) -> None:
+    def _failed(self, task: str, number: int, status: str) -> None:
         """What the custodian made of an attempt: of a lost one, nobody else can tell."""
-        known = self.tasks.get((custodian, task))
+        known = self.tasks.get(task)
         for attempt in known.attempts if known is not None else ():
             if attempt.number == number and attempt.status == "running":
                 attempt.status = status
-
-    def _forgets(self, at: float, custodian: str, event: ShardForgot) -> None:
-        since = event.since / SECOND_NS
-        for (owner, name), task in self.tasks.items():
-            is_freed = owner == custodian and task.accepted >= since and event.frees(name)
-            if is_freed and task.ended is None:
-                task.ended, task.state = at, "forgotten"
 
     def _sees(self, at: float, observer: str, subject_id: bytes, state: str) -> None:
         subject = self._names.get(subject_id)
@@ -245,7 +248,7 @@ class Story:
                 attempt = Attempt(event.task, custodian, event.attempt, event.skill, peer, at, -1)
                 self.attempts.append(attempt)
                 self._running[peer, event.custodian, event.task, event.attempt] = attempt
-                known = self.tasks.get((custodian, event.task))
+                known = self.tasks.get(event.task)
                 if known is not None:
                     known.attempts.append(attempt)
             case JobFinished():

@@ -83,85 +83,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("everyday", 12000001),
     # Two are left, and the clock of one is an hour ahead: entries that have not ended are dropped.
     ("everything-at-once", 13000016),
-    # A task goes on that disks may have forgotten, and the run does not wait for it.
-    ("custody-brief", 32),
-    # An end counts, and its custodian loses the shard before it can tell.
-    ("custody-brief", 47),
-    ("custody-brief", 802),
-    # A holder that an older copy of a disk outvoted never follows the new custodian.
-    ("custody-brief", 154),
-    # The second voter of a shard leaves while it is founded, and nothing is ever copied.
-    ("custody-brief", 173),
-    # A peer with a wiped disk is told that it keeps its shard, and denies its tasks.
-    ("custody-brief", 295),
-    # An older copy votes with a holder that is behind; once for a second custodian of one term.
-    ("custody-brief", 424),
-    ("custody-brief", 792),
-    # A power cut takes from a peer who holds its shard, and only one is left who could tell it.
-    ("custody-brief", 1099),
-    # All disks of a shard lose power before anybody has looked who holds it.
-    ("custody-brief", 1623),
-    # A modelled handler takes the end of a task of another shard, with one key, for its child's.
-    ("custody", 1),
-    # A restarted holder speaks of a group that was never founded, and the shard's peer awaits it.
-    ("custody-brief", 2553),
-    # An older copy votes with a holder that missed its replacement.
-    ("custody-brief", 2883),
-    # A power cut takes from a peer that it had a task copied, and it runs it alone as well.
-    ("custody-brief", 2837),
-    # Two custodians of one key send one worker attempt 1, and a child goes to the wrong one.
-    ("custody-brief", 2940),
-    # A draining worker waits for ever for a member whose shard has lost two disks.
-    ("custody", 88),
-    # A wiped peer, back unnoticed, denies a child that others hold, and a workflow is told so.
-    ("custody-brief", 4333),
     # A custodian that was stopped blames a worker for the result of its successor's attempt.
     ("exclusive", 0),
-    # The one holder that told a wiped peer of its shard dies, and the peer founds a second group.
-    ("custody", 139),
-    # Two disks of a shard are gone, and nobody can stop its handlers before their time is up.
-    ("custody", 170),
-    # A holder is lost for good before the place of one that left is taken.
-    ("custody", 174),
-    # A key is named again after the second disk with its task lost power.
-    ("custody-brief", 4510),
-    # A peer that founds its shard anew is called into the group that it gave up, and stays there.
-    ("custody-brief", 5019),
-    # Steps are told to an older attempt: by a custodian that wakes up, and of a task kept twice.
-    ("custody-brief", 4992),
-    ("custody-brief", 5080),
-    # An older copy of a disk, which is not doubted, votes a second time in one term.
-    ("custody-brief", 5665),
-    # The second disk loses power while its acknowledgement is on its way.
-    ("custody-brief", 6031),
-    # A peer on an older disk, started twice, acknowledges a result that it does not know.
-    ("custody-brief", 6134),
-    # One redrive reaches a peer twice, the second time with the new custodian of its shard.
-    ("custody-brief", 7478),
-    # A custodian that loses its shard shows an end that never counted.
-    ("custody-brief", 8152),
-    # A workflow that runs is asked to be redriven, and begins anew from steps that had failed.
-    ("custody-brief", 32962),
-    # One holder is gone for good, and another lost power and cannot tell that it lost nothing.
-    ("custody-brief", 33846),
-    ("custody-brief", 34839),
-    # A voter that missed that a third has a vote is elected by a wiped disk, and a task is lost.
-    ("custody-brief", 35128),
-    # Two disks of a shard are lost: a client waits, and no holder is replaced.
-    ("custody-brief", 37320),
-    ("custody-brief", 38193),
-    # A custodian that was stopped reads the word of a disk that has forgotten since.
-    ("custody-brief", 37346),
-    ("custody-brief", 37350),
-    # A dead letter is redriven whose death all three disks have forgotten.
-    ("custody-brief", 37755),
-    # A redrive that was asked for while the task ran finds it dead.
-    ("custody-brief", 50670),
-    # A disk is wiped within half a second of its shard's founding.
-    ("custody-brief", 51795),
-    # A child ends whose parent was kept alone, and has given way to its copy since.
-    ("custody-brief", 70266),
-    ("custody-brief", 71310),
     # A child that a late result of its parent stops has an undo step that fails.
     ("unclaimed", 1004),
     # A child is stopped for an attempt, or for an end of its parent, that nobody was told of.
@@ -172,8 +95,6 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("exclusive", 1012),
     # A cancelled workflow is suspended on a function that is running.
     ("workflows", 35),
-    # A leader crashes with an uncommitted removal, and the other voter is restored from a backup.
-    ("workflows", 38),
     # A deposed leader has the unacknowledged result of a child that its successor cancels.
     ("runs", 5000),
     # The peer to which a leader is handing over has crashed, and refuses connections.
@@ -186,12 +107,7 @@ BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     ("everything-at-once", 1594444890),
     # A key is cancelled where nobody awaits it any more, and named anew at another peer.
     ("failover", 2596067065),
-    # A liar tells a custodian that another keeps its shard in the same term.
-    ("liars", 2547206343),
     # What waited to be counted is sent to a peer that was revoked meanwhile.
     ("revoked", 4229073862),
-    # A journal is corrupt before the place of a holder that left is taken; and a peer that is
-    # back takes the place of a holder that runs, beside one that is down.
-    ("everything-at-once", 250559411),
 )
 """Those that failed in the brief runs of fresh seeds."""

@@ -16,17 +16,19 @@ from protocols.tasks.events import (
     CancelAnswered,
     Drained,
     Settled,
+    SubmissionRefused,
     TasksAccepted,
     TasksAttached,
     TasksSettled,
 )
+from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import JobKey, Outcome, Results, ResultsAck
 from protocols.wire import encode
 from simulations.adversaries.latecomer import Latecomer
 from simulations.agents import WRONG, ModelledSkill, answer
 from simulations.checkers.accepted import AcceptedTasksEnd
 from simulations.checkers.acknowledged import AcknowledgedResultsCount
-from simulations.checkers.answers import RequestsAreAnswered
+from simulations.checkers.answers import PATIENCE_NS, RequestsAreAnswered
 from simulations.checkers.attempts import AttemptsRunOnce, ResultsAreEarned
 from simulations.checkers.blame import NobodyHonestIsBlamed
 from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons
@@ -45,7 +47,6 @@ from simulations.observations import (
     PeerStopped,
     RequestRefused,
     Sent,
-    ShardForgot,
     WrongAnswer,
 )
 from simulations.world import Checker, Violation, World
@@ -69,6 +70,7 @@ class Stage:
         self.one, self.two = self.world.peers
         for peer in self.world.peers:
             peer.start((SKILL,))
+        assert self.world.run_until(self.world.promises.is_led, 10 * SECOND_NS, SECOND_NS)
         self.world.run(SECOND_NS)
         self.world.requests[1] = (SPEC,)
         self.checker = make()
@@ -92,6 +94,9 @@ def test_a_lost_task_is_caught() -> None:
         stage.finish()
     with pytest.raises(Violation, match="no-accepted-task-lost"):
         stage.tell(TasksAttached(2, ("t",)))
+    stage.tell(CancelAnswered(3, "t", "", unavailable="its partition has no leader"))
+    with pytest.raises(Violation, match="no-accepted-task-lost"):
+        stage.tell(CancelAnswered(3, "t", ""))
 
 
 def test_two_ends_of_a_task_are_caught() -> None:
@@ -145,10 +150,11 @@ def test_a_result_that_nobody_computed_is_caught() -> None:
 def test_a_liar_may_answer_what_it_was_handed_and_nothing_else() -> None:
     stage = Stage(ResultsAreEarned)
     stage.two.liar = Latecomer()
+    stage.checker.event(stage.world, stage.two, JobHanded(stage.one.peer, "other", 1, "work"))
+    with pytest.raises(Violation, match="earned-result"):
+        stage.tell(settled(producer=stage.two.peer))
     stage.checker.event(stage.world, stage.two, JobHanded(stage.one.peer, "t", 1, "work"))
     stage.tell(settled(producer=stage.two.peer))
-    with pytest.raises(Violation, match="earned-result"):
-        stage.checker.event(stage.world, stage.two, settled(producer=stage.two.peer))
 
 
 def test_a_slot_with_two_winners_is_caught() -> None:
@@ -208,12 +214,11 @@ def test_a_deadline_runs_from_the_asking_not_from_the_answer(after_ms: int, is_e
 
 
 @pytest.mark.parametrize("is_refused", [False, True])
-def test_a_deadline_runs_from_an_asking_that_a_crash_left_without_answer(is_refused: bool) -> None:
+def test_a_deadline_runs_from_an_asking_that_had_no_answer(is_refused: bool) -> None:
     stage = Stage(lambda: EndsHaveReasons(can_fail=False))
     spec = msgspec.structs.replace(SPEC, key="k", deadline_ms=100)
     stage.world.requests.update({1: (spec,), 2: (spec,)})
     stage.tell(Asked(1), *([RequestRefused(1, "Busy")] if is_refused else []))
-    stage.tell(PeerStopped("crash"))
     stage.world.run(100 * MILLISECOND_NS)
     stage.tell(Asked(2), TasksAccepted(2, ("t",), "work", ""))
     with pytest.raises(Violation, match="reasoned-end") if is_refused else nullcontext():
@@ -236,12 +241,23 @@ def test_a_cancellation_without_effect_is_caught() -> None:
 def test_a_request_without_answer_is_caught() -> None:
     stage = Stage(RequestsAreAnswered)
     stage.tell(Asked(1))
-    stage.world.run(6 * SECOND_NS)
+    stage.world.run(PATIENCE_NS + SECOND_NS)
     with pytest.raises(Violation, match="requests-answered"):
         stage.finish()
     stage.tell(ACCEPTED)
     with pytest.raises(Violation, match="requests-answered"):
         stage.tell(ACCEPTED)
+
+
+@pytest.mark.parametrize("kind", ["Unavailable", "Unconfirmed"])
+def test_a_refused_task_may_run_only_if_its_outcome_was_said_to_be_unknown(kind: str) -> None:
+    stage = Stage(RequestsAreAnswered)
+    stage.world.requests[1] = (msgspec.structs.replace(SPEC, key="k"),)
+    handed = JobHanded(stage.one.peer, keyed_id("default", "k"), 1, "work")
+    stage.tell(Asked(1), SubmissionRefused(1, kind, ""), handed)
+    is_wrong = kind == "Unavailable"
+    with pytest.raises(Violation, match="refused-is-void") if is_wrong else nullcontext():
+        stage.finish()
 
 
 def test_a_loss_that_is_seen_late_is_caught() -> None:
@@ -306,19 +322,21 @@ def test_a_peer_that_never_drains_is_caught() -> None:
 
 
 @pytest.mark.parametrize("lasts", [20, 300])
-@pytest.mark.parametrize(("term", "is_gone"), [(1, True), (1, False), (2, True)])
-def test_only_a_custodian_that_is_gone_leaves_handlers_until_their_time_is_up(
-    lasts: int, term: int, is_gone: bool
+@pytest.mark.parametrize(("copies", "is_gone"), [(1, True), (1, False), (2, True)])
+def test_only_a_task_that_was_lost_leaves_its_handler_until_its_time_is_up(
+    lasts: int, copies: int, is_gone: bool
 ) -> None:
     stage = Stage(NothingIsLeft)
     handlings = stage.one.workers.handlings
-    key = (stage.two.peer, "t", 1)
+    key = (stage.two.peer, "task-7", 1)
     handlings[key] = None
     stage.world.after(lasts * SECOND_NS, lambda: handlings.pop(key, None))
-    stage.tell(JobHanded(*key, "work", term=term), Drained(0))
+    stage.world.observe(stage.two, TasksAccepted(0, ("task-7",), "work", "", copies=copies))
+    stage.tell(Drained(0))
     if is_gone:
         stage.two.stop()
-    is_right = is_gone and term == 1 and lasts == 20
+        stage.two.forgot(0)
+    is_right = is_gone and copies == 1 and lasts == 20
     with nullcontext() if is_right else pytest.raises(Violation, match="no-orphan-handlers"):
         stage.finish()
 
@@ -342,19 +360,6 @@ def test_an_endless_exchange_is_caught_and_a_long_run_is_not(
     assert patient.events == 3_000
     with pytest.raises(Violation, match="bounded-messages"):
         ticking(SECOND_NS // 200).run(60 * SECOND_NS)
-
-
-def test_a_disk_is_held_to_what_it_kept_and_to_nothing_that_it_forgot() -> None:
-    for since, is_excused in ((0, True), (10 * SECOND_NS, False)):
-        stage = Stage(AcceptedTasksEnd)
-        stage.tell(ACCEPTED, settled(), ShardForgot(since))
-        if is_excused:
-            stage.tell(settled("failed"), TasksAttached(2, ("t",)))
-        else:
-            with pytest.raises(Violation, match="one-end"):
-                stage.tell(settled("failed"))
-            with pytest.raises(Violation, match="no-accepted-task-lost"):
-                stage.tell(TasksAttached(2, ("t",)))
 
 
 def test_a_wrong_answer_counts_only_where_a_handler_gave_it() -> None:

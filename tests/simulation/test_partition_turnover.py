@@ -10,7 +10,6 @@ from protocols.gossip.commands import Leave
 from protocols.gossip.parameters import GossipParameters
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from simulations.clients.partitions import PartitionLoad
-from simulations.partition_operator import Evacuation
 from simulations.partition_run import PartitionRun
 from simulations.plan import Plan
 from simulations.scenario import SCENARIOS, Scenario
@@ -38,11 +37,11 @@ def sizes(peer):
 
 
 def replace_peer(run, leaving, joining):
-    world, evacuations = run.world, run.operator.evacuations
+    world, evacuations = run.world, run.injector.evacuations
     joining.start()
     world.run(500 * MILLISECOND_NS)
-    evacuations[leaving] = Evacuation(lambda: leaving.submit(Leave()))
-    assert world.run_until(lambda: not evacuations, 60 * SECOND_NS, 250 * MILLISECOND_NS)
+    evacuations.start(world, leaving, lambda: leaving.submit(Leave()))
+    assert world.run_until(lambda: not evacuations.under_way, 60 * SECOND_NS, 250 * MILLISECOND_NS)
     for partition in range(PARTITIONS):
         run.clients.write_at_leaders(world, partition)
     world.run(100 * MILLISECOND_NS)

@@ -1,6 +1,5 @@
 """The checkers of runs catch what they are there for, and let pass what is right."""
 
-import random
 from contextlib import nullcontext
 
 import msgspec
@@ -18,8 +17,8 @@ from protocols.tasks.events import (
 )
 from protocols.tasks.messages import JobKey, StepsTold
 from simulations.agents import Handling, Workers
+from simulations.checkers.accepted import AcceptedTasksEnd
 from simulations.checkers.children import CLAIM_NS, FOLLOWED_NS, ChildrenFollow
-from simulations.clients.tasks import Clients, Load
 from simulations.observations import ChildTold, JobFinished, JobHanded, RedriveAsked, Sent
 from simulations.programs import BROKEN, CREW, FLOW, LEAF, RELAY, encoded
 from simulations.world import Violation
@@ -32,15 +31,14 @@ def settled(task: str, state: str, value: object = None) -> TasksSettled:
 
 
 def test_a_run_waits_for_a_stopped_child_that_is_asked_for_again() -> None:
-    clients = Clients(Load(submissions=0), random.Random(1))
-    stage = Stage(lambda: clients)
+    stage = Stage(AcceptedTasksEnd)
     accepted = TasksAccepted(1, ("child",), LEAF, "", parent="parent")
     stage.tell(accepted, settled("child", "cancelled"))
-    assert clients.are_served
+    assert not stage.checker.open_tasks(stage.world)
     stage.tell(accepted)
-    assert not clients.are_served
+    assert stage.checker.open_tasks(stage.world) == ["child"]
     stage.tell(settled("child", "done"), accepted)
-    assert clients.are_served
+    assert not stage.checker.open_tasks(stage.world)
 
 
 class Family:

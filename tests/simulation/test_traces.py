@@ -12,7 +12,7 @@ from protocols.signals import MemberDown, MemberUp
 from protocols.tasks.events import Settled, TasksAccepted, TasksSettled
 from protocols.wire import encode
 from simulations.clients.tasks import Load
-from simulations.observations import JobFinished, JobHanded, PeerStarted, PeerStopped, ShardForgot
+from simulations.observations import JobFinished, JobHanded, PeerStarted, PeerStopped, TasksLost
 from simulations.outcome import execute
 from simulations.plan import draw
 from simulations.report.charts import packed, ticks
@@ -166,10 +166,10 @@ def test_a_task_that_its_disk_forgot_does_not_stay_open_for_ever() -> None:
         started("peer-1"),
         entry(Notify(TasksAccepted(1, ("old",), "work", "")), at_s=2),
         entry(Notify(TasksAccepted(2, ("new",), "work", "")), at_s=4),
-        entry(ShardForgot(3 * SECOND), "world", 5, "peer-1"),
+        entry(TasksLost(("new",)), "world", 5, "peer-1"),
         entry(None, "wake", 90),
     )
-    ends = {name: (task.state, task.ended) for (_, name), task in story.tasks.items()}
+    ends = {name: (task.state, task.ended) for name, task in story.tasks.items()}
     assert ends == {"old": ("", None), "new": ("forgotten", 5)}
 
 

@@ -2,8 +2,6 @@
 
 import msgspec
 
-from mesh.core.settings import CoreSettings
-from protocols.custody.parameters import CustodyParameters
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from protocols.voting.commands import (
     AdoptElectorate,
@@ -57,8 +55,7 @@ def four() -> tuple[World, Watch]:
     """Four electors that know each other, over links of one delay."""
     watch = Watch()
     same = NetworkConditions(delay_least_ns=DELAY_NS, delay_most_ns=DELAY_NS)
-    alone = CoreSettings(custody=CustodyParameters(holders=1))  # nothing else is on its way
-    world = World(1, 4, alone, same, checkers=(watch,))
+    world = World(1, 4, conditions=same, checkers=(watch,))
     world.elect(4)
     for peer in world.peers:
         peer.clocks = Clocks(0)  # a block from the future waits for its time

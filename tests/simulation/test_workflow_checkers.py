@@ -27,11 +27,11 @@ from simulations.handlers.hosting import Handlers
 from simulations.observations import (
     AgentsTold,
     AttemptBegan,
+    DiskForgot,
     HandlerRaised,
     JobFinished,
     JobHanded,
     RedriveAsked,
-    ShardForgot,
     StepRan,
     StepSeen,
     UndoRan,
@@ -161,7 +161,8 @@ def test_an_error_that_no_program_raises_is_caught(kind, invariant):
 def test_of_a_workflow_on_a_forgetful_disk_nothing_is_said():
     task = Task()
     task.saw(1)
-    task.tell(ShardForgot(0), AttemptBegan(*task.key, 4, 0, None))
+    task.tell(TasksAccepted(0, ("t",), SAGA, "", copies=1), DiskForgot(0))
+    task.tell(AttemptBegan(*task.key, 4, 0, None))
     task.ran(4)
     task.saw(4, value=TWO)
 

@@ -1,0 +1,197 @@
+"""Which tasks the guarantees cover, judged by what clients asked for and what the disks hold.
+
+A task that is recorded in its partition is covered under every fault, because the faults of a run
+always leave each partition a majority of its disks. There are only two exceptions:
+
+- A call on the fast path may run twice or vanish if its partition changes leaders before the call
+  is recorded, or if its client submits it again before that.
+- A task in a peer's local store depends on that peer's journal. If the journal loses writes before
+  the task is recorded, the task may run twice, and it may vanish if they include its acceptance.
+  It may also run twice if the journal is rolled back to a time at which the task was still there.
+
+What such a task has called is no better covered than the task itself.
+"""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from mesh.limits import DRAWN_MARK
+from protocols.machine import Instant
+from protocols.partitions.events import LeadershipEnded, LeadershipStarted
+from protocols.tasks.commands import SubmitTasks, TaskSpec
+from protocols.tasks.events import AttemptsStarted, ChildrenAccepted, TasksAccepted
+from protocols.tasks.ids import keyed_id, partition_of
+from simulations.observations import ChildTold, DiskForgot, PeerStarted, PeerStopped, TasksLost
+from simulations.peer import SimulatedPeer
+from simulations.replica_disks import committed_keys
+
+if TYPE_CHECKING:
+    from simulations.world import World
+
+
+def is_drawn(spec: TaskSpec) -> bool:
+    """Return whether a task's key was drawn by its client, and not given by the caller."""
+    return DRAWN_MARK in spec.key
+
+
+def _may_take_fast_path(world: "World", command: SubmitTasks, spec: TaskSpec) -> bool:
+    return command.is_awaited and not (spec.parent or world.workflows.is_workflow_skill(spec.skill))
+
+
+class Promises:
+    """Hears every event before the checkers do, and tells them which tasks are not covered.
+
+    Attributes:
+        changed_at: When a process or a leadership last started or ended.
+    """
+
+    hears = (
+        TasksAccepted, ChildrenAccepted, AttemptsStarted, ChildTold, LeadershipStarted,
+        LeadershipEnded, PeerStarted, PeerStopped, DiskForgot,
+    )  # fmt: skip
+
+    def __init__(self, partitions: int) -> None:
+        self._leaders: list[dict[SimulatedPeer, None]] = [{} for _ in range(partitions)]
+        """The peers that act as the leader of each partition. A deposed one may not know yet."""
+        self.changed_at: Instant = 0
+        self._replicated: set[str] = set()
+        """Tasks that were on several disks when they were first acknowledged."""
+        self._asked: set[str] = set()
+        self._fast: dict[str, None] = {}
+        """Calls that may still be on the fast path."""
+        self._alone: dict[str, dict[SimulatedPeer, Instant]] = {}
+        """Tasks that began on one disk: the peers that have had them, and since when."""
+        self._parents: dict[str, dict[str, None]] = {}
+        self._repeatable: set[str] = set()
+        self._losable: set[str] = set()
+
+    # What checkers ask.
+
+    def may_repeat(self, task: str) -> bool:
+        """Return whether a task may run twice from the start, and so end in two ways."""
+        return bool(self._repeatable) and not self._repeatable.isdisjoint(self.lineage(task))
+
+    def may_be_lost(self, task: str) -> bool:
+        """Return whether a task may have ceased to exist, although it was acknowledged."""
+        return bool(self._losable) and not self._losable.isdisjoint(self.lineage(task))
+
+    def began_alone(self, task: str) -> bool:
+        """Return whether a task was on only one disk at first."""
+        return task in self._alone
+
+    def lineage(self, task: str) -> Iterator[str]:
+        """Yield a task, and every task that has called it or one of its callers."""
+        found = [task]
+        for each in found:
+            yield each
+            found += [parent for parent in self._parents.get(each, ()) if parent not in found]
+
+    def is_led(self) -> bool:
+        """Return whether every partition has exactly one leader, and that one is running."""
+        return all(len(each) == 1 and next(iter(each)).is_running for each in self._leaders)
+
+    def steady_since(self, world: "World", task: str) -> Instant:
+        """Return since when whoever is responsible for a task has been running undisturbed."""
+        if not self.is_led() or any(peer.core is None for peer in self._alone.get(task, ())):
+            return world.now
+        return max(self.changed_at, *(peer.paused_until for peer in world.peers))
+
+    # What happens.
+
+    def asked(self, world: "World", peer: SimulatedPeer, command: SubmitTasks) -> None:
+        """Note a submission that is about to be made."""
+        for spec in command.tasks:
+            if not is_drawn(spec):
+                continue
+            task = keyed_id(spec.space, spec.key)
+            if command.is_local:
+                self._alone.setdefault(task, {}).setdefault(peer, world.now)
+            elif task in self._fast:
+                self._end_fast_path(world, [task])
+            elif task not in self._asked and _may_take_fast_path(world, command, spec):
+                self._fast[task] = None
+                if len(self._leaders[partition_of(task, len(self._leaders))]) > 1:
+                    self._end_fast_path(world, [task])
+            self._asked.add(task)
+
+    def event(self, world: "World", peer: SimulatedPeer, event: msgspec.Struct) -> None:
+        """Follow tasks, leaders and disks."""
+        match event:
+            case TasksAccepted() | ChildrenAccepted():
+                self._accepted(world, peer, event)
+            case AttemptsStarted():
+                # A crash may have cut off the acknowledgement of a task that has no key.
+                for attempt in event.attempts:
+                    if attempt.task not in self._replicated and attempt.task not in self._alone:
+                        self._alone[attempt.task] = {peer: world.now}
+            case ChildTold():
+                self._parents.setdefault(event.child, {})[event.task] = None
+            case LeadershipStarted():
+                world.coverage["a partition fails over"] += event.term > 2
+                self._leaders[event.partition][peer] = None
+                self._changed(world, [event.partition])
+            case LeadershipEnded():
+                self._leaders[event.partition].pop(peer, None)
+                self._changed(world, [event.partition])
+            case PeerStopped():
+                led = [number for number, leaders in enumerate(self._leaders) if peer in leaders]
+                for partition in led:
+                    del self._leaders[partition][peer]
+                self._changed(world, led)
+            case PeerStarted():
+                self.changed_at = world.now
+            case DiskForgot():
+                self._forgot(world, peer, event)
+
+    def finish(self, world: "World") -> None:
+        """Do nothing, because the checkers judge."""
+
+    def _accepted(
+        self, world: "World", peer: SimulatedPeer, event: TasksAccepted | ChildrenAccepted
+    ) -> None:
+        for task in event.tasks:
+            if isinstance(event, TasksAccepted) and event.parent:
+                self._parents.setdefault(task, {})[event.parent] = None
+            if event.copies > 1:
+                self._fast.pop(task, None)
+                if task not in self._alone:
+                    self._replicated.add(task)
+            elif task not in self._replicated and isinstance(event, TasksAccepted):
+                self._alone.setdefault(task, {}).setdefault(peer, world.now)
+
+    def _changed(self, world: "World", partitions: list[int]) -> None:
+        self.changed_at = world.now
+        count = len(self._leaders)
+        self._end_fast_path(world, [t for t in self._fast if partition_of(t, count) in partitions])
+
+    def _end_fast_path(self, world: "World", tasks: list[str]) -> None:
+        """Something has happened that only the recorded ones among these calls are safe from."""
+        recorded = committed_keys(world.peers) if tasks else b""
+        lost = [task for task in tasks if task.encode() not in recorded]
+        for task in tasks:
+            del self._fast[task]
+        if lost:
+            world.coverage["a call on the fast path may run twice"] += len(lost)
+            self._repeatable.update(lost)
+            self._losable.update(lost)
+            world.note("", "world", TasksLost(tuple(lost)))
+
+    def _forgot(self, world: "World", peer: SimulatedPeer, event: DiskForgot) -> None:
+        recorded = committed_keys(world.peers)
+        is_rolled_back = event.is_synced and not peer.is_gone
+        lost = []
+        for task, holders in self._alone.items():
+            if peer not in holders:
+                continue
+            if task.encode() not in recorded:
+                self._repeatable.add(task)
+                if holders[peer] >= event.since or not peer.disk.has(task.encode()):
+                    lost.append(task)
+            elif is_rolled_back and peer.disk.has(task.encode()):
+                self._repeatable.add(task)
+        if lost:
+            world.coverage["an accepted task is forgotten by its disk"] += len(lost)
+            self._losable.update(lost)
+            world.note(peer.name, "world", TasksLost(tuple(lost)))
