@@ -129,6 +129,6 @@ async def newcomer(
         yield one
 
 
-def hello(credential: bytes, oldest: int = 1, newest: int = 1) -> bytes:
+def hello(credential: bytes, oldest: int = 2, newest: int = 2) -> bytes:
     """What is said at a door."""
     return encode(Hello(oldest, newest, (), credential))
