@@ -38,6 +38,7 @@ from mesh.runtime.process.peer import run_peer
 from protocols.credentials import NO_CURVE, Credential, encode_chain, issue
 from protocols.identity import SIGNATURE_BYTES, Ed25519Keyring
 from protocols.machine import Now
+from protocols.partitions.store import Row
 
 BEGUN_S = 10.0
 """How long a peer may take to hold its folder."""
@@ -54,6 +55,21 @@ class StartPeers(msgspec.Struct):
 
     folder: str
     names: list[str]
+
+
+class _EmptyStore:
+    """The partition store of the core that `warm_up` builds."""
+
+    def get(self, space: int, key: bytes) -> bytes | None:
+        return None
+
+    def scan(
+        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
+    ) -> list[Row]:
+        return []
+
+    def spaces(self) -> list[int]:
+        return []
 
 
 def calm_collector() -> None:
@@ -86,6 +102,7 @@ def warm_up() -> None:
         random.Random(1),
         RecordedEntropy(os.urandom, tape),
         compile_schema,
+        _EmptyStore(),
     )
     core.restore((), Now(0, 0))
     freeze(core)
