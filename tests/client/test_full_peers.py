@@ -171,7 +171,7 @@ def test_where_another_peer_has_room_it_takes_what_a_full_one_does_not(tmp_path:
 def test_a_client_whose_home_is_full_of_its_own_tasks_has_others_run_elsewhere(
     tmp_path: Path,
 ) -> None:
-    """What its home took stays there, and so does whatever has a key of its caller's."""
+    """What its home took stays there; new tasks move on, also with a key of their caller's."""
 
     async def work(*peers: FakePeer) -> None:
         async with AsyncClient(address=[peer.socket for peer in peers]) as client:
@@ -187,19 +187,18 @@ def test_a_client_whose_home_is_full_of_its_own_tasks_has_others_run_elsewhere(
         with Client(address=[full.socket, free.socket]) as client:
             early = client.submit("sleep", seconds=0.4)
             full.driver.busy = 1_000_000
-            with pytest.raises(Refused, match="no peer had room"):
-                client.options(key="k", patience=0.3).call("echo", n=0)
+            assert client.options(key="k").call("echo", n=0) == {"n": 0}
             late = [client.submit("echo", n=n) for n in range(3)]
             assert [each.result(10) for each in late] == [{"n": n} for n in range(3)]
             assert client.call("echo", n=3) == {"n": 3}
             assert early.result(10) == 0.4
             assert client.home == "peer-1"
         assert len(full.driver.tasks) == 1
-        assert len(free.driver.tasks) == 4
+        assert len(free.driver.tasks) == 5
         full.driver.busy = 0
         anyio.run(work, full, free)
         assert len(full.driver.tasks) == 2
-        assert free.driver.executions == 8
+        assert free.driver.executions == 9
 
 
 def test_where_all_are_full_the_first_one_with_room_is_found() -> None:
