@@ -40,14 +40,15 @@ class Source(msgspec.Struct, frozen=True):
 
 
 class _Group(msgspec.Struct, frozen=True):
-    """The replicas of one founding of a shard."""
+    """The replicas of one founding of a shard, and the peers that they come from."""
 
-    live: dict[bytes, ShardLog] = {}
+    peers: set[bytes] = set()
+    live: list[ShardLog] = []
     set_aside: list[ShardLog] = []
 
     @property
     def best(self) -> ShardLog:
-        return max([*self.live.values(), *self.set_aside], key=lambda log: log.progress)
+        return max([*self.live, *self.set_aside], key=lambda log: log.progress)
 
 
 class Shards:
@@ -73,18 +74,20 @@ class Shards:
         self._heard_of.update(each.shard for each in records if isinstance(each, KnownRecord))
         live = replay(records, reader)
         for log in self._counting(live):
-            self._group_of(log).live[peer.id] = log
+            self._group_of(log, peer).live.append(log)
         for encoded in peer.set_aside:
             # The records may continue logs whose start stayed in the journal.
             logs = replay(reader.decode(custody_decoder, encoded), Reader(), start=live)
             for log in self._counting(logs):
-                self._group_of(log).set_aside.append(log)
+                self._group_of(log, peer).set_aside.append(log)
 
     def _counting(self, logs: Sequence[ShardLog]) -> list[ShardLog]:
         return [log for log in logs if log.shard not in self._revoked]
 
-    def _group_of(self, log: ShardLog) -> _Group:
-        return self._groups.setdefault((log.shard, log.founded), _Group())
+    def _group_of(self, log: ShardLog, holder: PeerState) -> _Group:
+        group = self._groups.setdefault((log.shard, log.founded), _Group())
+        group.peers.add(holder.id)
+        return group
 
     def holders(self) -> set[bytes]:
         """Return the peers that own a shard, or vote in one."""
@@ -98,7 +101,7 @@ class Shards:
         lacking = self._heard_of - held - present - self._revoked
         for (shard, _), group in self._groups.items():
             voters = set(group.best.voters(self._reader)) - self._revoked
-            if len(voters) > 1 and len(voters & group.live.keys()) <= len(voters) // 2:
+            if len(voters) > 1 and len(voters & group.peers) <= len(voters) // 2:
                 lacking.add(shard)
         return sorted(lacking)
 
