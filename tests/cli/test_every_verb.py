@@ -54,7 +54,7 @@ FOLDER_ONLY: dict[str, list[str]] = {
 """Verbs that need a mesh folder, but nobody in it."""
 ELSEWHERE = {
     "up", "init", "join", "verify", "serve", "demo", "sim list", "sim run", "sim sweep",
-    "sim invariants", "sim replay", "sim shrink", "sim report", "sim experiment",
+    "sim invariants", "sim replay", "sim shrink", "sim report", "sim experiment", "migrate",
 }  # fmt: skip
 """Verbs that make their own mesh, or need none; their own tests give them wrong arguments."""
 TAKING_ANY = (
