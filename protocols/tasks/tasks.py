@@ -415,7 +415,8 @@ class Tasks:
         """A peer came or went, or a partition has another leader: what waits is asked again."""
         mono = now.monotonic_ns
         if not self._leaders.is_standalone:
-            self._store.unsure_until = 0 if self._leaders.are_all_reachable(mono) else NEVER
+            # A denial ends without an event, so it does not count here.
+            self._store.unsure_until = 0 if self._leaders.are_all_reachable(NEVER) else NEVER
             self._store.may_have_moved(mono)
         self._following.ask_again(peer, partition)
         self._lookups.leaders_changed()
