@@ -24,8 +24,9 @@ AMOUNT_LIMIT = 2**53
 """The most of a unit, in those parts; as a budget it stands for no limit."""
 LATEST_MS = 4_102_444_800_000
 """The year 2100: the latest time for which a task may wait."""
-BUDGETS_PREFIX, SCHEDULES_PREFIX = "mesh/budgets/", "mesh/schedules/"
-"""Where the strong board has what principals have spent, and the names of schedules."""
+BUDGETS_PREFIX, RATES_PREFIX, SCHEDULES_PREFIX = "mesh/budgets/", "mesh/rates/", "mesh/schedules/"
+"""How the keys of registers begin: principals' budgets, rate limits, and names of schedules."""
+REGISTER_PREFIXES = (BUDGETS_PREFIX, RATES_PREFIX, SCHEDULES_PREFIX)
 DRAWN_MARK = "/~p~"
 """Marks an idempotency key that a client drew itself: such a key ends with this and a hint.
 

@@ -265,29 +265,3 @@ class RowsCommitted(msgspec.Struct, frozen=True):
 
     partition: int
     number: int
-
-
-# Between tasks and the ordered log: keys that all custodians share.
-
-
-class SwapAsked(msgspec.Struct, frozen=True):
-    """A key is to hold `wanted` if it holds `expected`; None is nothing. `SwapAnswered` follows."""
-
-    request: int
-    key: str
-    expected: bytes | None
-    wanted: bytes | None
-
-
-class SwapAnswered(msgspec.Struct, frozen=True):
-    """What came of `SwapAsked`.
-
-    With `reason` "" it was done, with ``changed`` not: the key then held `value`, at the log's
-    `time_ms`. With ``unknown`` it may have been done; with any other it was not, as `text` says.
-    """
-
-    request: int
-    reason: str
-    value: bytes | None = None
-    time_ms: int = 0
-    text: str = ""

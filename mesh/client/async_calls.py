@@ -24,8 +24,6 @@ from mesh.client.async_waiting import (
 from mesh.client.core import Awaited, ClientCore, ClientTask, Question, Relay
 from mesh.client.mapping import WINDOW, MapWindow
 from mesh.client.outcome import Outcome, outcome_of, value_of
-from mesh.limits import BUDGETS_PREFIX, SCHEDULES_PREFIX
-from mesh.local.amounts import balance_of
 from mesh.local.codec import encode_arguments
 from mesh.local.deciding import Decision, decision_of, wanted
 from mesh.local.errors import ConnectionLost, NoPeer, Refused
@@ -625,8 +623,8 @@ class AsyncCalls:
         said = schedule_input(cron, skill, input or {}, self._options, name, zone, missed, overlap)
         name = said["name"]
         # Read first: whoever has the name by now is in the list.
-        owner = await self.board.strong.get(SCHEDULES_PREFIX + name)
-        said["replaces"] = owner if owner and isinstance(owner, str) else None
+        told = await self.ask("schedule.owner", {"name": name})
+        owner = said["replaces"] = told["owner"]
         if owner is not None and await self._scheduled(name):
             text = f"there is a schedule {name!r} already: remove it, or give this one another name"
             raise Refused("NameTaken", text)
@@ -659,9 +657,7 @@ class AsyncCalls:
             if not await self.cancel(task, "the schedule was removed"):
                 raise Refused("Unreachable", f"whoever keeps {name!r} has not answered: try again")
         with contextlib.suppress(Refused):  # the next of that name takes the key over
-            owner = await self.board.strong.get(SCHEDULES_PREFIX + name)
-            if str(owner).partition(" ")[0] in tasks:
-                await self.board.strong.compare_and_set(SCHEDULES_PREFIX + name, owner, None)
+            await self.ask("schedule.owner", {"name": name, "release": tasks})
 
     async def pause_schedule(self, name: str) -> dict[str, Any]:
         """Stops a schedule from firing until it is resumed; tasks that it has submitted go on.
@@ -762,13 +758,9 @@ class AsyncCalls:
         """What a principal has ``spent`` and ``reserved``; with `reset` it begins again at nothing.
 
         Raises:
-            Refused: ``NoQuorum``.
+            Refused: ``NoQuorum``, or ``OutcomeUnknown`` if a reset got no answer.
         """
-        key = BUDGETS_PREFIX + principal
-        balance = await self.board.strong.get(key, {})
-        if reset:
-            await self.board.strong.transaction(writes={key: None})
-        return {"principal": principal, **balance_of(balance)}
+        return dict(await self.ask("budget", {"principal": principal, "reset": reset}))
 
     async def task(self, task: str) -> dict[str, Any]:
         """What is known of a task, by its id.

@@ -25,8 +25,6 @@ from mesh.client.waiting import (
     submit_and_wait,
     wait_for_end,
 )
-from mesh.limits import BUDGETS_PREFIX, SCHEDULES_PREFIX
-from mesh.local.amounts import balance_of
 from mesh.local.codec import encode_arguments
 from mesh.local.deciding import Decision, decision_of, wanted
 from mesh.local.errors import ConnectionLost, NoPeer, Refused
@@ -621,8 +619,8 @@ class Calls:
         said = schedule_input(cron, skill, input or {}, self._options, name, zone, missed, overlap)
         name = said["name"]
         # Read first: whoever has the name by now is in the list.
-        owner = self.board.strong.get(SCHEDULES_PREFIX + name)
-        said["replaces"] = owner if owner and isinstance(owner, str) else None
+        told = self.ask("schedule.owner", {"name": name})
+        owner = said["replaces"] = told["owner"]
         if owner is not None and self._scheduled(name):
             text = f"there is a schedule {name!r} already: remove it, or give this one another name"
             raise Refused("NameTaken", text)
@@ -655,9 +653,7 @@ class Calls:
             if not self.cancel(task, "the schedule was removed"):
                 raise Refused("Unreachable", f"whoever keeps {name!r} has not answered: try again")
         with contextlib.suppress(Refused):  # the next of that name takes the key over
-            owner = self.board.strong.get(SCHEDULES_PREFIX + name)
-            if str(owner).partition(" ")[0] in tasks:
-                self.board.strong.compare_and_set(SCHEDULES_PREFIX + name, owner, None)
+            self.ask("schedule.owner", {"name": name, "release": tasks})
 
     def pause_schedule(self, name: str) -> dict[str, Any]:
         """Stops a schedule from firing until it is resumed; tasks that it has submitted go on.
@@ -758,13 +754,9 @@ class Calls:
         """What a principal has ``spent`` and ``reserved``; with `reset` it begins again at nothing.
 
         Raises:
-            Refused: ``NoQuorum``.
+            Refused: ``NoQuorum``, or ``OutcomeUnknown`` if a reset got no answer.
         """
-        key = BUDGETS_PREFIX + principal
-        balance = self.board.strong.get(key, {})
-        if reset:
-            self.board.strong.transaction(writes={key: None})
-        return {"principal": principal, **balance_of(balance)}
+        return dict(self.ask("budget", {"principal": principal, "reset": reset}))
 
     def task(self, task: str) -> dict[str, Any]:
         """What is known of a task, by its id.

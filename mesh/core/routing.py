@@ -50,8 +50,6 @@ from protocols.signals import (
     SlotsReturned,
     SlotsWanted,
     SlotsWon,
-    SwapAnswered,
-    SwapAsked,
     WorkObserved,
 )
 from protocols.tasks import commands as task_commands
@@ -178,8 +176,6 @@ TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     SlotsLost: (TASKS,),
     SlotsRecalled: (TASKS,),
     SlotsGranted: (TASKS,),
-    SwapAsked: (LOG,),
-    SwapAnswered: (TASKS,),
     voting_events.LotWanted: (LOG,),
     voting_events.LotDrawn: (VOTING,),
     voting_events.ElectorateHeard: (LOG,),
@@ -228,8 +224,6 @@ INTERNAL = frozenset(
         SlotsReturned,
         WorkObserved,
         RowsChanged,
-        SwapAsked,
-        SwapAnswered,
         task_events.LoadObserved,
         PeerBarred,
         CapacityChanged,

@@ -48,6 +48,7 @@ from protocols.tasks.events import (
     GivenAnswered,
     PartsRead,
     QuestionsListed,
+    RegisterSwapped,
     RunAnswered,
     Settled,
     StepAnswered,
@@ -81,7 +82,7 @@ ANSWERS = frozenset(
     {
         CancelAnswered, ChildrenAccepted, ChildrenSettled, GivenAnswered, PutInOrderDone,
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
-        PartsRead, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
+        PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
     }
 )  # fmt: skip
 """What only answers one client or handler: whoever looks shall not fill the log with it."""

@@ -19,6 +19,7 @@ from mesh.runtime.local_server.board import BoardService
 from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.outcomes import OutcomeService
 from mesh.runtime.local_server.questions import QuestionService
+from mesh.runtime.local_server.registers import RegisterService
 from mesh.runtime.local_server.runs import RunService
 from mesh.runtime.local_server.views import Views
 from mesh.testing.blobs import VirtualBlobs
@@ -87,10 +88,12 @@ class VirtualQuestions:
             **runs.verbs(),
             "outcome": outcomes.outcome,
         }
+        registers = RegisterService(driver, waits)
+        self._verbs = registers.verbs(self._verbs)
         self._verbs["replay"] = VirtualReplays(peer, self._verbs).replay
         self._listeners = [
             board.notify, blobs.notify, self._people.notify, outcomes.notify, queries.notify,
-            runs.notify, self._notify_ballots,
+            runs.notify, registers.notify, self._notify_ballots,
         ]  # fmt: skip
 
         def begin() -> None:

@@ -1,6 +1,6 @@
 """Budgets: what attempts reserve and spend is charged to their task and to all above it.
 
-A run lives with one custodian, so its budget is an account in the same records as its tasks. A
+A run lives in one partition, so its budget is an account in the same rows as its tasks. A
 principal's is drawn from first (`principals.py`). What does not fit waits while others may settle
 for less; then it is refused, or people are asked. See docs/protocols/bounds.md.
 
@@ -41,11 +41,12 @@ from protocols.tasks.bounds import (
 )
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.gate import Gate, Request
-from protocols.tasks.ids import keyed_id
+from protocols.tasks.ids import LOCAL, keyed_id
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.people import PEOPLE, Put
 from protocols.tasks.principals import PATIENCE_MS, Balance, Draw, Principal, Settlement
 from protocols.tasks.registers import Registers
+from protocols.tasks.settlements import UncommittedSettlements
 from protocols.tasks.steps import busy
 from protocols.tasks.store import TaskStore
 from protocols.tasks.submission import Submissions
@@ -100,12 +101,14 @@ class Budgets:
         store: TaskStore,
         gate: Gate,
         registers: Registers,
+        uncommitted: UncommittedSettlements,
         attempts: Attempts,
         submissions: Submissions,
     ) -> None:
         self._store = store
         self._gate = gate
         self._registers = registers
+        self._uncommitted = uncommitted
         self._attempts = attempts
         self._submissions = submissions
         self._wants: dict[object, _Want] = {}
@@ -115,6 +118,8 @@ class Budgets:
         self._changed: dict[str, None] = {}
         self._moved_at: dict[str, int] = {}
         """When one of those that wait for a budget went on last."""
+        self._questions: dict[str, str] = {}
+        """The last question about each principal's budget, which other partitions here share."""
         self._drawing: dict[Draw, _Want] = {}
         self._answered: list[Draw] = []
         self._spenders: dict[Task, _Spender] = {}
@@ -266,6 +271,8 @@ class Budgets:
             asking = keyed_id(task.envelope.space, key)  # Its id if it was migrated from a shard.
             if asking not in self._store.tasks or self._store.tasks[asking].is_unasked:
                 asking = self._submissions.id_below(task, task.envelope.space, key)
+            if budget.principal:
+                asking = self._shared_question(budget.principal, key, asking)
             question = self._store.tasks.get(asking)
             if question is None or question.is_unasked:
                 self._ask(task, key, text, now)
@@ -279,6 +286,16 @@ class Budgets:
         told = ", ".join(f"{in_words(unit, amount)} {what}" for amount, what in parts if amount)
         self._refuse(want, f"{name} is at its end ({told}): {advice}", now)
         return ""
+
+    def _shared_question(self, principal: str, key: str, own: str) -> str:
+        """The id of the question that this peer has asked in any partition, or else `own`."""
+        tasks = self._store.tasks
+        asked = tasks.get(self._questions.get(principal, ""))
+        if asked is not None and asked.key == key and not asked.is_unasked:
+            return asked.id
+        self._questions = {name: each for name, each in self._questions.items() if each in tasks}
+        self._questions[principal] = own
+        return own
 
     def _ask(self, task: Task, key: str, text: str, now: Now) -> None:
         envelope = task.envelope
@@ -313,7 +330,9 @@ class Budgets:
 
     def _drop(self, want: _Want) -> None:
         del self._wants[want.task if want.request is None else want.request.key]
-        self._settle(want.task, NOTHING, want.drawn or NOTHING)
+        if want.drawn is not None and want.drawn != NOTHING:
+            # No account has it, so no other leader can give it back.
+            self._give_back(Settlement(want.task, NOTHING, want.drawn))
 
     # Principals.
 
@@ -354,9 +373,17 @@ class Budgets:
 
     def _settle(self, task: Task, spent: Amounts, released: Amounts) -> None:
         budgets = task.bounds.budgets
-        if budgets and budgets[0].principal and (spent, released) != (NOTHING, NOTHING):
-            principal = self._principal(budgets[0].principal)
-            principal.settlements.append(Settlement(task, spent, released))
+        if not (budgets and budgets[0].principal) or (spent, released) == (NOTHING, NOTHING):
+            return
+        if task.state == LEFT:
+            return  # Its next leader may settle the same.
+        if task.partition == LOCAL:
+            self._give_back(Settlement(task, spent, released))
+        else:
+            self._uncommitted.add(Settlement(task, spent, released))
+
+    def _give_back(self, settlement: Settlement) -> None:
+        self._principal(settlement.task.bounds.budgets[0].principal).settlements.append(settlement)
 
     # Accounts.
 
@@ -474,6 +501,9 @@ class Budgets:
 
     def follow(self, now: Now) -> None:
         """Tries again what may fit by now, the oldest first."""
+        for settlement in self._uncommitted.ready:
+            self._give_back(settlement)
+        self._uncommitted.ready.clear()
         if self._tick_at <= now.monotonic_ns:
             self._tick(now)
         if self._look_at <= now.monotonic_ns:

@@ -109,6 +109,18 @@ class LookUpTask(msgspec.Struct, frozen=True):
     task: str
 
 
+class SwapRegister(msgspec.Struct, frozen=True):
+    """Have a register hold `wanted` if it holds `expected`; answered by `RegisterSwapped`.
+
+    None stands for nothing. If the two are equal, the register is only read.
+    """
+
+    request: int
+    key: str
+    expected: bytes | None
+    wanted: bytes | None
+
+
 class AskAboutRun(msgspec.Struct, frozen=True):
     """Have the custodian of a run export or move it; answered by `RunAnswered`."""
 

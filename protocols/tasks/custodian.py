@@ -48,12 +48,14 @@ from protocols.tasks.placement import Pools
 from protocols.tasks.queries import Queries, awaits
 from protocols.tasks.questions import Questions
 from protocols.tasks.redrive import Redrives
+from protocols.tasks.register_rows import RegisterRows
 from protocols.tasks.registers import Registers
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.run_requests import RunRequests
 from protocols.tasks.schedule_control import ScheduleControl
 from protocols.tasks.scheduler import Pool
+from protocols.tasks.settlements import UncommittedSettlements
 from protocols.tasks.shared_children import SharedChildren
 from protocols.tasks.skills import Compile
 from protocols.tasks.stopping import Stopping
@@ -146,14 +148,16 @@ class Custodian:
         self.consequences = Consequences(
             store, outcomes, open_steps, self.stopping, withdrawals, promotion, outbox
         )
-        registers = Registers(rng, outbox)
+        self.register_rows = RegisterRows(leaders, partitions, outbox)
+        self.settlements = UncommittedSettlements(outbox)
+        registers = Registers(leaders, rng, outbox)
         firing = Firing(store, gate, registers, self.submissions, outcomes)
         self.schedules = ScheduleControl(
             gate, firing, self.submissions.checks, catalogue, outcomes, outbox
         )
         self.gatekeeper = Gatekeeper(
             store, pools, gate, outcomes, registers,
-            Budgets(store, gate, registers, self.attempts, self.submissions),
+            Budgets(store, gate, registers, self.settlements, self.attempts, self.submissions),
             firing, cache,
         )  # fmt: skip
         self.run_requests = RunRequests(catalogue, self.versions, self.open_steps, outbox)
@@ -269,6 +273,7 @@ class Custodian:
                 self.attempts.stop(task, EXPIRED, "Expired", why, now)
         self.open_steps.wake(now)
         self.keeping.wake(now)
+        self.register_rows.sweep(now)
         self.attempts.wake_leases(now)
         if mono - self._sweep_at > LATE_NS:
             # Nor has anybody who runs an attempt been silent: the word of all lies here, too.
@@ -305,6 +310,7 @@ class Custodian:
         self.claims.end_step(mono)
         if self.partitions.has_changes:
             self.partitions.end_step()
+        self.settlements.written()
         if self._sweep_at == NEVER:
             self._sweep_at = self.attempts.sweep_at(mono)
         return has_frozen
@@ -318,7 +324,7 @@ class Custodian:
             self.keeping.keys_changed(now)
         self.shared.end_step(now)
         self.consequences.follow(now)
-        if self.gate.touched or self.gatekeeper.due <= mono:
+        if self.gate.touched or self.settlements.ready or self.gatekeeper.due <= mono:
             self._hold_to_bounds(now)
         self.open_steps.looked(now)
         self.telling.end_step()
@@ -394,7 +400,8 @@ class Custodian:
             self._sweep_at, self.timers.next(), self.pools.deadline(),
             self.breakers.deadline(), self.exclusion.due, self.claims.deadline(),
             self.open_steps.deadline(), self.stopping.deadline(), self.keeping.deadline(),
-            self.promotion.deadline(), 0 if self.gate.touched else self.gatekeeper.due,
+            self.promotion.deadline(), self.register_rows.due,
+            0 if self.gate.touched or self.settlements.ready else self.gatekeeper.due,
         )  # fmt: skip
         if self._patience:
             least = min(least, *self._patience.values())

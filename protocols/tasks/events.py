@@ -443,6 +443,22 @@ class RunAnswered(msgspec.Struct, frozen=True, tag="tasks.run-answered"):
     """Why nobody can say whether the task exists; empty where that is known."""
 
 
+class RegisterSwapped(msgspec.Struct, frozen=True, tag="tasks.register-swapped"):
+    """The answer to `SwapRegister`.
+
+    Attributes:
+        reason: Empty if the swap was made, and ``changed`` if the register held something else.
+            Without an answer from its partition it is ``unavailable`` if nothing has changed, and
+            otherwise ``unknown``; `text` says why.
+        value: What the register held after the swap.
+    """
+
+    request: int
+    reason: str
+    value: bytes | None = None
+    text: str = ""
+
+
 class CancelAnswered(msgspec.Struct, frozen=True, tag="tasks.cancel-answered"):
     """The answer to `CancelTasks`: the task's state now, or "" where nobody knows it."""
 

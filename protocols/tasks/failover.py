@@ -48,6 +48,7 @@ class Failover:
             partition.restored(recovery.restore(each.whole, number))
         recovery.finish()
         custodian.claims.leadership_started(number, now.monotonic_ns)
+        custodian.register_rows.leadership_started(number, now.monotonic_ns)
 
     def imported(self, partition: int, tasks: list[Frozen], now: Now) -> None:
         """Go on with tasks that come from a local store."""
@@ -79,6 +80,7 @@ class Failover:
         self._leaders.ended(number, now.monotonic_ns)
         custodian.claims.leadership_ended(number)
         custodian.promotion.leadership_ended(number)
+        custodian.settlements.leadership_ended(number)
         tasks = {task.id: task for task in store.tasks.values() if task.partition == number}
         untold = custodian.outbox.lose(number, tasks)
         custodian.leave(tasks.values())

@@ -1,7 +1,7 @@
-"""Fires schedules: the new task and the schedule's new time are records of one step.
+"""Fires schedules: the new task and the schedule's new time are rows of one commit.
 
-Whoever takes a schedule over has both or neither. Before its first firing a schedule claims its
-name in the ordered log, so of two with one name, or one that two custodians accepted, one goes on.
+The next leader has both or neither. Before its first firing a schedule claims the register of its
+name, so of two schedules with one name only one goes on.
 
 The overlap policy decides about a time that comes while the previous run has not ended: the run
 starts anyway, is skipped, or joins a queue in the schedule's account. Triggered runs pass through
@@ -22,7 +22,7 @@ from protocols.machine import SECOND_NS, Now
 from protocols.tasks.bounds import SCHEDULE_QUEUE_LIMIT, QueuedRun, ScheduleState
 from protocols.tasks.gate import Gate
 from protocols.tasks.outcomes import Outcomes
-from protocols.tasks.registers import Register, Registers
+from protocols.tasks.registers import Register, Registers, decoded
 from protocols.tasks.schedule import Schedule, current_schedule, state_of
 from protocols.tasks.store import TaskStore
 from protocols.tasks.submission import Submissions
@@ -41,28 +41,33 @@ BURST = 100
 
 
 class _Name(Register):
-    """The key that says which task is the schedule of a name."""
+    """The register that says which task is the schedule of a name."""
 
     def __init__(self, key: str) -> None:
         super().__init__(key)
         self.claims: dict[str, str | None] = {}
         """Who wants the name, and in whose place."""
         self.verdicts: dict[str, bool] = {}
-        self.why = "the electors"
+        self.why = "its name"
         self._proposed: list[str] = []
 
     def propose(self, time_ms: int) -> bytes | None:
         self._proposed = list(self.claims)
-        owner = self.read(str, "") or None
+        owner = decoded(self.value, str, "") or None
         heir = next((who for who, former in self.claims.items() if former == owner), None)
         return self.value if heir is None else encode(heir)
 
     def agreed(self, now: int) -> None:
+        # The id decides: a submission whose commit was lost is accepted again at a later time.
+        owner = decoded(self.value, str, "").partition(" ")[0]
         for who in self._proposed:
             self.claims.pop(who, None)
-            self.verdicts[who] = self.value == encode(who)
+            self.verdicts[who] = owner == who.partition(" ")[0]
 
-    def stalled(self, why: str, may_have_changed: bool) -> None:
+    def doubted(self) -> None:
+        """Nothing follows, because a claim can be repeated."""
+
+    def stalled(self, why: str) -> None:
         self.why = why
 
 

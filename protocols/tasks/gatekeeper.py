@@ -9,14 +9,14 @@ import heapq
 from collections import OrderedDict
 
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.signals import SwapAnswered
 from protocols.tasks.bounds import Report, call_digest
 from protocols.tasks.budgets import Budgets
 from protocols.tasks.cache import Cache, Cached
+from protocols.tasks.commands import SwapRegister
 from protocols.tasks.exclusive import is_between_steps
 from protocols.tasks.firing import Firing
 from protocols.tasks.gate import Gate, Request
-from protocols.tasks.messages import DONE
+from protocols.tasks.messages import DONE, SwapAnswer
 from protocols.tasks.open_steps import CLOCK_LOOK_NS
 from protocols.tasks.outcomes import Outcomes
 from protocols.tasks.parameters import NEVER
@@ -82,10 +82,15 @@ class Gatekeeper:
         else:
             self._rates.wanted(request, body, now.monotonic_ns)
 
-    def swapped(self, answer: SwapAnswered, now: Now) -> None:
-        """The log says what came of a swap."""
+    def swap(self, command: SwapRegister, now: Now) -> None:
+        """A client reads or changes a register."""
         self.due = 0
-        self._registers.told(answer, now.monotonic_ns)
+        self._registers.swap(command, now.monotonic_ns)
+
+    def swapped(self, answer: SwapAnswer, now: Now) -> None:
+        """The leader of a register's partition says what came of a swap."""
+        self.due = 0
+        self._registers.answered(answer, now.monotonic_ns)
 
     def follow(self, now: Now) -> None:
         """Looks at what was touched or is due. Tasks may end by it, and others be touched."""
@@ -105,7 +110,7 @@ class Gatekeeper:
                 gate.open(task)
 
     def end_step(self, now: Now) -> None:
-        """Writes accounts, and has shared keys changed."""
+        """Writes accounts, and has registers changed."""
         mono = now.monotonic_ns
         self._gate.write()
         self._registers.follow(mono)

@@ -9,7 +9,7 @@ from typing import Annotated
 import msgspec
 
 from mesh.limits import VALUE_LIMIT
-from protocols.tasks.bounds import Amounts, Duration, Terms
+from protocols.tasks.bounds import Amount, Amounts, Duration, Terms
 from protocols.tasks.ids import LOCAL
 from protocols.trace_context import TRACESTATE_LIMIT
 from protocols.wire import (
@@ -894,6 +894,35 @@ class ClaimsUnused(Message, frozen=True, array_like=True, tag="tasks.claims-unus
     claims: ClaimsField
 
 
+# Between a peer and the leader of a register's partition: `registers.py`, `register_rows.py`.
+
+RegisterKey = Annotated[str, msgspec.Meta(max_length=512)]
+RegisterValue = Annotated[bytes, msgspec.Meta(max_length=8 * 1024)]
+
+
+class SwapWanted(Message, frozen=True, array_like=True, tag="tasks.swap-wanted"):
+    """A register is to hold `wanted` if it holds `expected`. None stands for no row.
+
+    A `writer` is drawn at random and numbers its swaps, so that a repeated one is recognised.
+    """
+
+    writer: CountField
+    number: CountField
+    key: RegisterKey
+    expected: RegisterValue | None
+    wanted: RegisterValue | None
+
+
+class SwapAnswer(Message, frozen=True, array_like=True, tag="tasks.swap-answer"):
+    """Whether a swap was made, what the register held after it, and the partition's time."""
+
+    writer: CountField
+    number: CountField
+    is_made: bool
+    value: RegisterValue | None
+    time_ms: Amount
+
+
 # Between peers, whichever custodians they have: `cache.py`, `streams.py`.
 
 
@@ -950,5 +979,5 @@ KINDS = (
     GivenTaken, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress,
-    ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused,
+    ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer,
 )  # fmt: skip

@@ -1,7 +1,7 @@
-"""What a principal has spent and reserved, in all its runs: a key of the ordered log.
+"""What a principal has spent and reserved, in all its runs: a register.
 
-It errs on one side: what is drawn may be drawn twice where an answer is lost, and what is given
-back is given back once at most.
+It errs on one side. If the outcome of a swap is unknown, what is drawn may be drawn twice, and what
+is given back is given back at most once.
 """
 
 from itertools import islice
@@ -21,8 +21,8 @@ from protocols.tasks.bounds import (
     plus,
     shortage_of,
 )
-from protocols.tasks.registers import Register
-from protocols.tasks.task import LEFT, UNDECIDED, Task
+from protocols.tasks.registers import Register, decoded
+from protocols.tasks.task import UNDECIDED, Task
 from protocols.wire import encode
 
 PATIENCE_MS = 60_000
@@ -34,7 +34,7 @@ DRAWS_LIMIT = 1024
 
 
 class Balance(msgspec.Struct, frozen=True):
-    """The value of the key; it was made at `since_ms` of the log.
+    """The value of the register; it was made at `since_ms` of its partition's time.
 
     `changed_ms` says of each unit when it was last reserved or settled.
     """
@@ -84,15 +84,14 @@ class Principal(Register):
     @property
     def balance(self) -> Balance:
         """As it was told last."""
-        return self.read(Balance, Balance())
+        return decoded(self.value, Balance, Balance())
 
     def propose(self, time_ms: int) -> bytes:
         """Settles first, then draws what fits."""
         before = self.balance
         spent, held, raised = before.spent, before.held, max(before.raised, self.raised)
         for each in self.settlements:
-            if each.task.state != LEFT:  # else whoever keeps it now may settle the same
-                spent, held = plus(spent, each.spent), minus(held, each.released)
+            spent, held = plus(spent, each.spent), minus(held, each.released)
         self._settled = len(self.settlements)
         self._drawn = []
         changed_ms = _stamped(before.changed_ms, minus(before.held, held), time_ms)
@@ -118,6 +117,7 @@ class Principal(Register):
     def agreed(self, now: int) -> None:
         """Answers the draws that wait no longer."""
         del self.settlements[: self._settled]
+        self._settled = 0
         if self.balance.raised >= self.raised:
             self.raised = 0
         for draw in self._drawn:
@@ -129,19 +129,20 @@ class Principal(Register):
             quiet_ms = max(self.time_ms - max(self.balance.changed_ms), POLL_LEAST_MS)
             self.due = min(self.due, now + min(quiet_ms, POLL_MOST_MS) * MILLISECOND_NS)
 
-    def stalled(self, why: str, may_have_changed: bool) -> None:
-        """Of what may have been settled only that is said again which no reservation covered."""
-        if may_have_changed:
-            self.settlements[: self._settled] = [
-                Settlement(each.task, minus(each.spent, each.released), NOTHING)
-                for each in self.settlements[: self._settled]
-            ]
-        # However long this lasts, there is one for each task, and no new task begins.
+    def doubted(self) -> None:
+        """Of what may have been settled, repeats only the spending that no reservation covered."""
+        self.settlements[: self._settled] = [
+            Settlement(each.task, minus(each.spent, each.released), NOTHING)
+            for each in self.settlements[: self._settled]
+        ]
+
+    def stalled(self, why: str) -> None:
+        """Merges the settlements of each task, so that they do not grow however long this lasts."""
         merged: dict[Task, Settlement] = {}
-        for task, spent, released in self.settlements:
+        for task, spent, released in self.settlements[self._settled :]:
             _, more, freed = merged.get(task, (task, NOTHING, NOTHING))
             merged[task] = Settlement(task, plus(spent, more), plus(released, freed))
-        self.settlements = list(merged.values())
+        self.settlements[self._settled :] = merged.values()
         for draw in islice(self.draws, DRAWS_LIMIT):
             draw.task.waits_for = f"the budget of {draw.budget.principal!r}, and for {why}"
 

@@ -1,4 +1,4 @@
-"""Rate limits across the mesh: a sliding window of turns, booked in a key of the ordered log.
+"""Rate limits across the mesh: a sliding window of turns, booked in a register.
 
 A turn is booked at the first time at which it fits, after all that were booked before. A custodian
 books a small share of a window at a time, and its submitters take turns, so nobody's backlog keeps
@@ -15,37 +15,49 @@ from typing import Annotated
 
 import msgspec
 
+from mesh.limits import RATES_PREFIX
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import Amount, Rate, TurnWanted
 from protocols.tasks.gate import Gate, Request
 from protocols.tasks.messages import AWAY
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
-from protocols.tasks.registers import Register, Registers
+from protocols.tasks.registers import Register, Registers, decoded
 from protocols.tasks.steps import busy
 from protocols.tasks.task import Task
 from protocols.wire import encode
 
-PREFIX = "mesh/rates/"
 FRESH_MS = 250
-"""A turn is settled by the log, and then used, within so long each; else it is booked anew."""
+"""A turn is committed, and then used, within so long each; else it is booked anew."""
 SLOWEST_MS = 8_000
-"""Where the log or the way to a slot always takes longer, up to so much is allowed for it."""
+"""Where a swap or the way to a slot always takes longer, up to so much is allowed for it."""
 SHARES = 16
 BOOKED_LIMIT = 256
 """A custodian has booked one of `SHARES` of a window, and so many turns, at most."""
 ENTRIES_LIMIT = 64
 """Times in a window; beyond, the two closest count as the later one."""
 NAMES_LIMIT = 1024
-"""Shared keys in use at a custodian, above which handlers name no further rate limit."""
+"""Registers in use at a custodian, above which handlers name no further rate limit."""
 
 Entries = Annotated[list[tuple[Amount, Amount]], msgspec.Meta(max_length=ENTRIES_LIMIT)]
-"""(log time, amount), the earliest first."""
+"""(the partition's time, amount), the earliest first."""
 
 
 def span_of(rate: Rate) -> int:
     """How long a turn counts: a little longer than its window, for work begins a little late."""
     return rate.window_ms + min(FRESH_MS, rate.window_ms // 20)
+
+
+def entries_of(value: bytes | None) -> Entries:
+    """The turns that the register of a rate limit holds."""
+    return decoded(value, Entries, [])
+
+
+def has_passed(key: str, value: bytes, time_ms: int) -> bool:
+    """Whether no turn in a register counts any more. Its key ends with the window."""
+    window = key.rpartition("/")[2]
+    span_ms = FRESH_MS + (int(window) if window.isascii() and window.isdigit() else 0)
+    return all(at_ms + span_ms <= time_ms for at_ms, _ in entries_of(value))
 
 
 def book(entries: Entries, rate: Rate, amount: int, time_ms: int) -> int:
@@ -124,12 +136,12 @@ class _Line(Register):
         self.late: list[tuple[int, int]] = []
         """When turns were really used; the first `_moved` are in the swap under way."""
         self._proposed = self._returned = self._moved = self._proposed_ms = 0
-        self._lead_ms = 0
-        """How far ahead turns are booked, where the log is slow."""
+        self._took_ms = self._lead_ms = 0
+        """How far ahead turns are booked, where swaps are slow."""
 
     def propose(self, time_ms: int) -> bytes | None:
         oldest = time_ms - self._span_ms
-        entries = [each for each in self.read(Entries, []) if each[0] > oldest]
+        entries = [each for each in entries_of(self.value) if each[0] > oldest]
         for at_ms, amount in self.unused:
             if at_ms > oldest:
                 unbook(entries, at_ms, amount)
@@ -164,7 +176,9 @@ class _Line(Register):
         turns, self.chosen = self.chosen[: self._proposed], self.chosen[self._proposed :]
         del self.unused[: self._returned], self.late[: self._moved]
         took_ms = self.time_ms - self._proposed_ms
-        self._lead_ms = min(took_ms, SLOWEST_MS) if took_ms > FRESH_MS else 0
+        # One slow swap may have waited for a failover, which says nothing about the next.
+        usual_ms, self._took_ms = min(took_ms, self._took_ms), took_ms
+        self._lead_ms = min(usual_ms, SLOWEST_MS) if usual_ms > FRESH_MS else 0
         for turn in turns:
             self.booked[turn] = None
             self._rates.booked(turn, turn.at_ms - self.time_ms, now)
@@ -172,9 +186,10 @@ class _Line(Register):
             # Whoever looks when all turns have passed deletes the key.
             self.due = min(self.due, now + (self._span_ms + FRESH_MS) * MILLISECOND_NS)
 
-    def stalled(self, why: str, may_have_changed: bool) -> None:
-        if may_have_changed:
-            del self.unused[: self._returned]
+    def doubted(self) -> None:
+        del self.unused[: self._returned]
+
+    def stalled(self, why: str) -> None:
         for turn in (*self.chosen, *[lane[0] for lane in self.lanes.values()]):
             turn.task.waits_for = f"the rate limit {self.name}, and for {why}"
 
@@ -248,7 +263,7 @@ class Rates:
         return turn.request.is_live
 
     def booked(self, turn: _Turn, in_ms: int, now: int) -> None:
-        """The log has a turn, which comes in so long."""
+        """The register has a turn, which comes in so long."""
         if in_ms < -FRESH_MS:
             self._again(turn)
         else:
@@ -288,7 +303,7 @@ class Rates:
         return self._coming[0][0] if self._coming else NEVER
 
     def _line(self, path: str, name: str, rate: Rate) -> _Line:
-        key = f"{PREFIX}{path}/{rate.unit}/{rate.window_ms}"
+        key = f"{RATES_PREFIX}{path}/{rate.unit}/{rate.window_ms}"
         return self._registers.find(key, _Line) or _Line(key, name, span_of(rate), self)
 
     def _queue(self, turn: _Turn) -> None:

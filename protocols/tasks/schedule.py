@@ -1,6 +1,6 @@
 """What a schedule is: a task of the skill `SCHEDULE`, which every custodian knows and nobody hosts.
 
-So it is on three disks, is taken over, listed and cancelled as any task. `firing.py` fires it,
+So it is replicated, listed and cancelled as any task is. `firing.py` fires it,
 and `schedule_control.py` pauses, resumes, triggers and edits it.
 """
 

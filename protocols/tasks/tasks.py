@@ -27,7 +27,6 @@ from protocols.signals import (
     SlotsLost,
     SlotsRecalled,
     SlotsWon,
-    SwapAnswered,
 )
 from protocols.tasks import commands, messages
 from protocols.tasks.answering import Answering
@@ -410,6 +409,7 @@ class Tasks:
     def _on_committed(self, command: RowsCommitted, now: Now) -> None:
         self._custodian.outbox.committed(command.partition, command.number)
         self._custodian.promotion.committed(command.partition)
+        self._custodian.settlements.committed(command.partition)
 
     def _leaders_changed(self, now: Now, peer: bytes = b"", partition: int = LOCAL) -> None:
         """A peer came or went, or a partition has another leader: what waits is asked again."""
@@ -478,7 +478,9 @@ class Tasks:
         commands.LeaseTold: lambda self, command, now: self._custodian.attempts.lease_told(
             command, now
         ),
-        SwapAnswered: lambda self, command, now: self._custodian.gatekeeper.swapped(command, now),
+        commands.SwapRegister: lambda self, command, now: self._custodian.gatekeeper.swap(
+            command, now
+        ),
         commands.AddPart: lambda self, command, now: self._streams.add(command, now.monotonic_ns),
         commands.ReadParts: lambda self, command, now: self._streams.read(
             command, now.monotonic_ns
@@ -524,6 +526,10 @@ class Tasks:
         messages.SubmitBatch: lambda of, link, message, now: of.forwarded.submit(
             link, message, now
         ),
+        messages.SwapWanted: lambda of, link, message, now: of.register_rows.wanted(
+            link, message, now
+        ),
+        messages.SwapAnswer: lambda of, link, message, now: of.gatekeeper.swapped(message, now),
         messages.ClaimKeys: lambda of, link, message, now: of.claims.wanted(
             link, message, now.monotonic_ns
         ),

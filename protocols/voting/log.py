@@ -30,7 +30,7 @@ from protocols.effects import Effect
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import MemberDown, MemberUp, SwapAsked
+from protocols.signals import MemberDown, MemberUp
 from protocols.voting import commands, events, messages
 from protocols.voting.blocks import Block, instance_of
 from protocols.voting.chain import BLOCKS_KEPT, Applied, Chain, Electorates
@@ -164,8 +164,6 @@ class Log:
                 self._orders.accept(command)
             case commands.TakeBack():
                 self._orders.take_back(command.request)
-            case SwapAsked():
-                self._orders.swap(command)
             case commands.AskLease():
                 self._leasing.ask(command)
             case events.LotWanted():

@@ -30,7 +30,6 @@ from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
 from protocols.quorum import tolerated
-from protocols.signals import SwapAnswered, SwapAsked
 from protocols.voting.blocks import (
     ACTIONS_LIMIT,
     BLOCK_LIMIT,
@@ -51,7 +50,7 @@ from protocols.voting.chain import Applied, Chain, Electorates
 from protocols.voting.commands import PutInOrder
 from protocols.voting.electorate import Roll
 from protocols.voting.events import PutInOrderDone
-from protocols.voting.ledger import PARTS_LIMIT, Action, Result, Transact
+from protocols.voting.ledger import PARTS_LIMIT, Action, Result
 from protocols.voting.messages import OrderResult, OrderSent
 from protocols.wire import encode
 
@@ -75,8 +74,6 @@ WAITING_LIMIT = 1_024
 """Requests of this peer's own that wait for its next order."""
 RETRY_NS = SECOND_NS
 BUSY_RETRY_NS = SECOND_NS // 10
-SWAPS = 1 << 62
-"""Where the numbers of requests begin that are swaps."""
 UNKNOWN = "unknown"
 """The reason of a result that nobody can tell."""
 REQUEST_LIMIT = ORDER_LIMIT - CHAIN_LIMIT - 256
@@ -163,15 +160,6 @@ class Orders:
         if len(self._waiting) >= WAITING_LIMIT:
             raise Refused("Busy", f"{WAITING_LIMIT} requests wait already", BUSY_RETRY_NS)
         self._waiting.append(command)
-
-    def swap(self, asked: SwapAsked) -> None:
-        """Takes a custodian's compare-and-swap; it is answered, also where it is refused."""
-        key = asked.key
-        action = Transact(checks=((key, asked.expected),), writes=((key, asked.wanted),))
-        try:
-            self.accept(PutInOrder(SWAPS + asked.request, (action,)))
-        except Refused as refused:
-            self._out.emit(SwapAnswered(asked.request, refused.kind, text=refused.message))
 
     def take_back(self, request: int) -> None:
         """Forgets a request that is in no order yet.
@@ -324,11 +312,6 @@ class Orders:
         done = PutInOrderDone(command.request, height, time_ms, results)
         if command.request < 0:
             self.leases.append(done)
-        elif command.request >= SWAPS:
-            (action,), (result,) = command.actions, results
-            assert isinstance(action, Transact), "a swap is a transaction"
-            value = (result.values or action.writes)[0][1]
-            self._out.emit(SwapAnswered(command.request - SWAPS, result.reason, value, time_ms))
         else:
             self._out.emit(done)
 

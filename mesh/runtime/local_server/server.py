@@ -54,6 +54,7 @@ from mesh.runtime.local_server.connection import (
 )
 from mesh.runtime.local_server.hints import Hints
 from mesh.runtime.local_server.outcomes import OutcomeService
+from mesh.runtime.local_server.registers import RegisterService
 from mesh.runtime.local_server.replays import ReplayService
 from mesh.runtime.local_server.runs import RunService
 from mesh.runtime.local_server.tasks import TaskService
@@ -136,7 +137,10 @@ class LocalServer:
         self._outcomes = OutcomeService(driver, name_of)
         self._runs = RunService(driver, name_of)
         self._replays = ReplayService(lambda *skill: workers.hosts(*skill), welcome.name)
-        self._answers = {**answers, **self._runs.verbs(), "replay": self._replays.replay}
+        self._registers = RegisterService(driver)
+        self._answers = self._registers.verbs(
+            {**answers, **self._runs.verbs(), "replay": self._replays.replay}
+        )
         self._people = people
         self._lookups = lookups
         self._outgoing_limit = outgoing_limit
@@ -210,6 +214,7 @@ class LocalServer:
         self._tasks.notify(event)
         self._outcomes.notify(event)
         self._runs.notify(event)
+        self._registers.notify(event)
         if self._watchers and type(event) not in ANSWERS:
             for piece in pieces(event):
                 self._show(public(piece))

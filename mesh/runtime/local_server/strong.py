@@ -140,6 +140,12 @@ class StrongService:
         )
 
 
+def transaction_in(arguments: Any) -> Transact | None:
+    """The transaction that a ``strong`` request consists of; None if it is anything else."""
+    actions = [_action(each) for each in checked(arguments, _Asked).actions]
+    return actions[0] if len(actions) == 1 and isinstance(actions[0], Transact) else None
+
+
 def _is_read(action: Action) -> bool:
     return isinstance(action, Transact) and not action.writes
 
