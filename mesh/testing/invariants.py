@@ -100,23 +100,21 @@ class Invariants:
         self._electorate.read(world)
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """A peer is back: what it accepted and did not tell the end of is asked for again."""
-        world.after(1, lambda: self._attach(peer))
+        """A peer is back: it is asked for the ends that nobody was told."""
+        world.after(1, lambda: self._attach(world, peer))
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""
 
-    def _attach(self, peer: SimulatedPeer) -> None:
-        tasks = tuple(task for custodian, task in self.open_tasks if custodian == peer.peer)
+    def _attach(self, world: World, peer: SimulatedPeer) -> None:
+        tasks = tuple(self.open_tasks(world))
         if peer.core is not None and tasks:
             self._number += 1
             peer.submit(AttachTasks(self._number, tasks))
 
-    @property
-    def open_tasks(self) -> list[tuple[bytes, str]]:
-        """Tasks that were accepted, and whose end was not told: (custodian, task)."""
-        settled = self._accepted.settled
-        return [key for key in self._accepted.accepted if key not in settled]
+    def open_tasks(self, world: World) -> list[str]:
+        """Tasks that were accepted, and whose end was not told."""
+        return self._accepted.open_tasks(world)
 
     def rest(self, world: World, advance: Advance) -> None:
         """Lets a mesh without faults come to its end.
@@ -124,27 +122,30 @@ class Invariants:
         Raises:
             Violation: a task is accepted, and nothing happens to it any more.
         """
-        if not advance(lambda: not self.open_tasks, PEACE_S):
-            # An end that came to count as its shard changed hands is told only to whoever asks.
-            for peer in world.peers:
-                self._attach(peer)
-        if not advance(lambda: not self.open_tasks, QUIET_S):
-            stuck = _stuck(world, self.open_tasks)
+
+        def have_ended() -> bool:
+            return not self.open_tasks(world)
+
+        for seconds in (QUIET_S, PEACE_S):
+            if not advance(have_ended, seconds):
+                # An end that was committed during a failover is told only to whoever asks.
+                self._attach(world, world.peers[0])
+        if not advance(have_ended, QUIET_S):
+            stuck = _stuck(world, self.open_tasks(world))
             runs = any(peer.workers is not None and peer.workers.handlings for peer in world.peers)
             if stuck and not runs:
-                names = [f"{world.by_id[who].name} {task}" for who, task in stuck[:5]]
-                raise Violation(f"no-accepted-task-lost: nothing runs, and there are {names}")
+                raise Violation(f"no-accepted-task-lost: nothing runs, and there are {stuck[:5]}")
             # Undo steps have their time first, and those that still run then are skipped.
             for force in (False, True):
                 self._cancel_all(world, force)
-                advance(lambda: not self.open_tasks, STOPPING_S)
+                advance(have_ended, STOPPING_S)
         advance(lambda: False, QUIET_S)
 
     def _cancel_all(self, world: World, force: bool) -> None:
-        for custodian, task in self.open_tasks:
+        for task in self.open_tasks(world):
             self._number += 1
-            found = kept(world, custodian, task)
-            peer = world.by_id[custodian] if found is None else found[0]
+            found = kept(world, task)
+            peer = world.peers[0] if found is None else found[0]
             world.observe(peer, CancelAsked(task))
             peer.submit(CancelTasks(self._number, task, "the mesh of a test ends", force=force))
 
@@ -152,17 +153,17 @@ class Invariants:
         """Lets a mesh that had faults find itself again, and leases of the dead run out."""
         for second in range(CONVERGED_S):
             advance(lambda: False, 1.0)
-            if second >= LEASES_S and _has_converged(world):
+            if second >= LEASES_S and world.promises.is_led() and _has_converged(world):
                 return
 
 
-def _stuck(world: World, tasks: list[tuple[bytes, str]]) -> list[tuple[bytes, str]]:
+def _stuck(world: World, tasks: list[str]) -> list[str]:
     """The open tasks that have no reason to wait.
 
     A task may wait for somebody, for the time, for its turn, or for the key of a suspended
     workflow. A workflow, and a call of a handler, may wait for a peer that hosts its skill.
     """
-    views = {key: found[1] for key in tasks if (found := kept(world, *key)) is not None}
+    views = {task: found[1] for task in tasks if (found := kept(world, task)) is not None}
     keys = [view.exclusive for view in views.values() if view.exclusive and is_away(view)]
 
     def may_wait(view: TaskView) -> bool:
@@ -170,7 +171,7 @@ def _stuck(world: World, tasks: list[tuple[bytes, str]]) -> list[tuple[bytes, st
             return True
         return bool(view.is_workflow or view.parent) and not _is_hosted(world, view)
 
-    return [key for key in tasks if key not in views or not may_wait(views[key])]
+    return [task for task in tasks if task not in views or not may_wait(views[task])]
 
 
 def _is_hosted(world: World, view: TaskView) -> bool:

@@ -280,7 +280,7 @@ class LocalMesh(Faults):
                 return False
             if self._waits.is_due() and not any(each.core.is_asking for each in self._transports):
                 most_ns = None if is_patience else until - world.now
-                passed = self._waits.pass_over(most_ns, self._invariants.open_tasks)
+                passed = self._waits.pass_over(most_ns, self._invariants.open_tasks(world))
                 until -= 0 if is_patience else passed
             next_at = world.next_at
             if next_at is not None and next_at < wanted and world.now == looked:

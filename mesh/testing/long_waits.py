@@ -17,7 +17,7 @@ from simulations.world import World
 LOOKED_NS = 2 * SECOND_NS
 """Twice in so long there was nothing to do, before it is taken for sure."""
 LEFT_NS = 60 * SECOND_NS
-"""So long before anything is due time passes as ever: custodians look at the clock each 30 s."""
+"""So long before anything is due time passes as ever: leaders look at the clock each 30 s."""
 
 
 class LongWaits:
@@ -28,8 +28,8 @@ class LongWaits:
         self._world = world
         self._looked: Instant = 0
         self._is_idle = False
-        self._down: dict[bytes, Instant] = {}
-        """Custodians with open tasks that do not run, and since when."""
+        self._missing: dict[str, Instant] = {}
+        """Open tasks that no running peer holds, and since when."""
         self.busy_until: Instant = 0
         """Until then there are faults to come."""
         self.passed = 0
@@ -44,12 +44,12 @@ class LongWaits:
         """Whether it is time to look again."""
         return self._world.now >= self._looked + LOOKED_NS
 
-    def pass_over(self, most_ns: int | None, open_tasks: Iterable[tuple[bytes, str]]) -> int:
+    def pass_over(self, most_ns: int | None, open_tasks: Iterable[str]) -> int:
         """Passes over so much time at most, where nothing is due; how much that was.
 
         Args:
             most_ns: until when the test waits; None for as long as it takes.
-            open_tasks: what has not ended, by custodian and task.
+            open_tasks: the tasks that have not ended.
         """
         world = self._world
         self._looked = world.now
@@ -73,17 +73,17 @@ class LongWaits:
         self.passed += passed
         return passed
 
-    def _waits(self, open_tasks: Iterable[tuple[bytes, str]]) -> Iterator[int]:
+    def _waits(self, open_tasks: Iterable[str]) -> Iterator[int]:
         """How long each task waits; 0 where one does something."""
-        for custodian, task in open_tasks:
-            found = kept(self._world, custodian, task)
-            if found is None and self._world.by_id[custodian].core is None:
-                # Another peer may go on with it, and its clients look for one; then there is
-                # nothing to come of it.
-                since = self._down.setdefault(custodian, self._world.now)
-                yield FOR_EVER_NS if self._world.now - since > LEFT_NS else 0
+        world = self._world
+        for task in open_tasks:
+            found = kept(world, task)
+            if found is None and any(peer.core is None for peer in world.peers):
+                # A new leader may go on with it. If none has for long, it waits for a restart.
+                since = self._missing.setdefault(task, world.now)
+                yield FOR_EVER_NS if world.now - since > LEFT_NS else 0
                 continue
-            self._down.pop(custodian, None)
+            self._missing.pop(task, None)
             if found is None or not is_away(found[1]):
                 yield 0
                 return
@@ -98,13 +98,9 @@ class LongWaits:
 FOR_EVER_NS = 1 << 62
 
 
-def kept(world: World, custodian: bytes, task: str) -> tuple[SimulatedPeer, TaskView] | None:
-    """The peer that keeps a task now which a custodian had accepted, and what that knows of it."""
-    for peer in world.peers:
-        view = None if peer.core is None else peer.core.tasks.view(task)
-        if view is not None and (view.shard or view.custodian) == custodian:
-            return peer, view
-    return None
+def kept(world: World, task: str) -> tuple[SimulatedPeer, TaskView] | None:
+    """A peer that holds a task now, and what it knows of it."""
+    return next(iter(world.views(task)), None)
 
 
 def is_away(view: TaskView) -> bool:

@@ -19,7 +19,7 @@ class Targets:
         self._timed: dict[str, Timing] = {}
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """Takes an event of a custodian."""
+        """Takes an event of a peer."""
         if isinstance(event, TasksAccepted):
             for task in event.tasks:
                 self._parents.setdefault(task, event.parent)

@@ -238,7 +238,7 @@ class Rates:
             text = f"{wanted.amount} {rate.unit} never fit into the {rate.most} of {name!r}"
             raise Refused("TooLarge", f"{text}: ask for less at once, or raise the rate")
         line = self._line(f"named/{name}", repr(name), rate)
-        is_crowded = not line.asked_at and len(self._registers) >= NAMES_LIMIT
+        is_crowded = not line.writer and len(self._registers) >= NAMES_LIMIT
         if is_crowded or len(self._turns) >= REQUESTS_LIMIT:
             raise busy("too many wait for rate limits here")
         turn = _Turn(line, task, request, rate, wanted.amount, now, task.attempts, wanted.unused_ms)
