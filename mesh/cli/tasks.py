@@ -223,6 +223,7 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
             story = _from_leader(home, story)
         name, _, version = story["skill"].partition("@")
         skill = client.ask("skill", {"skill": name, "version": version})
+    story["lots"] = _lots(home, story)
     story["target_ms"] = target_of(skill["input_schema"]) or None
     story.update(spent(home, story))
     if story.get("strategy") == "board":
@@ -275,6 +276,26 @@ def _from_leader(folder: Path, story: dict[str, Any]) -> dict[str, Any]:
     except (NoAnswer, QuestionRefused):
         return story
     return told
+
+
+def _lots(folder: Path, story: dict[str, Any]) -> list[dict[str, Any]]:
+    """The lots of its attempts, including those that an earlier leader in this folder opened."""
+    from mesh.local.ask import NoAnswer, QuestionRefused, ask
+    from mesh.local.discovery import read_mesh
+    from protocols.auction.messages import lot_prefix
+    from protocols.identity import peer_of_text
+
+    known = {each["lot"]: each for each in story["lots"]}
+    lots = dict.fromkeys(attempt["lot"] for attempt in story["history"] if attempt["lot"])
+    for peer in read_mesh(folder).peers:
+        prefix = lot_prefix(peer_of_text(peer.id))
+        if any(lot not in known and lot.startswith(prefix) for lot in lots):
+            try:
+                told = ask(Path(peer.socket), "why", {"task": story["task"]})
+            except (NoAnswer, QuestionRefused):
+                continue
+            known |= {each["lot"]: each for each in told["lots"]}
+    return [known[lot] for lot in lots if lot in known]
 
 
 def age(accepted: float | None) -> str:

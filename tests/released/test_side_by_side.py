@@ -6,7 +6,7 @@ import pytest
 
 from mesh import AsyncClient, Client
 from tests.processes.rig import until
-from tests.released.release import RELEASES, at_hand, mesh_folder, socket_of
+from tests.released.release import FIRST, RELEASES, at_hand, mesh_folder, socket_of
 
 TRACEPARENT = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 PATIENCE_S = 60
@@ -98,7 +98,8 @@ def test_peers_on_two_hosts_refuse_each_other_and_say_why(release):
             return words in version.mesh("doctor", expect=None).out
 
         until(lambda: has_said(newer, "no-common-version"), "the new peer's reason", PATIENCE_S)
-        until(lambda: has_said(older, "mesh migrate"), "the old peer's reason", PATIENCE_S)
+        if release != FIRST:  # Its doctor does not ask why a member is missing.
+            until(lambda: has_said(older, "mesh migrate"), "the old peer's reason", PATIENCE_S)
         assert [row["name"] for row in newer.mesh("peers").rows if row["state"] == "alive"] == [
             "bert"
         ]
