@@ -29,17 +29,17 @@ BENCHMARKS = (
     "blobs",
     "decisions",
     "workflows",
-    "custody",
+    "replication",
     "growth",
     "page",
     "rivals",
 )
 
 OPTIONS = (
-    ("beside", Path, "custody: another checkout with a .venv, measured in turns with this one"),
-    ("rounds", int, "custody: turns, each of a map, calls and submits; rivals: runs of each"),
+    ("beside", Path, "replication: another checkout with a .venv, measured in turns with this one"),
+    ("rounds", int, "replication: turns, each of a map, calls and submits; rivals: runs of each"),
     ("rivals", Path, "rivals: the folder of the harness that measures other systems"),
-    ("takeovers", int, "custody: how often a custodian is killed, and how often one is stopped"),
+    ("takeovers", int, "replication: how often a leader is killed, and how often one is stopped"),
     ("peers", int, "page: how many peers, else 20"),
     ("tasks", int, "page: how many tasks they keep, else 100,000"),
 )

@@ -1,4 +1,4 @@
-"""Measures what a client of one version sees, a turn for each line on stdin: see `custody.py`.
+"""Measures what a client of one version sees, a turn for each line on stdin, for `replication.py`.
 
 That version's interpreter runs it as a program, so it imports nothing but that version's client.
 """

@@ -185,9 +185,7 @@ class Peer:
         return view
 
     def command(self, command: msgspec.Struct) -> tuple[Effect, ...]:
-        effects = self.tasks.submit(command, self.mesh.clock())
-        self.mesh.absorb(self, effects)
-        return effects
+        return self.mesh.command(self, command)
 
     def submit(self, *specs: commands.TaskSpec, is_awaited: bool = False) -> list[str]:
         before = len(self.accepted)
@@ -207,7 +205,12 @@ class Peer:
 
 
 class Mesh:
-    """Peers, links and time. `loss` and `duplication` are probabilities."""
+    """Peers, links and time. `loss` and `duplication` are probabilities.
+
+    There are no partitions, so each task stays in the local store of the peer that accepted it.
+    """
+
+    peer_type: type[Peer] = Peer
 
     def __init__(
         self,
@@ -227,6 +230,8 @@ class Mesh:
         self.wall_ahead_ns = 0
         self.request = 0
         self.drop: Callable[[Peer, Peer, msgspec.Struct], bool] = lambda a, b, message: False
+        self.listeners: list[Callable[[Peer, msgspec.Struct], None]] = []
+        """Each is called with every event of every peer."""
         self.sent: list[tuple[str, str, msgspec.Struct]] = []
         self.blamed: list[Blame] = []
         self.free: dict[tuple[bytes, str], int] = {}
@@ -238,7 +243,7 @@ class Mesh:
         self.lot_counter = 0
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
         self._order = 0
-        self.peers = {name: Peer(self, name) for name in names}
+        self.peers = {name: self.peer_type(self, name) for name in names}
         self.by_id = {peer.id: peer for peer in self.peers.values()}
 
     def __getitem__(self, name: str) -> Peer:
@@ -286,7 +291,10 @@ class Mesh:
     def _step(self) -> None:
         if self._heap and self._heap[0][0] <= self.now:
             heapq.heappop(self._heap)[2]()
-            return
+        else:
+            self._wake_peers()
+
+    def _wake_peers(self) -> None:
         for peer in self.up():
             due = peer.tasks.deadline()
             if due is not None and due <= self.now:
@@ -354,6 +362,11 @@ class Mesh:
 
     # Effects.
 
+    def command(self, peer: Peer, command: msgspec.Struct) -> tuple[Effect, ...]:
+        effects = peer.tasks.submit(command, self.clock())
+        self.absorb(peer, effects)
+        return effects
+
     def absorb(self, peer: Peer, effects: tuple[Effect, ...]) -> None:
         machine = peer.machine
         assert machine is not None
@@ -378,6 +391,8 @@ class Mesh:
                     peer.events.append(event)
                     if isinstance(event, events.TasksSettled | events.ChildrenSettled):
                         peer.settled.update({one.task: one for one in event.settled})
+                    for listener in self.listeners:
+                        listener(peer, event)
                     self._route(peer, event)
                 case Blame():
                     self.blamed.append(effect)
@@ -492,10 +507,13 @@ class Mesh:
                 count = min(units - held, free)
                 if hosted != name or count <= 0 or worker in self.avoided[(issuer, name)]:
                     continue
-                if (issuer, name, worker) in self.barred:
+                if (issuer, name, worker) in self.barred or not self._can_bid(worker, issuer):
                     continue
                 held += count
                 self._grant(issuer, worker, name, count)
+
+    def _can_bid(self, worker: bytes, issuer: bytes) -> bool:
+        return True
 
     def _grant(self, issuer: bytes, worker: bytes, name: str, count: int) -> None:
         self.lot_counter += 1

@@ -13,8 +13,7 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.messages import Outcome, Step
-from tests.protocols.tasks.mesh import Peer, Run, echo, raw
-from tests.protocols.tasks.mesh_with_custody import MeshWithCustody
+from tests.protocols.tasks.mesh import Mesh, Peer, Run, echo, raw
 
 Handler = Callable[[Any], Generator[Any, Any, Any]]
 
@@ -33,14 +32,12 @@ class _Call:
 class Scripts:
     """Runs the handlers of some skills by script, and echoes for all others."""
 
-    def __init__(
-        self, mesh: MeshWithCustody, others: Run | None = None, **handlers: Handler
-    ) -> None:
+    def __init__(self, mesh: Mesh, others: Run | None = None, **handlers: Handler) -> None:
         self.mesh = mesh
         self.handlers = handlers
         self.others = others or echo()
         self.calls: list[_Call] = []
-        mesh.hear = self._hear
+        mesh.listeners.append(self._hear)
 
     def run(self, peer: Peer, job: events.RunJob) -> tuple[int, Outcome] | None:
         if job.skill not in self.handlers:

@@ -21,13 +21,13 @@ def test_a_question_of_a_skill_with_the_longest_name_is_listed() -> None:
 def test_a_redrive_of_impossible_ids_says_that_they_are_unknown() -> None:
     made = plain("a", "b")
     for request, ids in enumerate([("x" * 65,), ("", "possible")], 1):
-        command = commands.RedriveTasks(request, ids, everywhere=True)
+        command = commands.RedriveTasks(request, ids)
         told = answer(made, "a", command, events.TasksRedriven)
         assert (sorted(task for task, _ in told.refused), told.silent) == (sorted(ids), ())
 
 
 def test_a_redrive_of_an_impossible_skill_finds_nothing() -> None:
-    command = commands.RedriveTasks(1, (), "x" * 129, everywhere=True)
+    command = commands.RedriveTasks(1, (), "x" * 129)
     told = answer(plain("a", "b"), "a", command, events.TasksRedriven)
     assert (told.tasks, told.silent) == ((), ())
 
@@ -35,4 +35,4 @@ def test_a_redrive_of_an_impossible_skill_finds_nothing() -> None:
 def test_every_peer_answers_a_list_of_repeated_or_impossible_states() -> None:
     made = plain("a", "b")
     for states in (("done",) * 17, ("x" * 129,)):
-        assert listed(made, "a", states=states, everywhere=True).silent == ()
+        assert listed(made, "a", states=states).silent == ()

@@ -1,26 +1,24 @@
-"""Whatever members say, plainly or in a shard's name, no machine breaks."""
+"""Whatever members say, no machine breaks."""
 
 import random
 from typing import Any
 
-import msgspec
 import pytest
 from msgspec import inspect
 
 from protocols.errors import Malformed
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, messages
-from protocols.tasks.messages import InShard
 from protocols.wire import BULK_LIMIT, encode
-from tests.protocols.tasks.handlers import ask, call, note, workflow
-from tests.protocols.tasks.mesh import CODEC, echo, raw, skill, spec
-from tests.protocols.tasks.mesh_with_custody import MeshWithCustody
+from tests.protocols.tasks.handlers import ask, call, note
+from tests.protocols.tasks.mesh import CODEC, Mesh, echo, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 
 
 class Liar:
     """Makes messages up from what it knows: ids of tasks and peers, places, kinds, statuses."""
 
-    def __init__(self, rng: random.Random, made: MeshWithCustody) -> None:
+    def __init__(self, rng: random.Random, made: Mesh) -> None:
         self.rng = rng
         self.made = made
         self.texts = ["", "1", "2", "echo", "flow", "ok", "failed", "away", "anew", "spent", "done"]
@@ -63,27 +61,20 @@ class Liar:
 @pytest.mark.parametrize("seed", range(2))
 def test_no_message_breaks_a_machine(seed: int) -> None:
     rng = random.Random(seed)
-    made = MeshWithCustody("a", "b", "c", "d", seed=seed)
-    for name in made.peers:
-        made.start(name, (skill(), 4), (workflow(), 4), run=echo(200 * MILLISECOND_NS))
-    made.run(10 * MILLISECOND_NS)
-    made.open()
+    made = founded(echo(200 * MILLISECOND_NS), workers="abcd", partitions=2, seed=seed)
     liar = Liar(rng, made)
-    kinds = [inspect.type_info(kind) for kind in messages.KINDS if kind is not InShard]
+    kinds = [inspect.type_info(kind) for kind in messages.KINDS]
     for count in range(1000):
         if count % 100 == 0:
             for name in "abc":
                 if made[name].machine is not None:
-                    made[name].submit(spec(), spec("flow"), spec(key=f"k{count}", exclusive="e"))
+                    made.offer(name, spec(), spec("flow"), spec(key=f"k{count}", exclusive="e"))
             made.run(rng.choice((1, 50, 1500)) * MILLISECOND_NS)
             liar.learn()
         if count == 400:
             made.crash("a")
             made.run(3 * SECOND_NS)
         message = liar.make(rng.choice(kinds))
-        shard = made.shards[made["a"].id]
-        if rng.random() < 0.5:
-            message = InShard(shard.owner.id, shard.term, msgspec.Raw(encode(message)))
         try:
             message = CODEC.decode(encode(message), BULK_LIMIT)
         except Malformed:

@@ -8,8 +8,7 @@ from protocols.tasks import commands, events, exports
 from protocols.tasks.messages import AWAY, ExportWanted, MoveWanted, RunAnswer
 from tests.protocols.tasks.handlers import Handler, ask, begin, call, note, timed, workflow
 from tests.protocols.tasks.mesh import hanging, peer_id, skill, spec
-from tests.protocols.tasks.mesh_with_custody import MeshWithCustody
-from tests.protocols.tasks.test_takeover import keeper, submit
+from tests.protocols.tasks.mesh_with_partitions import founded
 
 OLD, NEW = workflow(), workflow(version="2", retries=7)
 MARKED = b'{"sensitive": true}'
@@ -189,30 +188,25 @@ def test_a_dry_run_changes_nothing_and_a_second_move_is_harmless():
 
 def replicated():
     """A run that `a` leads and has replicated, and that may begin in an hour."""
-    made = MeshWithCustody("a", "b", "c", "d")
-    for name in made.peers:
-        made.start(name, *([] if name == "a" else [(OLD, 1), (NEW, 1)]), run=hanging)
-    made.run(10 * MILLISECOND_NS)
-    made.open()
-    made.run(10 * MILLISECOND_NS)
+    made = founded(hanging, workers="d", hosted=[(OLD, 1), (NEW, 1)])
     terms = commands.Terms(delay_ms=3_600_000)
-    (task,) = submit(made, spec("flow", version="1", terms=terms))
+    (task,) = made.submit("a", spec("flow", version="1", terms=terms))
     return made, task
 
 
-def test_a_move_is_acknowledged_once_a_second_disk_has_it_and_survives_a_failover():
+def test_a_move_is_acknowledged_once_it_is_committed_and_survives_a_failover():
     made, task = replicated()
     revision = export(made, task, at="d").page.run.revision
-    made.is_reached = False
+    made.stall_disks()
     request = send(made, MoveWanted(0, task, "2", revision), "d")
-    made.run(3 * SECOND_NS)
+    made.run(SECOND_NS)
     assert not told(made, request, "d")
-    made.is_reached = True
+    made.release_disks()
     made.run(50 * MILLISECOND_NS)
     assert told(made, request, "d")[0].answer.refusal == ""
     made.crash("a")
     made.run(3 * SECOND_NS)
-    assert keeper(made, task).view(task).version == "2"
+    assert made.view(task).version == "2"
 
 
 def test_a_run_that_was_replayed_before_a_failover_is_moved_by_its_next_leader():
@@ -220,4 +214,4 @@ def test_a_run_that_was_replayed_before_a_failover_is_moved_by_its_next_leader()
     revision = export(made, task, at="d").page.run.revision
     made.crash("a")
     assert move(made, task, revision, at="d").refusal == ""
-    assert keeper(made, task).view(task).version == "2"
+    assert made.view(task).version == "2"

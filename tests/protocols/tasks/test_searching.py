@@ -8,17 +8,12 @@ import pytest
 from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.signals import CustodianKnown
 from protocols.tasks import commands, events, messages, queries, searching
 from protocols.tasks.cancelling import CANCELLED, UNSIGNED
 from protocols.tasks.messages import REDRIVEN_LIMIT
 from protocols.wire import Signed, encode
 from tests.protocols.members import down
 from tests.protocols.tasks.mesh import Mesh, Peer, failing, hanging, peer_id, skill, spec
-from tests.protocols.tasks.mesh_with_custody import MeshWithCustody
-from tests.protocols.tasks.test_takeover import keeper, mesh, submit
-
-ELECTION = 3 * SECOND_NS
 
 
 def answer(made: Mesh, name: str, command: msgspec.Struct, kind: Any, run_ns: int = 0) -> Any:
@@ -53,14 +48,13 @@ def test_any_peer_lists_the_tasks_of_all_the_newest_first() -> None:
         ids += made[name].submit(spec(value="secret"))
         made.run(20 * MILLISECOND_NS)
     for name in "abc":
-        told = listed(made, name, everywhere=True)
+        told = listed(made, name)
         assert [view.task for view in told.views] == ids[::-1]
         assert [view.custodian for view in told.views] == [peer_id(each) for each in "cba"]
         assert not told.silent
         assert {bytes(view.value) for view in told.views} == {b"\xc0"}
-    assert [view.task for view in listed(made, "b").views] == [ids[1]]
-    assert [view.task for view in listed(made, "b", everywhere=True, limit=2).views] == ids[:0:-1]
-    assert not listed(made, "b", everywhere=True, states=("dead",)).views
+    assert [view.task for view in listed(made, "b", limit=2).views] == ids[:0:-1]
+    assert not listed(made, "b", states=("dead",)).views
 
 
 def test_long_lists_come_in_pages(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -72,13 +66,13 @@ def test_long_lists_come_in_pages(monkeypatch: pytest.MonkeyPatch) -> None:
             made[name].submit(*[spec()] * 5)
             made.run(MILLISECOND_NS)
     made.run(SECOND_NS)
-    told = listed(made, "a", everywhere=True, limit=50)
+    told = listed(made, "a", limit=50)
     assert len({view.task for view in told.views}) == 50
     assert (told.silent, told.left) == ((), 0)
     assert len([m for _, _, m in made.sent if isinstance(m, messages.TasksTold) and m.views]) == 6
     times = [view.accepted_wall_ns for view in told.views]
     assert times == sorted(times, reverse=True)
-    few = listed(made, "a", everywhere=True, limit=27)
+    few = listed(made, "a", limit=27)
     assert few.views == told.views[:27]
     assert few.left == 23
 
@@ -91,7 +85,7 @@ def test_pages_without_end_do_not_hold_a_list_up() -> None:
     made.drop = lambda sender, to, message: (
         isinstance(message, messages.TasksTold) and (sender.name == "b")
     )
-    made["a"].command(commands.ListTasks(1, everywhere=True, limit=9000))
+    made["a"].command(commands.ListTasks(1, limit=9000))
     asked = next(m for _, _, m in made.sent if isinstance(m, messages.TasksWanted))
     for skip in range(14):
         made["a"].receive(made["b"], messages.TasksTold(asked.request, (view,), skip, 99))
@@ -105,7 +99,7 @@ def test_who_does_not_list_its_tasks_is_named() -> None:
     (task,) = made["b"].submit(spec())
     made.run(20 * MILLISECOND_NS)
     made.drop = lambda sender, to, message: sender.name == "c"
-    made["a"].command(commands.ListTasks(1, everywhere=True))
+    made["a"].command(commands.ListTasks(1))
     made.run(1_900 * MILLISECOND_NS)
     assert not made["a"].seen(events.TasksListed)
     made.run(200 * MILLISECOND_NS)
@@ -128,115 +122,19 @@ def test_a_lost_question_or_answer_is_repeated() -> None:
         return is_lost and sender is not to
 
     made.drop = drop
-    told = listed(made, "a", everywhere=True)
+    told = listed(made, "a")
     assert len(lost) == 2
     assert [view.task for view in told.views] == [task]
     assert not told.silent
 
 
-# After a custodian is gone.
-
-
-def test_a_task_is_found_listed_and_cancelled_at_any_peer_when_another_keeps_it() -> None:
-    made: MeshWithCustody = mesh()
-    for name in "bcd":
-        made[name].run = hanging
-    (task,) = submit(made, spec())
-    made.crash("a")
-    made.run(ELECTION)
-    custodian = keeper(made, task)
-    for request, peer in enumerate(made.up(), 50):
-        found = answer(made, peer.name, commands.LookUpTask(request, task), events.TaskLookedUp)
-        assert found.view.custodian == custodian.id
-        assert found.view.copies == 2
-        told = listed(made, peer.name, everywhere=True)
-        assert [view.task for view in told.views] == [task]
-        here = [view.task for view in listed(made, peer.name).views]
-        assert here == ([task] if peer is custodian else [])
-    other = next(peer for peer in made.up() if peer is not custodian)
-    cancelled = answer(
-        made, other.name, commands.CancelTasks(70, task, user="ann"), events.CancelAnswered
-    )
-    assert cancelled.state == "cancelled"
-    assert custodian.view(task).cancelled_by == f"{text_id(other.id)} ann"
-
-
-def test_a_task_is_looked_for_until_somebody_keeps_the_shard_of_a_lost_peer() -> None:
-    made: MeshWithCustody = mesh()
-    made["b"].run = made["c"].run = made["d"].run = hanging
-    (task,) = submit(made, spec())
-    made.crash("a")
-    made["b"].command(commands.LookUpTask(50, task))
-    made["c"].command(commands.LookUpTask(50, "nothing"))
-    made.run(made.election_ns - 100 * MILLISECOND_NS)
-    assert not made["b"].seen(events.TaskLookedUp)
-    made.run(SECOND_NS)
-    assert [found.view.task for found in made["b"].seen(events.TaskLookedUp)] == [task]
-    assert [found.view for found in made["c"].seen(events.TaskLookedUp)] == [None]
-
-
-@pytest.mark.parametrize("elected", ["a", "c"])
-def test_a_peer_whose_shard_has_yet_to_elect_does_not_deny_its_tasks(elected: str) -> None:
-    made: MeshWithCustody = mesh()
-    made["b"].run = made["c"].run = made["d"].run = hanging
-    (task,) = submit(made, spec())
-    made.depose("a")
-    made["a"].command(CustodianKnown(peer_id("a"), 1, b"", 0))
-    made["a"].command(commands.LookUpTask(50, task))
-    made["a"].command(commands.CancelTasks(51, task))
-    made.run(3 * SECOND_NS)
-    assert not made["a"].seen(events.TaskLookedUp)
-    made.lead("a", elected)
-    made.run(SECOND_NS)
-    assert [found.view.task for found in made["a"].seen(events.TaskLookedUp)] == [task]
-    assert [told.state for told in made["a"].seen(events.CancelAnswered)] == ["cancelled"]
-    assert not listed(made, "a", everywhere=True).silent
-
-
-def test_a_cancel_that_a_failover_interrupts_is_made_again_as_it_was_asked() -> None:
-    made: MeshWithCustody = mesh()
-    made["b"].run = made["c"].run = made["d"].run = hanging
-    (task,) = submit(made, spec())
-    made.is_reached = False
-    made["a"].command(commands.CancelTasks(51, task, "enough", "ann", force=True))
-    made.depose("a")
-    again = [message for _, _, message in made.sent if isinstance(message, messages.CancelTask)]
-    assert again
-    for message in again:
-        said = msgspec.msgpack.decode(message.said, type=messages.Cancelled)
-        assert (message.force, said.reason, said.user) == (True, "enough", "ann")
-
-
-def test_a_peer_that_is_back_and_the_keeper_of_its_shard_both_answer_for_it() -> None:
-    made: MeshWithCustody = mesh()
-    for name in "bcd":
-        made[name].run = hanging
-    (copied,) = submit(made, spec())
-    made.crash("a")
-    made.run(ELECTION)
-    made.return_ns = 3600 * SECOND_NS
-    made.start("a")
-    made.run(SECOND_NS)
-    (alone,) = submit(made, spec())
-    custodians = {copied: keeper(made, copied).id, alone: made["a"].id}
-    for name in "abcd":
-        for task, custodian in custodians.items():
-            made.request += 1
-            command = commands.LookUpTask(made.request, task)
-            found = answer(made, name, command, events.TaskLookedUp)
-            assert (found.view.task, found.view.custodian) == (task, custodian)
-        told = listed(made, name, everywhere=True)
-        assert {view.task for view in told.views} == {copied, alone}
-        assert not told.silent
-
-
 def test_lists_name_a_peer_whose_tasks_nobody_keeps() -> None:
     made = plain("a", "b", "c")
     made.crash("c")
-    told = listed(made, "a", everywhere=True)
+    told = listed(made, "a")
     assert told.silent == (peer_id("c"),)
     made.run(10 * SECOND_NS)
-    made["a"].command(commands.ListTasks(99, everywhere=True))
+    made["a"].command(commands.ListTasks(99))
     made.run(20 * MILLISECOND_NS)
     assert made["a"].seen(events.TasksListed)[-1].silent == (peer_id("c"),), "at once, by now"
 
@@ -244,9 +142,9 @@ def test_lists_name_a_peer_whose_tasks_nobody_keeps() -> None:
 def test_nobody_misses_a_peer_that_left() -> None:
     made = plain("a", "b", "c")
     made["a"].command(down(made["c"].id, "left"))
-    assert listed(made, "a", everywhere=True).silent == (peer_id("c"),)
+    assert listed(made, "a").silent == (peer_id("c"),)
     made.run(10 * SECOND_NS)
-    assert not listed(made, "a", everywhere=True).silent
+    assert not listed(made, "a").silent
 
 
 # Dead letters.
@@ -261,13 +159,13 @@ def test_dead_letters_are_redriven_from_any_peer() -> None:
     assert [made[name].view(task).state for name, task in zip("ab", dead, strict=True)] == [
         "dead", "dead",
     ]  # fmt: skip
-    command = commands.RedriveTasks(50, (*dead, "nothing"), everywhere=True)
+    command = commands.RedriveTasks(50, (*dead, "nothing"))
     told = answer(made, "c", command, events.TasksRedriven)
     assert sorted(told.tasks) == sorted(dead)
     assert told.refused == (("nothing", "not known here"),)
     assert not told.silent
     made.run(5 * SECOND_NS)
-    every = commands.RedriveTasks(51, skill="echo", everywhere=True)
+    every = commands.RedriveTasks(51, skill="echo")
     assert sorted(answer(made, "b", every, events.TasksRedriven).tasks) == sorted(dead)
 
 
@@ -275,7 +173,7 @@ def test_no_more_dead_letters_are_named_than_fit_into_a_message() -> None:
     made = plain("a", "b")
     many = ("t",) * (REDRIVEN_LIMIT + 1)
     with pytest.raises(Refused, match="TooLarge"):
-        made["a"].command(commands.RedriveTasks(1, many, everywhere=True))
+        made["a"].command(commands.RedriveTasks(1, many))
 
 
 # Whose a cancellation is.

@@ -11,7 +11,7 @@ from tests.protocols.tasks.test_searching import answer, listed, plain
 
 
 def ids(made, **only):
-    return [view.task for view in listed(made, "a", everywhere=True, only=Selection(**only)).views]
+    return [view.task for view in listed(made, "a", only=Selection(**only)).views]
 
 
 def test_each_condition_narrows_the_list_at_every_custodian():
@@ -30,7 +30,7 @@ def test_pages_of_tasks_that_were_accepted_at_one_instant_have_each_once():
     made = plain("a", "b")
     tasks = [task for name in "ab" for task in made[name].submit(*[spec()] * 7)]
     seen, before = [], None
-    while views := listed(made, "a", everywhere=True, limit=4, only=Selection(before=before)).views:
+    while views := listed(made, "a", limit=4, only=Selection(before=before)).views:
         seen += [view.task for view in views]
         before = (views[-1].accepted_wall_ns, views[-1].task)
     assert sorted(seen) == sorted(tasks)
@@ -43,7 +43,7 @@ def test_a_run_is_a_task_with_all_below_it():
     (grandchild,) = made["b"].submit(spec(parent=child))
     assert set(ids(made, run=top)) == {top, child, grandchild}
     assert set(ids(made, roots=True)) == {top, other}
-    cut = listed(made, "a", everywhere=True, limit=2, only=Selection(run=top))
+    cut = listed(made, "a", limit=2, only=Selection(run=top))
     assert ({view.task for view in cut.views}, cut.left) == ({top, child}, 1)
 
 

@@ -1,4 +1,4 @@
-"""What copies of tasks cost beside another version, and how soon tasks of a lost peer go on."""
+"""What replication costs beside another version, and how soon tasks of a lost peer go on."""
 
 import contextlib
 import itertools
@@ -29,7 +29,7 @@ COSTS = (
 TASKS = 120
 SECONDS = 0.05
 BEGUN = 20
-"""So many have begun when their custodian is lost."""
+"""So many have begun when their leader is lost."""
 LOST_S = 60.0
 AGENT = '''"""Says when it begins, by the clock that all processes of a machine share."""
 import time
@@ -50,12 +50,12 @@ def nap(path: str, number: int, seconds: float) -> int:
 
 
 def run(beside: Path | None = None, rounds: int = 30, takeovers: int = 5) -> list[Figure]:
-    """Costs of this version, in turns with the one in another checkout; then custodians are lost.
+    """Costs of this version, in turns with the one in another checkout; then leaders are lost.
 
     Args:
         beside: that checkout, which has a .venv; None measures this version alone.
         rounds: turns of each version.
-        takeovers: how many custodians are killed, and how many stopped.
+        takeovers: how many leaders are killed, and how many stopped.
     """
     figures = _costs(beside, rounds) if rounds else []
     for number, what, reach in (
@@ -64,7 +64,7 @@ def run(beside: Path | None = None, rounds: int = 30, takeovers: int = 5) -> lis
     ):
         if takeovers:
             took = [_taken_over(number) for _ in range(takeovers)]
-            name = f"from a custodian that is {what} until its tasks go on"
+            name = f"from a leader that is {what} until its tasks go on"
             figures.append(Figure(name, median(took), "s", reach))
             figures.append(Figure("the longest", round(max(took), 4), "s", "<= 10"))
     return figures
@@ -140,7 +140,7 @@ def _measuring(python: str) -> Iterator[Callable[[str], Turn]]:
 
 
 def _taken_over(number: signal.Signals) -> float:
-    """Seconds from a signal to the peer that keeps submitted tasks until they go on elsewhere.
+    """Seconds from a signal to the peer that leads submitted tasks until they go on elsewhere.
 
     Whoever submitted them is gone by then, so nobody submits them again.
     """
@@ -163,7 +163,7 @@ def _taken_over(number: signal.Signals) -> float:
                 if number == signal.SIGSTOP:
                     os.kill(home, signal.SIGCONT)
         moments = [lost, *sorted(moment for _, moment in _begun(path) if moment > lost)]
-    # What was given out before begins at once. Then nothing does, until they have a custodian.
+    # What was given out before begins at once. Then nothing does, until they have a leader.
     _, since = max((later - one, later) for one, later in itertools.pairwise(moments))
     return since - lost
 

@@ -1,0 +1,74 @@
+"""A running attempt that a test drives by hand, through the commands that agents give."""
+
+from typing import Any
+
+import msgspec
+
+from protocols.machine import MILLISECOND_NS
+from protocols.tasks import commands, events
+from protocols.tasks.messages import NIL, Outcome, Step, StepTold
+from tests.protocols.chains import make_chain
+from tests.protocols.tasks.keys import MESH, KeyOf
+from tests.protocols.tasks.mesh import raw
+from tests.protocols.tasks.mesh_with_partitions import MeshWithPartitions
+
+
+class Attempt:
+    """The attempt at a task that runs now or next. Its handler has to be `hanging`."""
+
+    def __init__(self, mesh: MeshWithPartitions, task: str) -> None:
+        self.mesh = mesh
+        self.task = task
+        self.peer, self.job = mesh.running(task)
+        self.key = (self.job.custodian, task, self.job.attempt)
+
+    @property
+    def is_running(self) -> bool:
+        return any(job.task == self.task for job in self.peer.running.values())
+
+    def begin(self, step: Step) -> int:
+        """Ask for a step, and give the leader a moment to commit it."""
+        name, attempt = self.peer.name, self.job.attempt
+        request = self.mesh.send(name, commands.KeepStep, self.task, attempt, step)
+        self.mesh.run(40 * MILLISECOND_NS)
+        return request
+
+    def has_ended(self, request: int) -> bool:
+        return bool(self.mesh.answers(self.peer.name, request, events.StepAnswered))
+
+    def told(self, request: int) -> events.StepAnswered:
+        return self.mesh.answer(self.peer.name, request, events.StepAnswered)
+
+    def value(self, request: int) -> Any:
+        """Wait for the end of a step, which has to succeed, and return its value."""
+        told = self.told(request)
+        assert told.step is not None, told
+        assert told.step.state == "done", told
+        return msgspec.msgpack.decode(told.step.value)
+
+    def history(self) -> dict[str, StepTold]:
+        request = self.mesh.send(self.peer.name, commands.RecallSteps, self.task, self.job.attempt)
+        told = self.mesh.answer(self.peer.name, request, events.StepsRecalled)
+        return {step.place: step for step in told.steps}
+
+    def end(self, status: str = "ok", value: object = None, **fields: Any) -> None:
+        encoded = NIL if value is None else raw(value)
+        self.peer.end(self.key, Outcome(*self.key[1:], status, encoded, 1000, **fields))
+        self.mesh.run(40 * MILLISECOND_NS)
+
+
+def questions(mesh: MeshWithPartitions, name: str) -> events.QuestionsListed:
+    return mesh.answer(name, mesh.send(name, commands.ListQuestions), events.QuestionsListed)
+
+
+def give_answer(mesh: MeshWithPartitions, name: str, question: str, value: object) -> int:
+    """Answer a question at a peer, and return the number of the request."""
+    credential = make_chain(MESH, KeyOf(MESH), mesh[name].id)
+    return mesh.send(name, commands.AnswerQuestion, question, raw(value), "ana", credential)
+
+
+def answer_the_question(mesh: MeshWithPartitions, name: str, value: object) -> None:
+    """Answer the only open question of the mesh."""
+    (question,) = questions(mesh, name).questions
+    request = give_answer(mesh, name, question.id, value)
+    assert mesh.answer(name, request, events.GivenAnswered).refusal == ""

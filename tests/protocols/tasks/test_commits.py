@@ -1,0 +1,160 @@
+"""Nothing about a replicated task is acknowledged, sent or shown before it is committed."""
+
+import pytest
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.partitions.parameters import COMMIT_BYTES_LIMIT, PartitionParameters
+from protocols.tasks import commands, events
+from protocols.tasks.messages import ResultsAck
+from tests.protocols.tasks.attempt import Attempt, give_answer, questions
+from tests.protocols.tasks.handlers import ask, call, note
+from tests.protocols.tasks.mesh import hanging, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import HOUR_NS, founded, id_of
+
+MEBIBYTE = 1024 * 1024
+
+
+def with_attempt(skill="flow"):
+    """Return a mesh whose followers' disks have stalled, and an attempt that runs in it."""
+    made = founded(hanging)
+    (task,) = made.submit("a", spec(skill))
+    attempt = Attempt(made, task)
+    made.run(20 * MILLISECOND_NS)
+    made.stall_disks()
+    return made, attempt
+
+
+@pytest.mark.parametrize("name", "aw")
+@pytest.mark.parametrize("key", ["", "k"])
+def test_a_task_is_neither_acknowledged_nor_started_before_a_majority_has_it(name, key):
+    made = founded()
+    made.stall_disks()
+    request = made.offer(name, spec(key=key))
+    made.run(500 * MILLISECOND_NS)
+    assert not made.answers(name, request)
+    assert not made["w"].started
+    made.release_disks()
+    answer = made.answer(name, request)
+    assert answer.copies >= 2
+    assert made.result(answer.tasks[0]) == ("done", 1)
+
+
+def test_one_slow_follower_holds_nothing_up():
+    made = founded()
+    made.stall_disks("c")
+    answer = made.answer("a", made.offer("a", spec()))
+    assert answer.copies == 2
+    assert made.result(answer.tasks[0]) == ("done", 1)
+
+
+def test_a_repeated_key_is_not_acknowledged_before_the_first_submission_is_committed():
+    made = founded()
+    made.stall_disks()
+    made.offer("a", spec(key="k"))
+    made.run(10 * MILLISECOND_NS)
+    requests = {name: made.offer(name, spec(key="k")) for name in "aw"}
+    made.run(500 * MILLISECOND_NS)
+    assert not any(made.answers(name, request) for name, request in requests.items())
+
+
+def test_a_result_is_not_acknowledged_reported_or_shown_before_it_is_committed():
+    made, attempt = with_attempt("echo")
+    attempt.end(value=7)
+    lookups = {name: made.send(name, commands.LookUpTask, attempt.task) for name in "ab"}
+    made.send("b", commands.AttachTasks, (attempt.task,))
+    made.run(500 * MILLISECOND_NS)
+    assert not any(peer.settled for peer in made.up())
+    assert not any(isinstance(message, ResultsAck) for _, _, message in made.sent)
+    for name, request in lookups.items():
+        found = made.answers(name, request, events.TaskLookedUp)
+        assert "done" not in [each.view.state for each in found if each.view]
+    made.release_disks()
+    made.run(SECOND_NS)
+    assert [made[name].settled[attempt.task].value for name in "ab"] == [raw(7)] * 2
+
+
+def test_a_step_is_not_answered_and_its_child_does_not_start_before_they_are_committed():
+    made, attempt = with_attempt()
+    noted = attempt.begin(note("1", "seen"))
+    attempt.begin(call("2"))
+    made.run(500 * MILLISECOND_NS)
+    assert not attempt.has_ended(noted)
+    assert len(made["w"].started) == 1
+    made.release_disks()
+    assert attempt.value(noted) == "seen"
+    made.run_until(lambda: len(made["w"].started) == 2)
+
+
+def test_a_question_is_not_announced_and_its_answer_not_confirmed_before_they_are_committed():
+    made, attempt = with_attempt()
+    asked = attempt.begin(ask("1"))
+    assert not made["a"].seen(events.QuestionOpened)
+    made.release_disks()
+    (question,) = questions(made, "b").questions
+    made.stall_disks()
+    request = give_answer(made, "w", question.id, "yes")
+    made.run(500 * MILLISECOND_NS)
+    assert not made.answers("w", request, events.GivenAnswered)
+    assert not attempt.has_ended(asked)
+    made.release_disks()
+    assert made.answer("w", request, events.GivenAnswered).refusal == ""
+    assert attempt.value(asked) == "yes"
+
+
+@pytest.mark.parametrize("name", "aw")
+def test_a_cancellation_stops_nothing_before_it_is_committed(name):
+    made, attempt = with_attempt("echo")
+    request = made.send(name, commands.CancelTasks, attempt.task)
+    made.run(500 * MILLISECOND_NS)
+    assert not made.answers(name, request, events.CancelAnswered)
+    assert attempt.is_running
+    made.release_disks()
+    assert made.answer(name, request, events.CancelAnswered).state == "cancelled"
+    made.run_until(lambda: not attempt.is_running)
+
+
+def test_what_a_deposed_leader_had_not_committed_is_never_released():
+    made = founded(workers="aw")
+    made.isolate("a", is_noticed=False)
+    request = made.offer("a", spec(key="k"))
+    assert isinstance(made.answer("a", request), events.SubmissionRefused)
+    made.heal()
+    made.lead("a")
+    made.run(5 * SECOND_NS)
+    assert made.starts(id_of("k")) == 0
+    assert made.look_up("a", id_of("k")).view is None
+
+
+def test_a_leader_whose_backlog_is_full_refuses_new_tasks_and_loses_none():
+    settings = PartitionParameters(balance_ns=HOUR_NS, replace_ns=HOUR_NS, backlog_bytes=1000)
+    made = founded(settings=settings)
+    made.stall_disks()
+    requests = []
+    for _ in range(5):
+        try:
+            requests.append(made.offer("a", spec(value="x" * 1000)))
+        except Refused as refused:
+            assert (refused.kind, refused.retry_after_ns > 0) == ("Busy", True)  # noqa: PT017
+        made.run(5 * MILLISECOND_NS)
+    made.release_disks()
+    for request in requests:
+        (task,) = made.answer("a", request).tasks
+        assert made.result(task) == ("done", "x" * 1000)
+
+
+@pytest.mark.parametrize("delay_ms", [0, 2, 3, 4, 5, 6, 8, 12, 50])
+def test_a_batch_that_is_larger_than_one_commit_is_recorded_whole_or_not_at_all(delay_ms):
+    made = founded(hanging)
+    made.auction_is_open = False
+    keys = [f"large-{number}" for number in range(COMMIT_BYTES_LIMIT // MEBIBYTE * 2 + 1)]
+    request = made.offer("a", *[spec(key=key, value="x" * (MEBIBYTE - 64)) for key in keys])
+    made.run(delay_ms * MILLISECOND_NS)
+    is_acknowledged = bool(made.answers("a", request))
+    made.crash("a")
+    made.elect()
+    found = len(made.listed("b").views)
+    assert found == len(keys) if is_acknowledged else found in (0, len(keys))
+    assert is_acknowledged or delay_ms < 50
+    if not found:
+        assert sum(map(len, made.rows().values())) < MEBIBYTE, "no part of it is left behind"

@@ -1,0 +1,186 @@
+"""A child with a key lives in its caller's partition, and its key's partition forwards to it."""
+
+import pytest
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.replication.tables import forwarding_row
+from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.handlers import call
+from tests.protocols.tasks.mesh import hanging, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+
+
+@pytest.fixture(params=["aaa", "abc", "aba"])
+def leaders(request):
+    """The leaders of the partitions 0 and 1, which hold the callers, and of 2, the key's."""
+    return request.param
+
+
+def mesh(leaders, **fields):
+    """Return a mesh with three partitions, and a key of the last one."""
+    made = founded(hanging, partitions=3, **fields)
+    for partition, name in enumerate(leaders):
+        made.lead(name, partition)
+    return made, made.key_in(2)
+
+
+def caller(made, partition, skill="flow"):
+    (task,) = made.submit("w", spec(skill, key=made.key_in(partition)))
+    return Attempt(made, task)
+
+
+def test_a_keyed_child_lives_with_its_caller_and_is_found_by_its_id(leaders):
+    made, key = mesh(leaders)
+    flow = caller(made, 0)
+    called = flow.begin(call("1", key=key))
+    child = Attempt(made, id_of(key))
+    assert forwarding_row(child.task, 0) in made.rows(2).items()
+    for name in made.peers:
+        view = made.look_up(name, child.task).view
+        assert (view.partition, view.parent) == (0, flow.task)
+    child.end(value=9)
+    assert flow.value(called) == 9
+
+
+def test_a_keyed_child_does_not_start_before_its_key_is_claimed():
+    made, key = mesh("abc")
+    flow = caller(made, 0)
+    made.drop = lambda sender, to, message: (
+        "c" in (sender.name, to.name) and type(message).__module__.startswith("protocols.tasks")
+    )
+    flow.begin(call("1", key=key))
+    made.run(3 * SECOND_NS)
+    assert made.starts(id_of(key)) == 0
+    made.drop = lambda sender, to, message: False
+    made.running(id_of(key))
+
+
+@pytest.mark.parametrize("skill", ["flow", "plain"])
+def test_callers_in_two_partitions_share_one_child(leaders, skill):
+    made, key = mesh(leaders)
+    flows = [caller(made, partition, skill) for partition in (0, 1)]
+    calls = [flow.begin(call("1", key=key)) for flow in flows]
+    Attempt(made, id_of(key)).end(value=9)
+    assert [flow.value(each) for flow, each in zip(flows, calls, strict=True)] == [9, 9]
+    late = caller(made, 1)
+    assert late.value(late.begin(call("1", key=key))) == 9
+    assert made.starts(id_of(key)) == 1
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_callers_that_claim_a_key_at_the_same_moment_share_one_child(leaders, seed):
+    made, key = mesh(leaders, seed=seed)
+    flows = [caller(made, partition, "plain") for partition in (0, 1)]
+    requests = [flow.peer.call(flow.job, spec(key=key)) for flow in flows]
+    made.offer("c", spec(key=key))
+    made.run(100 * MILLISECOND_NS)
+    Attempt(made, id_of(key)).end(value=9)
+    made.run(SECOND_NS)
+    assert [made["w"].children(request) for request in requests] == [[id_of(key)]] * 2
+    assert [made[name].settled[id_of(key)].value for name in "cw"] == [raw(9)] * 2
+    assert made.starts(id_of(key)) == 1
+
+
+def test_a_caller_follows_the_task_that_a_client_submitted_under_the_key(leaders):
+    made, key = mesh(leaders)
+    (task,) = made.submit("b", spec(key=key))
+    flow = caller(made, 0)
+    called = flow.begin(call("1", key=key))
+    Attempt(made, task).end(value=9)
+    assert flow.value(called) == 9
+    assert (made.starts(task), made.view(task).partition) == (1, 2)
+
+
+def test_a_client_that_submits_the_key_of_a_child_gets_that_child(leaders):
+    made, key = mesh(leaders)
+    caller(made, 0).begin(call("1", key=key))
+    child = Attempt(made, id_of(key))
+    assert made.submit("b", spec(key=key)) == [child.task]
+    child.end(value=9)
+    assert made["b"].settled[child.task].value == raw(9)
+    assert made.starts(child.task) == 1
+
+
+def test_a_key_with_another_input_is_a_conflict_for_callers_and_clients(leaders):
+    made, key = mesh(leaders)
+    caller(made, 0).begin(call("1", 1, key=key))
+    child = Attempt(made, id_of(key))
+    other = caller(made, 1)
+    told = other.told(other.begin(call("1", 2, key=key)))
+    assert "KeyConflict" in (told.refusal, told.step and told.step.error_kind)
+    assert made.answer("w", made.offer("w", spec(value=2, key=key))).kind == "KeyConflict"
+    assert child.is_running
+
+
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+def test_a_shared_child_stops_with_its_last_asker(leaders, order):
+    made, key = mesh(leaders)
+    flows = [caller(made, partition, "plain") for partition in (0, 1)]
+    for flow in flows:
+        flow.begin(call("1", key=key))
+    child = Attempt(made, id_of(key))
+    made.cancel("w", flows[order[0]].task)
+    made.run(5 * SECOND_NS)
+    assert child.is_running
+    made.cancel("w", flows[order[1]].task)
+    made.run(5 * SECOND_NS)
+    assert not child.is_running
+    assert made.view(child.task).state == "cancelled"
+
+
+def test_a_child_that_a_client_asked_for_outlives_its_caller(leaders):
+    made, key = mesh(leaders)
+    flow = caller(made, 0, "plain")
+    flow.begin(call("1", key=key))
+    child = Attempt(made, id_of(key))
+    made.submit("b", spec(key=key))
+    made.cancel("w", flow.task)
+    made.run(5 * SECOND_NS)
+    assert child.is_running
+
+
+def test_the_askers_of_a_shared_child_are_known_after_failovers():
+    made, key = mesh("abc")
+    flows = [caller(made, partition, "plain") for partition in (0, 1)]
+    calls = [flow.begin(call("1", key=key)) for flow in flows]
+    child = Attempt(made, id_of(key))
+    for partition, name in enumerate("bca"):
+        made.lead(name, partition)
+    made.cancel("w", flows[0].task)
+    made.run(5 * SECOND_NS)
+    assert child.is_running
+    child.end(value=9)
+    assert flows[1].value(calls[1]) == 9
+
+
+@pytest.mark.parametrize("victim", "ac")
+@pytest.mark.parametrize("delay_ms", [1, 2, 4, 6, 8, 10, 12, 15])
+def test_a_claim_that_a_failover_interrupts_makes_one_child(victim, delay_ms):
+    made, key = mesh("abc")
+    flow = caller(made, 0, "plain")
+    flow.peer.call(flow.job, spec(key=key))
+    made.run(delay_ms * MILLISECOND_NS)
+    made.crash(victim)
+    made.submit("b", spec(key=key))
+    made.run(10 * SECOND_NS)
+    Attempt(made, id_of(key)).end(value=9)
+    made.run(10 * SECOND_NS)
+    assert [made[name].settled[id_of(key)].value for name in "bw"] == [raw(9)] * 2
+    assert made.starts(id_of(key)) == 1
+
+
+def test_a_forwarding_row_lasts_as_long_as_its_task_and_no_longer(leaders):
+    age_ns = 20 * SECOND_NS
+    made, key = mesh(leaders, parameters=TaskParameters(settled_age_ns=age_ns, runs_age_ns=age_ns))
+    flow = caller(made, 0, "plain")
+    flow.begin(call("1", key=key))
+    child = Attempt(made, id_of(key))
+    made.run(3 * age_ns)
+    assert made.view(child.task).state == "running"
+    child.end(value=9)
+    flow.end()
+    made.run_until(lambda: not made.is_recorded(child.task), 10 * age_ns)
+    assert made.look_up("w", child.task).view is None
+    made.submit("w", spec(key=key))
+    assert Attempt(made, child.task).is_running, "the key is free again"

@@ -1,0 +1,240 @@
+"""Work that is accepted while no partition is reachable, and its import into its partition."""
+
+import msgspec
+import pytest
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks import commands, events
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.messages import AWAY
+from tests.protocols.tasks.attempt import Attempt, answer_the_question, questions
+from tests.protocols.tasks.handlers import ask, call, note
+from tests.protocols.tasks.mesh import echo, failing, hanging, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+
+
+def cut_off(run=None, **fields):
+    """Return a mesh whose only worker, `c`, reaches no other peer. The leader knows its skills."""
+    made = founded(run, workers="c", founders="abc", **fields)
+    made.isolate("c")
+    made.run(SECOND_NS)
+    return made
+
+
+def imported(made, task):
+    """Heal the mesh, wait for the import of a task, and return its view."""
+    made.heal()
+    made.run_until(lambda: made.is_recorded(task) and not made["c"].tasks.importing)
+    made.run(100 * MILLISECOND_NS)
+    view = made.view(task)
+    assert (view.partition, view.custodian) == (made.partition_of(task), made["a"].id)
+    assert made["c"].tasks.view(task) is None
+    return view
+
+
+def checkpoint(peer):
+    return [msgspec.msgpack.encode(record) for record in peer.tasks.snapshot()]
+
+
+def test_a_task_without_a_key_is_accepted_on_one_disk_and_runs():
+    made = cut_off()
+    answer = made.answer("c", made.offer("c", spec(value=3)))
+    (task,) = answer.tasks
+    made.run(SECOND_NS)
+    assert (answer.copies, made["c"].view(task).partition) == (1, LOCAL)
+    assert made["c"].settled[task].value == raw(3)
+
+
+def test_a_drawn_key_is_refused_as_unavailable_and_then_accepted_as_local():
+    made = cut_off()
+    refused = spec(key=made.drawn_key("c"))
+    assert made.answer("c", made.offer("c", refused)).kind == "Unavailable"
+    given = spec(key=made.drawn_key("c", is_local=True), value=3)
+    answer = made.answer("c", made.offer("c", given, is_local=True))
+    assert (answer.tasks, answer.copies) == ((id_of(given.key),), 1)
+    assert imported(made, id_of(given.key)).copies >= 2
+    assert made.result(id_of(given.key)) == ("done", 3)
+    assert made.starts(id_of(refused.key)) == 0
+
+
+@pytest.mark.parametrize("is_imported", [False, True])
+def test_a_local_submission_that_is_repeated_is_the_same_task(is_imported):
+    made = cut_off(echo(5 * SECOND_NS))
+    given = spec(key=made.drawn_key("c", is_local=True), value=3)
+    (task,) = made.submit("c", given, is_local=True)
+    if is_imported:
+        imported(made, task)
+        made.isolate("c")
+    made.offer("c", given, is_local=True, again=True)
+    made.run(SECOND_NS)
+    made.heal()
+    made.run(30 * SECOND_NS)
+    assert made["c"].settled[task].value == raw(3)
+    assert made.starts(task) == 1
+
+
+@pytest.mark.parametrize(("run", "state"), [(echo(), "done"), (failing(), "dead")])
+def test_a_task_that_has_ended_is_imported_with_its_result(run, state):
+    made = cut_off(run)
+    (task,) = made.submit("c", spec(value=3))
+    made.run(5 * SECOND_NS)
+    before = made["c"].view(task)
+    after = imported(made, task)
+    assert (after.state, after.value, after.history) == (state, before.value, before.history)
+
+
+def test_a_running_attempt_goes_on_through_the_import():
+    made = cut_off(echo(10 * SECOND_NS))
+    (task,) = made.submit("c", spec(value=3))
+    made.running(task)
+    assert imported(made, task).state == "running"
+    made.run(11 * SECOND_NS)
+    assert made["c"].settled[task].value == raw(3), "whoever submitted it is told"
+    assert made.starts(task) == 1
+
+
+def test_a_run_is_imported_whole_with_its_children_steps_and_questions():
+    made = cut_off(hanging, partitions=4)
+    (task,) = made.submit("c", spec("flow"))
+    flow = Attempt(made, task)
+    for step in (note("1", "seen"), call("2"), ask("3")):
+        flow.begin(step)
+    flow.end(AWAY, ["3"])
+    before, asked = made["c"].view(task), questions(made, "c").questions
+    after = imported(made, task)
+    assert (after.state, after.steps, after.children) == ("waiting", before.steps, before.children)
+    assert questions(made, "b").questions == asked
+    Attempt(made, before.children[0]).end(value=8)
+    answer_the_question(made, "b", "yes")
+    values = {place: step.value for place, step in Attempt(made, task).history().items()}
+    assert values == {"1": raw("seen"), "2": raw(8), "3": raw("yes")}
+
+
+def test_many_tasks_are_imported_and_none_stays_in_the_journal():
+    made = cut_off(partitions=4)
+    made.auction_is_open = False
+    tasks = made.submit("c", *[spec(value=value) for value in range(600)])
+    made.heal()
+    made.run_until(lambda: not made["c"].tasks.undecided and not made["c"].tasks.importing)
+    assert not any(task.encode() in record for record in checkpoint(made["c"]) for task in tasks)
+    made.crash("c")
+    made.start("c")
+    assert made["c"].tasks.kept_undecided == 0
+    assert sorted(view.task for view in made.listed("b", limit=1000).views) == sorted(tasks)
+
+
+@pytest.mark.parametrize("victim", "ac")
+@pytest.mark.parametrize("delay_ms", [0, 1, 2, 3, 4, 5, 6, 8])
+def test_an_import_that_a_crash_interrupts_is_repeated(victim, delay_ms):
+    made = cut_off()
+    made.auction_is_open = False
+    (task,) = made.submit("c", spec(value=3))
+    made.heal()
+    made.run_until(lambda: made["c"].tasks.importing and made["c"].tasks.undecided == 0)
+    made.run(delay_ms * MILLISECOND_NS)
+    if delay_ms % 2:
+        made[victim].records = checkpoint(made[victim])
+    made.crash(victim)
+    made.start(victim)
+    made.auction_is_open = True
+    assert made.result(task) == ("done", 3)
+    made.run(15 * SECOND_NS)
+    assert made.starts(task) == 1
+    assert (made.is_recorded(task), made["c"].tasks.importing) == (True, 0)
+
+
+def test_a_task_whose_import_is_in_doubt_does_not_run_locally():
+    made = cut_off()
+    made.auction_is_open = False
+    (task,) = made.submit("c", spec(value=3))
+    made.heal()
+    made.run_until(lambda: made.is_recorded(task))
+    made.isolate("c")
+    made.auction_is_open = True
+    made.run(20 * SECOND_NS)
+    assert made.starts(task) == 0
+    told = made.look_up("c", task)
+    assert told.view is not None or told.unavailable
+    made.heal()
+    assert made.result(task) == ("done", 3)
+    assert made.starts(task) == 1
+
+
+def test_a_repeated_import_does_not_undo_what_the_partition_has_done_since():
+    made = cut_off()
+    made.auction_is_open = False
+    (task,) = made.submit("c", spec(value=3))
+    made.heal()
+    made.run_until(lambda: made.is_recorded(task))
+    made.crash("c")
+    assert made.cancel("b", task).state == "cancelled"
+    made.auction_is_open = True
+    made.start("c")
+    made.run(15 * SECOND_NS)
+    assert made.result(task)[0] == "cancelled"
+    assert (made.starts(task), made["c"].tasks.importing) == (0, 0)
+
+
+def test_a_journal_from_before_the_import_does_not_replace_the_result():
+    made = cut_off()
+    made.auction_is_open = False
+    (task,) = made.submit("c", spec(value=3))
+    older = list(made["c"].records)
+    imported(made, task)
+    assert made.cancel("b", task).state == "cancelled"
+    made.crash("c")
+    made["c"].records = older
+    made.start("c")
+    made.run(15 * SECOND_NS)
+    assert [made.look_up(name, task).view.state for name in "abc"] == ["cancelled"] * 3
+    assert made["c"].tasks.kept_undecided == 0
+
+
+def test_a_cancellation_during_the_import_takes_effect():
+    made = cut_off(hanging)
+    (task,) = made.submit("c", spec())
+    attempt = Attempt(made, task)
+    made.stall_disks()
+    made.heal()
+    made.run_until(lambda: made.is_recorded(task))
+    request = made.send("c", commands.CancelTasks, task)
+    made.run(100 * MILLISECOND_NS)
+    made.release_disks()
+    assert made.answer("c", request, events.CancelAnswered).state == "cancelled"
+    made.run_until(lambda: not attempt.is_running)
+    assert made.view(task).state == "cancelled"
+
+
+def test_a_result_that_arrives_during_the_import_counts():
+    made = cut_off(hanging)
+    (task,) = made.submit("c", spec())
+    attempt = Attempt(made, task)
+    made.stall_disks()
+    made.heal()
+    made.run_until(lambda: made.is_recorded(task))
+    attempt.end(value=7)
+    made.release_disks()
+    assert made.result(task) == ("done", 7)
+    assert made.starts(task) == 1
+
+
+def test_a_task_in_the_local_store_of_a_lost_peer_is_not_called_unknown():
+    made = cut_off(hanging)
+    (task,) = made.submit("c", spec())
+    told = made.look_up("b", task)
+    assert (told.view, bool(told.unavailable)) == (None, True)
+
+
+def test_a_keyed_child_of_a_local_run_waits_for_the_partition_of_its_key():
+    made = founded(hanging, workers="cw")
+    made.isolate("c")
+    made.run(SECOND_NS)
+    (shared,) = made.submit("a", spec(key="k"))
+    (task,) = made.submit("c", spec("flow"))
+    flow = Attempt(made, task)
+    called = flow.begin(call("1", key="k"))
+    made.run(5 * SECOND_NS)
+    made.heal()
+    Attempt(made, shared).end(value=9)
+    assert flow.value(called) == 9
+    assert made.starts(shared) == 1
