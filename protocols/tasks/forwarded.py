@@ -121,6 +121,9 @@ class Forwarded:
         partition = LOCAL if is_fast else message.partition
         ids = self._submissions.accept(replace(command, is_awaited=is_fast), groups, partition, now)
         held = {self._store.tasks[task].partition for task in ids if task in self._store.tasks}
+        if partition != LOCAL:
+            # A call that was on the fast path moves into its partition when this step ends.
+            held = {partition if each == LOCAL else each for each in held}
         return SubmitAnswer(message.request, min(map(self._leaders.copies, held), default=1))
 
 

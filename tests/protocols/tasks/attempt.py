@@ -9,7 +9,7 @@ from protocols.tasks import commands, events
 from protocols.tasks.messages import NIL, Outcome, Step, StepTold
 from tests.protocols.chains import make_chain
 from tests.protocols.tasks.keys import MESH, KeyOf
-from tests.protocols.tasks.mesh import raw
+from tests.protocols.tasks.mesh import raw, spec
 from tests.protocols.tasks.mesh_with_partitions import MeshWithPartitions
 
 
@@ -33,15 +33,25 @@ class Attempt:
         self.mesh.run(40 * MILLISECOND_NS)
         return request
 
+    def call(self, place: str, value: object = 1, **fields: Any) -> int:
+        """Call a child, and give the leader a moment to commit it."""
+        request = self.peer.call(self.job, spec(value=value, place=place, **fields))
+        self.mesh.run(40 * MILLISECOND_NS)
+        return request
+
+    def result(self, request: int) -> Any:
+        """Wait for the end of the child of a call, which has to succeed, and return its value."""
+        (child,) = self.mesh.answer(self.peer.name, request).tasks
+        self.mesh.run_until(lambda: child in self.peer.settled)
+        assert self.peer.settled[child].state == "done"
+        return msgspec.msgpack.decode(self.peer.settled[child].value)
+
     def has_ended(self, request: int) -> bool:
         return bool(self.mesh.answers(self.peer.name, request, events.StepAnswered))
 
-    def told(self, request: int) -> events.StepAnswered:
-        return self.mesh.answer(self.peer.name, request, events.StepAnswered)
-
     def value(self, request: int) -> Any:
         """Wait for the end of a step, which has to succeed, and return its value."""
-        told = self.told(request)
+        told = self.mesh.answer(self.peer.name, request, events.StepAnswered)
         assert told.step is not None, told
         assert told.step.state == "done", told
         return msgspec.msgpack.decode(told.step.value)

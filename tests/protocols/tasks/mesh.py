@@ -187,6 +187,17 @@ class Peer:
     def command(self, command: msgspec.Struct) -> tuple[Effect, ...]:
         return self.mesh.command(self, command)
 
+    def request(self, command: Any) -> Any:
+        """Give a client's command that is answered by an event, and run until that has come."""
+        before = len(self.events)
+        self.command(command)
+
+        def answers() -> list[Any]:
+            return [e for e in self.events[before:] if getattr(e, "request", 0) == command.request]
+
+        self.mesh.run_until(lambda: bool(answers()))
+        return answers()[0]
+
     def submit(self, *specs: commands.TaskSpec, is_awaited: bool = False) -> list[str]:
         before = len(self.accepted)
         self.mesh.request += 1

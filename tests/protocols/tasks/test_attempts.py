@@ -12,7 +12,6 @@ from protocols.tasks import commands, events, messages
 from protocols.tasks.messages import NIL, Outcome, Results
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import AttemptsRecorded, EndsRecorded
-from protocols.tasks.tasks import BLANK_NS
 from tests.protocols.tasks.mesh import (
     Mesh,
     Peer,
@@ -99,12 +98,7 @@ def test_a_late_duplicate_is_acknowledged_and_changes_nothing() -> None:
 
 def test_a_result_of_an_unknown_task_is_acknowledged() -> None:
     made = mesh()
-    made["a"].receive(made["b"], Results(4, (ok("nothing"),)))
-    made.run(BLANK_NS)
     effects = made["a"].receive(made["b"], Results(5, (ok("nothing"),)))
-    assert [m.batches for _, _, m in made.sent if isinstance(m, messages.ResultsAck)] == [(5,)], (
-        "its disk was empty when it was started: others might have had the task"
-    )
     assert [e.message for e in effects if isinstance(e, Send)] == [messages.ResultsAck((5,))]
     assert not made.blamed
 

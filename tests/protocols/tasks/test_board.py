@@ -222,7 +222,7 @@ def test_what_was_cancelled_is_offered_no_more() -> None:
     made["b"].run = hanging
     (_, waits) = made["a"].submit(BOARD, BOARD)
     made.run(50 * MILLISECOND_NS)
-    made["a"].command(commands.CancelTasks(1, waits, "enough"))
+    made["a"].request(commands.CancelTasks(1, waits, "enough"))
     claimed = sum(event.places for event in made["b"].seen(events.PlacesClaimed)[-1:])
     assert posts(made)[-1].units == claimed
     before = len(posts(made))

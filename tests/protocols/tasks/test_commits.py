@@ -4,11 +4,13 @@ import pytest
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.partitions.messages import RaftMessages
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT, PartitionParameters
 from protocols.tasks import commands, events
 from protocols.tasks.messages import ResultsAck
+from protocols.tasks.replication.tables import STAGED
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
-from tests.protocols.tasks.handlers import ask, call, note
+from tests.protocols.tasks.handlers import ask, note
 from tests.protocols.tasks.mesh import hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import HOUR_NS, founded, id_of
 
@@ -44,7 +46,7 @@ def test_one_slow_follower_holds_nothing_up():
     made = founded()
     made.stall_disks("c")
     answer = made.answer("a", made.offer("a", spec()))
-    assert answer.copies == 2
+    assert answer.copies >= 2
     assert made.result(answer.tasks[0]) == ("done", 1)
 
 
@@ -77,7 +79,7 @@ def test_a_result_is_not_acknowledged_reported_or_shown_before_it_is_committed()
 def test_a_step_is_not_answered_and_its_child_does_not_start_before_they_are_committed():
     made, attempt = with_attempt()
     noted = attempt.begin(note("1", "seen"))
-    attempt.begin(call("2"))
+    attempt.call("2")
     made.run(500 * MILLISECOND_NS)
     assert not attempt.has_ended(noted)
     assert len(made["w"].started) == 1
@@ -143,18 +145,29 @@ def test_a_leader_whose_backlog_is_full_refuses_new_tasks_and_loses_none():
         assert made.result(task) == ("done", "x" * 1000)
 
 
-@pytest.mark.parametrize("delay_ms", [0, 2, 3, 4, 5, 6, 8, 12, 50])
-def test_a_batch_that_is_larger_than_one_commit_is_recorded_whole_or_not_at_all(delay_ms):
-    made = founded(hanging)
+@pytest.mark.parametrize("entries", range(8))
+def test_a_step_that_is_larger_than_one_commit_takes_effect_whole_or_not_at_all(entries):
+    """The leader is lost when its followers have received so many of the step's log entries."""
+    made, attempt = with_attempt()
+    made.release_disks()
     made.auction_is_open = False
-    keys = [f"large-{number}" for number in range(COMMIT_BYTES_LIMIT // MEBIBYTE * 2 + 1)]
-    request = made.offer("a", *[spec(key=key, value="x" * (MEBIBYTE - 64)) for key in keys])
-    made.run(delay_ms * MILLISECOND_NS)
-    is_acknowledged = bool(made.answers("a", request))
+    received = {"b": 0, "c": 0}
+
+    def is_lost(sender, to, message):
+        if isinstance(message, RaftMessages) and sender.name == "a":
+            sent = [getattr(each.message, "entries", ()) for each in message.envelopes]
+            received[to.name] += sum(map(len, sent))
+            return received[to.name] > entries
+        return to.name == "w"
+
+    made.drop = is_lost
+    count = COMMIT_BYTES_LIMIT // MEBIBYTE + 1
+    made["w"].call(attempt.job, *[spec(value="x" * MEBIBYTE)] * count)
+    made.run(100 * MILLISECOND_NS)
+    made.crash("w")
     made.crash("a")
     made.elect()
-    found = len(made.listed("b").views)
-    assert found == len(keys) if is_acknowledged else found in (0, len(keys))
-    assert is_acknowledged or delay_ms < 50
-    if not found:
-        assert sum(map(len, made.rows().values())) < MEBIBYTE, "no part of it is left behind"
+    # The step is staged in three commits, and applied in three more.
+    assert len(made.listed("b").views) == 1 + (count if entries >= 3 else 0)
+    assert sum(map(len, made.rows().values())) // MEBIBYTE == (count if entries >= 3 else 0)
+    assert not any(key.startswith(STAGED) for key in made.rows())

@@ -27,9 +27,7 @@ def dead(made: Mesh, **fields: object) -> str:
 
 
 def redrive(made: Mesh, *tasks: str, skill: str = "") -> events.TasksRedriven:
-    made["a"].command(commands.RedriveTasks(9, tasks, skill))
-    answer: events.TasksRedriven = made["a"].seen(events.TasksRedriven)[-1]
-    return answer
+    return made["a"].request(commands.RedriveTasks(9, tasks, skill))
 
 
 def test_a_redriven_task_keeps_its_id_and_its_input_and_counts_its_attempts_anew() -> None:

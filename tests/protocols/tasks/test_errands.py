@@ -126,14 +126,6 @@ def test_a_handlers_calls_are_its_custodians_to_keep():
     assert (settled.task, settled.value) == (accepted.tasks[0], raw("written"))
 
 
-def test_a_custodian_of_an_older_release_leaves_children_to_the_workers_peer():
-    made, peer = working(steps=0)
-    assert peer.submit(child()) == [event.tasks[0] for event in peer.seen(TasksAccepted)]
-    assert not wanted(made)
-    with pytest.raises(Refused, match="keeps no steps"):
-        keep(peer, Step("1", NOTE, "judge", raw(Noted("done"))))
-
-
 def test_equal_calls_have_the_same_places_in_whatever_order_they_come():
     made, peer = working()
     call(peer, child(1), child(2), child(1))

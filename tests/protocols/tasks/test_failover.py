@@ -16,7 +16,7 @@ from protocols.tasks.messages import (
     WorkflowReport,
 )
 from tests.protocols.tasks.attempt import Attempt, answer_the_question, questions
-from tests.protocols.tasks.handlers import ask, call, note, timed
+from tests.protocols.tasks.handlers import ask, note, timed
 from tests.protocols.tasks.mesh import echo, failing, first, hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.scripts import Scripts
@@ -158,12 +158,12 @@ def test_a_running_workflow_goes_on_with_its_steps_at_the_new_leader(fail_over):
     (task,) = made.submit("a", spec("flow"))
     flow = Attempt(made, task)
     flow.begin(note("1", "before"))
-    called = flow.begin(call("2"))
+    called = flow.call("2")
     child = Attempt(made, made.view(task).children[0])
     fail_over(made)
     assert flow.value(flow.begin(note("3", "after"))) == "after"
     child.end(value=9)
-    assert flow.value(called) == 9
+    assert flow.result(called) == 9
     assert list(flow.history()) == ["1", "3", "2"]
     flow.end(value="all")
     assert made.result(task) == ("done", "all")

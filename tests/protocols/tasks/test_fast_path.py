@@ -89,7 +89,7 @@ def test_a_short_call_that_a_busy_host_keeps_waiting_is_not_recorded_for_that():
 
 def test_a_call_that_becomes_a_dead_letter_is_recorded():
     made = founded(failing())
-    given = spec(key=made.drawn_key("a"), retries=0)
+    given = spec(key=made.drawn_key("a"), retries=1)
     (task,) = made.submit("a", given, is_awaited=True)
     made.run(SECOND_NS)
     made.crash("a")

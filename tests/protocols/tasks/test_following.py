@@ -1,14 +1,11 @@
 """Who is told how a task ends that another peer keeps."""
 
-from protocols.effects import Emit, Send
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks import commands, following
+from protocols.tasks import commands, followers
 from protocols.tasks.events import CancelAnswered, ChildrenAccepted, ChildrenSettled
-from protocols.tasks.following import UNKNOWN, Following
-from protocols.tasks.keepers import Keepers, NamingOutbox
-from protocols.tasks.messages import BATCH_LIMIT, LATER, OPEN, FollowTasks, TaskEnd, TasksEnded
-from protocols.tasks.parameters import TaskParameters
-from tests.protocols.tasks.mesh import Mesh, echo, hanging, peer_id, raw, skill, spec
+from protocols.tasks.following import LOST_TRACK
+from protocols.tasks.messages import LATER, OPEN, FollowTasks, TaskEnd, TasksEnded
+from tests.protocols.tasks.mesh import Mesh, echo, first, hanging, peer_id, raw, skill, spec
 
 BOSS = peer_id("a")
 
@@ -59,7 +56,7 @@ def test_an_end_without_a_value_travels_too():
 
 
 def test_results_beyond_what_one_answer_holds_are_told_when_asked_again(monkeypatch):
-    monkeypatch.setattr(following, "ANSWER_BYTES", 100)
+    monkeypatch.setattr(followers, "ANSWER_BYTES", 100)
     made = custodian(echo())
     tasks = made["a"].submit(*[spec(value="x" * 60)] * 3)
     made.settle()
@@ -68,7 +65,7 @@ def test_results_beyond_what_one_answer_holds_are_told_when_asked_again(monkeypa
 
 
 def test_beyond_the_limit_a_follower_finds_out_by_asking(monkeypatch):
-    monkeypatch.setattr(following, "FOLLOWERS_LIMIT", 1)
+    monkeypatch.setattr(followers, "FOLLOWERS_LIMIT", 1)
     made = custodian(echo(50 * MILLISECOND_NS))
     tasks = made["a"].submit(spec(), spec())
     made["a"].receive(made["b"], FollowTasks(tuple(tasks)))
@@ -88,7 +85,7 @@ def test_a_handler_cancels_its_child_wherever_that_is_kept():
     (child,) = made["w"].seen(ChildrenAccepted)[0].tasks
     assert made["a"].view(child).state == "running"
     for request, task in ((3, child), (4, "unheard-of")):
-        made["w"].command(commands.CancelTasks(request, task))
+        made["w"].request(commands.CancelTasks(request, task))
     made.run(50 * MILLISECOND_NS)
     told = {event.request: event.state for event in made["w"].seen(CancelAnswered)}
     assert told == {3: "cancelled", 4: ""}
@@ -100,74 +97,85 @@ def test_a_handler_cancels_its_child_wherever_that_is_kept():
 # Whoever awaits.
 
 
-def awaiting(*tasks):
-    outbox = NamingOutbox(Keepers())
-    made = Following(TaskParameters(), outbox)
-    made.add(BOSS, tasks, 0)
-    return made, outbox
+def awaiting(count=1, run=hanging):
+    """Return a mesh in which `b` awaits tasks of `a`, and their ids."""
+    made = custodian(run)
+    tasks = made["a"].submit(*[spec(value="x" * 60)] * count)
+    made["b"].request(commands.AttachTasks(99, tuple(tasks)))
+    made.run(5 * MILLISECOND_NS)
+    made.sent.clear()
+    return made, tasks
 
 
-def asked(outbox):
-    return [e.message.tasks for e in outbox.take() if isinstance(e, Send)]
+def asked(made):
+    return [m.tasks for _, to, m in made.sent if to == "a" and isinstance(m, FollowTasks)]
 
 
-def settled(outbox):
-    events = [e.event for e in outbox.take() if isinstance(e, Emit)]
-    assert all(isinstance(event, ChildrenSettled) for event in events)
-    return [(end.task, end.state, end.error_kind) for event in events for end in event.settled]
+def test_a_custodian_is_asked_now_and_then_for_what_has_not_ended():
+    made, (one, other) = awaiting(2)
+    made.run(8 * SECOND_NS)
+    assert asked(made) == [(one, other)]
+    made["a"].request(commands.CancelTasks(98, one))
+    made.run(8 * SECOND_NS)
+    assert asked(made) == [(one, other), (other,)]
 
 
-def test_a_custodian_is_asked_now_and_then():
-    made, outbox = awaiting("x", "y")
-    assert made.deadline() == 8 * SECOND_NS
-    made.wake(8 * SECOND_NS)
-    assert asked(outbox) == [("x", "y")]
-    made.told(BOSS, TasksEnded((TaskEnd("x", "done"), TaskEnd("y", OPEN))), 8 * SECOND_NS)
-    assert settled(outbox) == [("x", "done", "")]
-    made.wake(16 * SECOND_NS)
-    assert asked(outbox) == [("y",)]
-    made.check()
+def test_an_end_that_was_lost_is_found_out_by_asking():
+    made, (task,) = awaiting(run=echo(SECOND_NS))
+    made.drop = first(1, TasksEnded)
+    made.run(9 * SECOND_NS)
+    assert made["b"].settled[task].state == "done"
 
 
 def test_a_custodian_that_is_back_is_asked_at_once():
-    made, outbox = awaiting("x")
-    made.custodian_up(BOSS, SECOND_NS)
-    assert made.deadline() == SECOND_NS
-    made.wake(SECOND_NS)
-    assert asked(outbox) == [("x",)]
+    made, (task,) = awaiting()
+    made.crash("a")
+    made.run(30 * SECOND_NS)
+    assert task not in made["b"].settled, "its local store may come back"
+    made.sent.clear()
+    made.start("a")
+    assert asked(made) == [(task,)]
 
 
-def test_what_is_told_later_is_asked_for_at_once():
-    made, outbox = awaiting("x", "y")
-    made.told(BOSS, TasksEnded((TaskEnd("x", "done"), TaskEnd("y", LATER))), SECOND_NS)
-    made.wake(SECOND_NS)
-    assert [e.message.tasks for e in outbox.take() if isinstance(e, Send)] == [("y",)]
+def test_what_is_told_later_is_asked_for_at_once(monkeypatch):
+    monkeypatch.setattr(followers, "ANSWER_BYTES", 100)
+    made = custodian(echo())
+    tasks = made["a"].submit(*[spec(value="x" * 60)] * 3)
+    made.settle()
+    made["b"].command(commands.AttachTasks(99, tuple(tasks)))
+    made.run(50 * MILLISECOND_NS)
+    assert sorted(made["b"].settled) == sorted(tasks)
 
 
 def test_what_its_custodian_does_not_know_any_more_has_failed():
-    made, outbox = awaiting("x")
-    made.told(BOSS, TasksEnded((TaskEnd("x", ""),)), 0)
-    assert settled(outbox) == [("x", "failed", UNKNOWN)]
-    assert made.deadline() > 1 << 60
+    made, (task,) = awaiting()
+    made.crash("a")
+    made["a"].records.clear()
+    made.start("a")
+    made.run(SECOND_NS)
+    end = made["b"].settled[task]
+    assert (end.state, end.error_kind) == ("failed", LOST_TRACK)
 
 
 def test_an_end_that_was_told_can_be_told_again():
-    made, outbox = awaiting("x")
-    made.told(BOSS, TasksEnded((TaskEnd("x", "done"),)), 0)
-    assert settled(outbox) == [("x", "done", "")]
-    made.add_again(commands.AwaitTasks(BOSS, ("x",)), 0)
-    assert asked(outbox) == [("x",)]
-    made.told(BOSS, TasksEnded((TaskEnd("x", "done"),)), 0)
-    assert settled(outbox) == [("x", "done", "")]
+    made, (task,) = awaiting(run=echo())
+    made.run(SECOND_NS)
+    made["b"].command(commands.AwaitTasks(BOSS, (task,)))
+    made.run(SECOND_NS)
+    told = made["b"].seen(ChildrenSettled)
+    assert [(event.custodian, event.settled[0].state) for event in told] == [
+        (b"", "done"), (BOSS, "done"),
+    ]  # fmt: skip
 
 
-def test_only_its_custodian_says_how_a_task_ended():
-    made, outbox = awaiting("x")
-    made.told(peer_id("liar"), TasksEnded((TaskEnd("x", "done"),)), 0)
-    assert settled(outbox) == []
+def test_only_a_peer_that_was_asked_says_how_a_task_ended():
+    made, (task,) = awaiting()
+    made["b"].receive(peer_id("liar"), TasksEnded((TaskEnd(task, "done"),)))
+    assert not made["b"].settled
 
 
-def test_many_tasks_are_asked_for_in_several_messages():
-    made, outbox = awaiting(*[str(number) for number in range(BATCH_LIMIT + 1)])
-    made.wake(8 * SECOND_NS)
-    assert [len(tasks) for tasks in asked(outbox)] == [BATCH_LIMIT, 1]
+def test_many_tasks_are_asked_for_in_several_messages(monkeypatch):
+    monkeypatch.setattr("protocols.tasks.following.BATCH_LIMIT", 3)
+    made, _ = awaiting(4)
+    made.run(8 * SECOND_NS)
+    assert [len(tasks) for tasks in asked(made)] == [3, 1]

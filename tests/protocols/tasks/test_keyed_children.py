@@ -4,9 +4,8 @@ import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.replication.tables import forwarding_row
+from protocols.tasks.replication.tables import FORWARDS, forward_decoder
 from tests.protocols.tasks.attempt import Attempt
-from tests.protocols.tasks.handlers import call
 from tests.protocols.tasks.mesh import hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of
 
@@ -33,14 +32,14 @@ def caller(made, partition, skill="flow"):
 def test_a_keyed_child_lives_with_its_caller_and_is_found_by_its_id(leaders):
     made, key = mesh(leaders)
     flow = caller(made, 0)
-    called = flow.begin(call("1", key=key))
+    called = flow.call("1", key=key)
     child = Attempt(made, id_of(key))
-    assert forwarding_row(child.task, 0) in made.rows(2).items()
+    assert forward_decoder.decode(made.rows(2)[FORWARDS + child.task.encode()]).partition == 0
     for name in made.peers:
         view = made.look_up(name, child.task).view
         assert (view.partition, view.parent) == (0, flow.task)
     child.end(value=9)
-    assert flow.value(called) == 9
+    assert flow.result(called) == 9
 
 
 def test_a_keyed_child_does_not_start_before_its_key_is_claimed():
@@ -49,7 +48,7 @@ def test_a_keyed_child_does_not_start_before_its_key_is_claimed():
     made.drop = lambda sender, to, message: (
         "c" in (sender.name, to.name) and type(message).__module__.startswith("protocols.tasks")
     )
-    flow.begin(call("1", key=key))
+    flow.call("1", key=key)
     made.run(3 * SECOND_NS)
     assert made.starts(id_of(key)) == 0
     made.drop = lambda sender, to, message: False
@@ -60,11 +59,11 @@ def test_a_keyed_child_does_not_start_before_its_key_is_claimed():
 def test_callers_in_two_partitions_share_one_child(leaders, skill):
     made, key = mesh(leaders)
     flows = [caller(made, partition, skill) for partition in (0, 1)]
-    calls = [flow.begin(call("1", key=key)) for flow in flows]
+    calls = [flow.call("1", key=key) for flow in flows]
     Attempt(made, id_of(key)).end(value=9)
-    assert [flow.value(each) for flow, each in zip(flows, calls, strict=True)] == [9, 9]
+    assert [flow.result(each) for flow, each in zip(flows, calls, strict=True)] == [9, 9]
     late = caller(made, 1)
-    assert late.value(late.begin(call("1", key=key))) == 9
+    assert late.result(late.call("1", key=key)) == 9
     assert made.starts(id_of(key)) == 1
 
 
@@ -77,8 +76,8 @@ def test_callers_that_claim_a_key_at_the_same_moment_share_one_child(leaders, se
     made.run(100 * MILLISECOND_NS)
     Attempt(made, id_of(key)).end(value=9)
     made.run(SECOND_NS)
-    assert [made["w"].children(request) for request in requests] == [[id_of(key)]] * 2
-    assert [made[name].settled[id_of(key)].value for name in "cw"] == [raw(9)] * 2
+    assert [flow.result(each) for flow, each in zip(flows, requests, strict=True)] == [9, 9]
+    assert made["c"].settled[id_of(key)].value == raw(9)
     assert made.starts(id_of(key)) == 1
 
 
@@ -86,15 +85,15 @@ def test_a_caller_follows_the_task_that_a_client_submitted_under_the_key(leaders
     made, key = mesh(leaders)
     (task,) = made.submit("b", spec(key=key))
     flow = caller(made, 0)
-    called = flow.begin(call("1", key=key))
+    called = flow.call("1", key=key)
     Attempt(made, task).end(value=9)
-    assert flow.value(called) == 9
+    assert flow.result(called) == 9
     assert (made.starts(task), made.view(task).partition) == (1, 2)
 
 
 def test_a_client_that_submits_the_key_of_a_child_gets_that_child(leaders):
     made, key = mesh(leaders)
-    caller(made, 0).begin(call("1", key=key))
+    caller(made, 0).call("1", key=key)
     child = Attempt(made, id_of(key))
     assert made.submit("b", spec(key=key)) == [child.task]
     child.end(value=9)
@@ -104,11 +103,10 @@ def test_a_client_that_submits_the_key_of_a_child_gets_that_child(leaders):
 
 def test_a_key_with_another_input_is_a_conflict_for_callers_and_clients(leaders):
     made, key = mesh(leaders)
-    caller(made, 0).begin(call("1", 1, key=key))
+    caller(made, 0).call("1", 1, key=key)
     child = Attempt(made, id_of(key))
     other = caller(made, 1)
-    told = other.told(other.begin(call("1", 2, key=key)))
-    assert "KeyConflict" in (told.refusal, told.step and told.step.error_kind)
+    assert made.answer("w", other.call("1", 2, key=key)).kind == "KeyConflict"
     assert made.answer("w", made.offer("w", spec(value=2, key=key))).kind == "KeyConflict"
     assert child.is_running
 
@@ -118,7 +116,7 @@ def test_a_shared_child_stops_with_its_last_asker(leaders, order):
     made, key = mesh(leaders)
     flows = [caller(made, partition, "plain") for partition in (0, 1)]
     for flow in flows:
-        flow.begin(call("1", key=key))
+        flow.call("1", key=key)
     child = Attempt(made, id_of(key))
     made.cancel("w", flows[order[0]].task)
     made.run(5 * SECOND_NS)
@@ -132,7 +130,7 @@ def test_a_shared_child_stops_with_its_last_asker(leaders, order):
 def test_a_child_that_a_client_asked_for_outlives_its_caller(leaders):
     made, key = mesh(leaders)
     flow = caller(made, 0, "plain")
-    flow.begin(call("1", key=key))
+    flow.call("1", key=key)
     child = Attempt(made, id_of(key))
     made.submit("b", spec(key=key))
     made.cancel("w", flow.task)
@@ -143,7 +141,7 @@ def test_a_child_that_a_client_asked_for_outlives_its_caller(leaders):
 def test_the_askers_of_a_shared_child_are_known_after_failovers():
     made, key = mesh("abc")
     flows = [caller(made, partition, "plain") for partition in (0, 1)]
-    calls = [flow.begin(call("1", key=key)) for flow in flows]
+    calls = [flow.call("1", key=key) for flow in flows]
     child = Attempt(made, id_of(key))
     for partition, name in enumerate("bca"):
         made.lead(name, partition)
@@ -151,7 +149,7 @@ def test_the_askers_of_a_shared_child_are_known_after_failovers():
     made.run(5 * SECOND_NS)
     assert child.is_running
     child.end(value=9)
-    assert flows[1].value(calls[1]) == 9
+    assert flows[1].result(calls[1]) == 9
 
 
 @pytest.mark.parametrize("victim", "ac")
@@ -159,14 +157,14 @@ def test_the_askers_of_a_shared_child_are_known_after_failovers():
 def test_a_claim_that_a_failover_interrupts_makes_one_child(victim, delay_ms):
     made, key = mesh("abc")
     flow = caller(made, 0, "plain")
-    flow.peer.call(flow.job, spec(key=key))
+    called = flow.peer.call(flow.job, spec(key=key))
     made.run(delay_ms * MILLISECOND_NS)
     made.crash(victim)
     made.submit("b", spec(key=key))
     made.run(10 * SECOND_NS)
     Attempt(made, id_of(key)).end(value=9)
     made.run(10 * SECOND_NS)
-    assert [made[name].settled[id_of(key)].value for name in "bw"] == [raw(9)] * 2
+    assert (flow.result(called), made["b"].settled[id_of(key)].value) == (9, raw(9))
     assert made.starts(id_of(key)) == 1
 
 
@@ -174,7 +172,7 @@ def test_a_forwarding_row_lasts_as_long_as_its_task_and_no_longer(leaders):
     age_ns = 20 * SECOND_NS
     made, key = mesh(leaders, parameters=TaskParameters(settled_age_ns=age_ns, runs_age_ns=age_ns))
     flow = caller(made, 0, "plain")
-    flow.begin(call("1", key=key))
+    flow.call("1", key=key)
     child = Attempt(made, id_of(key))
     made.run(3 * age_ns)
     assert made.view(child.task).state == "running"

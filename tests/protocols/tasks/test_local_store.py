@@ -8,7 +8,7 @@ from protocols.tasks import commands, events
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import AWAY
 from tests.protocols.tasks.attempt import Attempt, answer_the_question, questions
-from tests.protocols.tasks.handlers import ask, call, note
+from tests.protocols.tasks.handlers import ask, note
 from tests.protocols.tasks.mesh import echo, failing, hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of
 
@@ -64,7 +64,7 @@ def test_a_local_submission_that_is_repeated_is_the_same_task(is_imported):
     (task,) = made.submit("c", given, is_local=True)
     if is_imported:
         imported(made, task)
-        made.isolate("c")
+        made.isolate("c", is_noticed=False)
     made.offer("c", given, is_local=True, again=True)
     made.run(SECOND_NS)
     made.heal()
@@ -97,8 +97,9 @@ def test_a_run_is_imported_whole_with_its_children_steps_and_questions():
     made = cut_off(hanging, partitions=4)
     (task,) = made.submit("c", spec("flow"))
     flow = Attempt(made, task)
-    for step in (note("1", "seen"), call("2"), ask("3")):
-        flow.begin(step)
+    flow.begin(note("1", "seen"))
+    flow.call("2")
+    flow.begin(ask("3"))
     flow.end(AWAY, ["3"])
     before, asked = made["c"].view(task), questions(made, "c").questions
     after = imported(made, task)
@@ -232,9 +233,9 @@ def test_a_keyed_child_of_a_local_run_waits_for_the_partition_of_its_key():
     (shared,) = made.submit("a", spec(key="k"))
     (task,) = made.submit("c", spec("flow"))
     flow = Attempt(made, task)
-    called = flow.begin(call("1", key="k"))
+    called = flow.call("1", key="k")
     made.run(5 * SECOND_NS)
     made.heal()
     Attempt(made, shared).end(value=9)
-    assert flow.value(called) == 9
+    assert flow.result(called) == 9
     assert made.starts(shared) == 1

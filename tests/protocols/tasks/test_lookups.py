@@ -102,8 +102,8 @@ def test_a_deposed_leader_that_does_not_know_it_yet_does_not_deny_a_task():
 
 def test_a_peer_that_has_just_started_does_not_deny_a_task():
     made, task = with_task()
-    made.crash("c")
     made.isolate("c")
+    made.crash("c")
     made.start("c")
     request = made.send("c", commands.LookUpTask, task)
     made.run(300 * MILLISECOND_NS)

@@ -145,7 +145,7 @@ def test_a_task_in_the_queue_is_cancelled_at_once() -> None:
     made.run(10 * MILLISECOND_NS)
     first, second = made["a"].submit(spec(), spec())
     made.run(20 * MILLISECOND_NS)
-    made["a"].command(commands.CancelTasks(5, second, "changed my mind"))
+    made["a"].request(commands.CancelTasks(5, second, "changed my mind"))
     settled = made["a"].settled[second]
     assert (settled.state, settled.error_message, settled.attempts) == (
         "cancelled", "changed my mind", 0,
@@ -161,7 +161,7 @@ def test_cancelling_a_running_task_reaches_the_code_that_runs() -> None:
     made.run(10 * MILLISECOND_NS)
     (task,) = made["a"].submit(spec())
     made.run(20 * MILLISECOND_NS)
-    made["a"].command(commands.CancelTasks(5, task))
+    made["a"].request(commands.CancelTasks(5, task))
     assert made["a"].settled[task].state == "cancelled"
     made.run(20 * MILLISECOND_NS)
     assert not made["b"].running
@@ -175,7 +175,7 @@ def test_cancelling_what_has_ended_tells_how_it_ended() -> None:
     made.start("a", (skill(), 1))
     (task,) = made["a"].submit(spec())
     made.settle()
-    made["a"].command(commands.CancelTasks(5, task))
+    made["a"].request(commands.CancelTasks(5, task))
     assert made["a"].seen(events.CancelAnswered)[0].state == "done"
     assert made["a"].settled[task].state == "done"
 
@@ -191,7 +191,7 @@ def test_children_are_cancelled_with_their_parent_wherever_they_run() -> None:
     (task,) = made["a"].submit(spec())
     made.run(100 * MILLISECOND_NS)
     assert sum(peer.tasks.undecided for peer in made.up()) == 4
-    made["a"].command(commands.CancelTasks(5, task))
+    made["a"].request(commands.CancelTasks(5, task))
     made.run(SECOND_NS)
     for peer in made.up():
         assert not peer.running
@@ -243,7 +243,7 @@ def test_what_a_handler_calls_while_it_is_being_stopped_is_refused(timeout_ms: i
     (task,) = made["a"].submit(spec(timeout_ms=timeout_ms, retries=0))
     made.run_until(lambda: bool(made["a"].running), SECOND_NS)
     if not timeout_ms:
-        made["a"].command(commands.CancelTasks(9, task))
+        made["a"].request(commands.CancelTasks(9, task))
     made.run(SECOND_NS)
     assert made.refused == 1
     assert not made["a"].view(task).children
@@ -257,7 +257,7 @@ def test_a_task_of_another_custodian_is_cancelled_by_asking_all() -> None:
     made.run(10 * MILLISECOND_NS)
     (task,) = made["a"].submit(spec())
     made.run(20 * MILLISECOND_NS)
-    made["c"].command(commands.CancelTasks(9, task))
+    made["c"].request(commands.CancelTasks(9, task))
     made.run(20 * MILLISECOND_NS)
     assert made["c"].seen(events.CancelAnswered) == [events.CancelAnswered(9, task, "cancelled")]
     assert made["a"].settled[task].state == "cancelled"
@@ -268,7 +268,7 @@ def test_a_task_that_nobody_knows_is_answered_when_all_have_said_so() -> None:
     for name in "abc":
         made.start(name, (skill(), 1))
     made.run(10 * MILLISECOND_NS)
-    made["c"].command(commands.CancelTasks(9, "nothing"))
+    made["c"].request(commands.CancelTasks(9, "nothing"))
     made["c"].command(commands.LookUpTask(10, "nothing"))
     made.run(20 * MILLISECOND_NS)
     assert made["c"].seen(events.CancelAnswered) == [events.CancelAnswered(9, "nothing", "")]

@@ -81,7 +81,7 @@ def test_without_an_answer_in_time_it_fails(made: Mesh) -> None:
 def test_it_may_be_cancelled_and_has_deadlines_and_keys_as_any_task(made: Mesh) -> None:
     task = put(made, key="k")
     assert put(made, key="k") == task
-    made["a"].command(commands.CancelTasks(9, task))
+    made["a"].request(commands.CancelTasks(9, task))
     assert made["a"].settled[task].state == "cancelled"
     assert answer(made, "b", task, "yes") == "QuestionEnded"
     (late,) = made["a"].submit(spec(PEOPLE, {"text": "So?"}, deadline_ms=1000))

@@ -12,6 +12,7 @@ from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.answers import ANSWERED
+from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import (
     ANSWER_LIMIT,
     Answered,
@@ -27,7 +28,6 @@ from protocols.tasks.messages import (
 from protocols.tasks.parameters import LOOKUPS_LIMIT
 from protocols.tasks.questions import ABOUT_LIMIT, LIST_BYTES, question_id
 from protocols.tasks.records import KeptStep
-from protocols.tasks.task import keyed_id
 from protocols.wire import Signed
 from tests.protocols.chains import make_chain
 from tests.protocols.tasks.handlers import Handler, ask, begin, call, timed, workflow
@@ -339,28 +339,13 @@ def test_an_unknown_question_is_told_as_such() -> None:
     assert refused.message == "no peer knows a question 'nosuchone2'"
 
 
-def test_a_question_whose_custodian_is_away_is_told_as_such() -> None:
+def test_a_question_in_the_local_store_of_a_lost_peer_is_told_as_such() -> None:
     made, _ = asked()
     question = listed(made, "b").questions[0].id
     made.crash("a")
     refused = answered(made, "yes", "b", question=question)
-    assert refused.refusal == "Unreachable"
-    assert refused.message == f"a keeps the question {question}, and cannot be reached now"
-    elsewhere = answered(made, "yes", "c", question=question)
-    assert elsewhere.refusal == "UnknownQuestion"
-    assert elsewhere.message.endswith("; a cannot be reached now, and may know it")
-
-
-def test_a_custodian_that_comes_back_while_others_are_asked_is_asked_too() -> None:
-    made, handler = asked()
-    question = id_at(handler)
-    made.crash("a")
-    credential = make_chain(MESH, ROOT, made["b"].id)
-    made["b"].command(commands.AnswerQuestion(1, question, raw("yes"), "ana", credential))
-    made.start("a")
-    made.run(SECOND_NS)
-    (answer,) = [event for event in made["b"].events if isinstance(event, events.GivenAnswered)]
-    assert (answer.refusal, answer.by.endswith(" ana")) == ("", True)
+    assert refused.refusal == "UnknownQuestion"
+    assert refused.message.endswith("; a cannot be reached now, and may have it in its local store")
 
 
 def test_a_custodian_that_does_not_answer_is_told_as_such() -> None:
@@ -368,7 +353,7 @@ def test_a_custodian_that_does_not_answer_is_told_as_such() -> None:
     made.crash("a", is_noticed=False)
     refused = answered(made, "yes", "b", question=id_at(handler))
     assert refused.refusal == "Unreachable"
-    assert refused.message.endswith("and a did not answer")
+    assert refused.message.endswith(": a did not answer")
     assert listed(made).silent == (made["a"].id,)
 
 
@@ -399,50 +384,6 @@ def test_a_message_that_is_lost_comes_again(kind: type) -> None:
     made, _ = asked()
     made.drop = first(1, kind)
     assert answered(made, "yes").refusal == ""
-
-
-def twice_kept() -> tuple[Mesh, Handler, Handler]:
-    """A task that its client submitted anew, as its first custodian was away for a while."""
-    made = Mesh(*"abc")
-    for name in "abc":
-        made.start(name, (workflow(), 9), run=hanging)
-    handlers = []
-    for name in "ab":
-        (task,) = made[name].submit(commands.TaskSpec("flow", raw(1), key="k"))
-        made.run(50 * MILLISECOND_NS)
-        handlers.append(Handler(made, made[name], task))
-        handlers[-1].keep(ask("1"), timed("2", "receive", 0, "news"))
-    first, second = handlers
-    assert first.task == second.task
-    return made, first, second
-
-
-def state_at(handler: Handler, place: str) -> str:
-    steps = {step.place: step.state for step in handler.custodian.view(handler.task).steps}
-    return steps[place]
-
-
-def test_two_custodians_of_a_task_are_both_answered() -> None:
-    made, *handlers = twice_kept()
-    (view,) = listed(made, "c").questions
-    assert answered(made, "yes", "c", question=view.id).refusal == ""
-    command = commands.SendToTask(1, view.task, "m1", "news", raw("it rains"))
-    assert wanted(made, "c", command).refusal == ""
-    made.run(SECOND_NS)
-    states = [state_at(handler, place) for handler in handlers for place in "12"]
-    assert states == ["done"] * 4
-
-
-def test_an_answer_counts_where_one_of_two_custodians_takes_it() -> None:
-    made, _, second = twice_kept()
-    question = id_at(second)
-    made.drop = lambda sender, to, message: to.name == "b"
-    answered(made, "yes", "c", question=question)
-    made.run(20 * SECOND_NS)
-    made.drop = lambda sender, to, message: False
-    assert state_at(second, "1") == "open"
-    assert answered(made, "no", "c", question=question).refusal == ""
-    assert answered(made, "no", "c", question=question, user="ben").refusal == "AnsweredAlready"
 
 
 def test_messages_for_a_task_reach_it_once() -> None:
@@ -504,7 +445,7 @@ def given(
     said = msgspec.msgpack.encode(answered)
     signature = KeyOf(made["b"].id).sign(ANSWERED, said)
     fields = {"value": raw(answer), "said": said, "signature": signature, "credential": b""}
-    return AnswerGiven(1, **{**fields, **changes})
+    return AnswerGiven(1, task=handler.task, **{**fields, **changes})
 
 
 @pytest.mark.parametrize(
@@ -591,20 +532,11 @@ def test_so_many_wishes_wait_and_no_more() -> None:
 
 
 def test_what_all_members_tell_together_has_a_limit(monkeypatch: Any) -> None:
-    monkeypatch.setattr("protocols.tasks.reaching.FOUND_BYTES", 700)
+    monkeypatch.setattr("protocols.tasks.requests.surveys.QUESTIONS_BYTES", 700)
     made, _ = asked(*(ask(f"{number}", f"{number}" * 100) for number in range(1, 9)))
     found = listed(made)
     assert 0 < len(found.questions) < 8
     assert len(found.questions) + found.left == 8
-
-
-def test_who_keeps_a_question_is_remembered_of_the_newest(monkeypatch: Any) -> None:
-    monkeypatch.setattr("protocols.tasks.reaching.KEEPERS_LIMIT", 1)
-    made, handler = asked(ask("1"), ask("2"))
-    listed(made, "b")
-    made.crash("a")
-    forgotten, known = (answered(made, "yes", question=id_at(handler, place)) for place in "12")
-    assert (forgotten.refusal, known.refusal) == ("UnknownQuestion", "Unreachable")
 
 
 def test_ended_questions_are_remembered_to_a_limit(monkeypatch: Any) -> None:

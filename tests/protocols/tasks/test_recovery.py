@@ -102,7 +102,7 @@ def test_what_ran_at_the_custodian_itself_runs_again_at_once() -> None:
     made.run(200 * MILLISECOND_NS)
     assert made["a"].settled[task].state == "done"
     first = made["a"].view(task).history[0]
-    assert (first.status, first.message) == ("lost", "its peer was started again")
+    assert (first.status, first.message) == ("lost", "its peer does not have it")
 
 
 def test_failures_before_a_restart_count_after_it() -> None:
@@ -225,7 +225,7 @@ def test_attaching_tells_the_ends_that_are_known_and_what_is_not() -> None:
     made["b"].run = hanging
     (pending,) = made["a"].submit(spec())
     made["a"].settled.clear()
-    made["a"].command(commands.AttachTasks(3, (done, pending, "nothing")))
+    made["a"].request(commands.AttachTasks(3, (done, pending, "nothing")))
     assert made["a"].seen(events.TasksAttached) == [events.TasksAttached(3, ("nothing",))]
     assert list(made["a"].settled) == [done]
 
@@ -238,7 +238,7 @@ def test_tasks_are_listed_newest_first_by_state_without_their_values() -> None:
     ids += made["a"].submit(spec())
     made.run(20 * MILLISECOND_NS)
     for states, limit in (((), 2), (("done",), 9), (("running",), 9)):
-        made["a"].command(commands.ListTasks(1, states, limit))
+        made["a"].request(commands.ListTasks(1, states, limit))
     listed = made["a"].seen(events.TasksListed)
     assert [[view.task for view in event.views] for event in listed] == [
         [ids[3], ids[2]], [ids[2], ids[1], ids[0]], [ids[3]],
@@ -261,20 +261,23 @@ def test_a_task_is_looked_up_here_or_at_any_member() -> None:
         assert answer.view.value == raw(5)
 
 
-def test_a_search_without_answers_ends_after_two_seconds() -> None:
+def test_a_task_is_unavailable_if_members_do_not_answer_for_two_seconds() -> None:
     made = mesh("a", "b", "c")
-    made.drop = lambda sender, to, message: isinstance(message, messages.TaskFound)
+    made.drop = lambda sender, to, message: isinstance(message, messages.Redirect)
     made["a"].command(commands.LookUpTask(4, "somewhere"))
     made.run(1_900 * MILLISECOND_NS)
     assert not made["a"].seen(events.TaskLookedUp)
     made.run(200 * MILLISECOND_NS)
-    assert made["a"].seen(events.TaskLookedUp) == [events.TaskLookedUp(4, None)]
+    (told,) = made["a"].seen(events.TaskLookedUp)
+    assert told.view is None
+    assert "local store of b or c" in told.unavailable
 
 
 def test_a_lone_peer_knows_at_once_that_nobody_knows() -> None:
     made = Mesh("a")
     made.start("a")
     made["a"].command(commands.LookUpTask(4, "somewhere"))
+    made.run(0)
     assert made["a"].seen(events.TaskLookedUp) == [events.TaskLookedUp(4, None)]
 
 
@@ -292,7 +295,8 @@ def test_an_answer_about_another_task_or_in_anothers_name_is_blamed() -> None:
     made.run(20 * MILLISECOND_NS)
     made.drop = lambda sender, to, message: isinstance(message, messages.TaskFound)
     made["a"].command(commands.LookUpTask(4, "other"))
-    asked = next(m for _, _, m in made.sent if isinstance(m, messages.FindTask))
+    made.run(0)
+    asked = [m for _, _, m in made.sent if isinstance(m, messages.FindTask)][-1]
     view = made["b"].view(task)
     for link, shown in (
         ("b", view),

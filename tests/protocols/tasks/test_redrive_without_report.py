@@ -5,7 +5,7 @@ An earlier release stored no such report, and its workers send none.
 
 import pytest
 
-from protocols.tasks import commands, events
+from protocols.tasks import commands
 from protocols.tasks.messages import BEGIN, Step
 from tests.protocols.tasks.handlers import Handler, begin, note, workflow
 
@@ -20,8 +20,7 @@ def redriven(steps: list[Step], error_kind: str, is_restarted: bool) -> tuple[Ha
         made.crash("a")
         made.start("a")
         made.run()
-    made["a"].command(commands.RedriveTasks(1, (handler.task,)))
-    refused = made["a"].seen(events.TasksRedriven)[-1].refused
+    refused = made["a"].request(commands.RedriveTasks(1, (handler.task,))).refused
     return handler, "".join(reason for _, reason in refused)
 
 

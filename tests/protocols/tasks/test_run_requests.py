@@ -99,6 +99,7 @@ def test_the_history_of_another_task_is_no_answer():
     page = export(made, handler.task).page
     made.drop = lambda sender, to, message: isinstance(message, RunAnswer)
     request = send(made, ExportWanted(0, "another"))
+    made.run(0)
     asked = [message for _, _, message in made.sent if isinstance(message, ExportWanted)][-1]
     effects = made["b"].receive(made["a"], RunAnswer(asked.request, page=page))
     assert [type(effect).__name__ for effect in effects] == ["Blame"]

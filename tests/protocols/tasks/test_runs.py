@@ -8,6 +8,7 @@ from protocols.tasks import commands, consequences, events
 from protocols.tasks.messages import (
     BEGIN,
     UNDO,
+    CancelTask,
     FollowTasks,
     Outcome,
     Results,
@@ -337,7 +338,7 @@ def test_a_workflow_that_begins_anew_has_its_state_and_no_history() -> None:
     assert (job.steps, job.state, job.input) == (1, raw({"done": 5}), raw(1))
     assert not handler.recall().steps
     assert made["a"].view(child_of(answer)).state == "running", "nobody awaits it, and it runs on"
-    made["a"].command(commands.CancelTasks(1, handler.task))
+    made["a"].request(commands.CancelTasks(1, handler.task))
     assert made["a"].view(child_of(answer)).state == "cancelled", "it is below all the same"
 
 
@@ -402,7 +403,7 @@ def test_whatever_is_below_a_task_stops_with_it(how: str) -> None:
     Handler(made, made["a"], ids[2]).end("ok", 1)
     assert made["a"].view(ids[4]).state == "running"
     if how == "cancel":
-        made["a"].command(commands.CancelTasks(1, task))
+        made["a"].request(commands.CancelTasks(1, task))
     elif how == "failed":
         above.end("failed")
     else:
@@ -419,7 +420,7 @@ def test_any_number_of_tasks_below_one_is_stopped() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(consequences, "STOPS_LIMIT", 3)
         ids = [step.task for step in handler.keep(*[call(str(at)) for at in range(20)]).steps]
-        made["a"].command(commands.CancelTasks(1, handler.task))
+        made["a"].receive(made["b"], CancelTask(1, handler.task))
         assert [made["a"].view(each).state for each in ids].count("cancelled") == 3
         made.run(MILLISECOND_NS)
     assert {made["a"].view(each).state for each in ids} == {"cancelled"}
@@ -442,9 +443,9 @@ def test_a_child_with_a_key_stops_with_its_last_asker() -> None:
     shared = child_of(first.keep(call("1", key="k")))
     assert child_of(second.keep(call("5", key="k"))) == shared
     Handler(made, made["a"], shared).again()
-    made["a"].command(commands.CancelTasks(1, first.task))
+    made["a"].request(commands.CancelTasks(1, first.task))
     assert made["a"].view(shared).state == "running"
-    made["a"].command(commands.CancelTasks(1, other))
+    made["a"].request(commands.CancelTasks(1, other))
     assert made["a"].view(shared).state == "cancelled"
     assert made["a"].submit(spec(key="k")) == [shared]
     made.run(20 * MILLISECOND_NS)
@@ -460,7 +461,7 @@ def test_a_client_that_names_the_key_of_a_child_keeps_it_going(is_restarted: boo
     if is_restarted:
         made.crash("a")
         made.start("a")
-    made["a"].command(commands.CancelTasks(1, handler.task))
+    made["a"].request(commands.CancelTasks(1, handler.task))
     made.run(SECOND_NS)
     assert made["a"].view(shared).state == "running"
 

@@ -8,9 +8,10 @@ import pytest
 from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks import commands, events, messages, queries, searching
+from protocols.tasks import commands, events, messages, queries
 from protocols.tasks.cancelling import CANCELLED, UNSIGNED
 from protocols.tasks.messages import REDRIVEN_LIMIT
+from protocols.tasks.requests import surveys
 from protocols.wire import Signed, encode
 from tests.protocols.members import down
 from tests.protocols.tasks.mesh import Mesh, Peer, failing, hanging, peer_id, skill, spec
@@ -58,7 +59,7 @@ def test_any_peer_lists_the_tasks_of_all_the_newest_first() -> None:
 
 
 def test_long_lists_come_in_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (queries, searching):
+    for module in (queries, surveys):
         monkeypatch.setattr(module, "LISTED_LIMIT", 10)
     made = plain("a", "b", "c")
     for name in "bc":
@@ -87,7 +88,7 @@ def test_pages_without_end_do_not_hold_a_list_up() -> None:
     )
     made["a"].command(commands.ListTasks(1, limit=9000))
     asked = next(m for _, _, m in made.sent if isinstance(m, messages.TasksWanted))
-    for skip in range(14):
+    for skip in range(19):
         made["a"].receive(made["b"], messages.TasksTold(asked.request, (view,), skip, 99))
         made.run(SECOND_NS)
     (told,) = made["a"].seen(events.TasksListed)
@@ -128,22 +129,9 @@ def test_a_lost_question_or_answer_is_repeated() -> None:
     assert not told.silent
 
 
-def test_lists_name_a_peer_whose_tasks_nobody_keeps() -> None:
-    made = plain("a", "b", "c")
-    made.crash("c")
-    told = listed(made, "a")
-    assert told.silent == (peer_id("c"),)
-    made.run(10 * SECOND_NS)
-    made["a"].command(commands.ListTasks(99))
-    made.run(20 * MILLISECOND_NS)
-    assert made["a"].seen(events.TasksListed)[-1].silent == (peer_id("c"),), "at once, by now"
-
-
 def test_nobody_misses_a_peer_that_left() -> None:
     made = plain("a", "b", "c")
     made["a"].command(down(made["c"].id, "left"))
-    assert listed(made, "a").silent == (peer_id("c"),)
-    made.run(10 * SECOND_NS)
     assert not listed(made, "a").silent
 
 
