@@ -17,6 +17,7 @@ from protocols.credentials import (
 )
 from protocols.identity import Ed25519Keyring
 from protocols.machine import SECOND_NS, Now
+from simulations.store import SimulatedStore
 
 WALL_S = 1_000_000
 LIFE_S = 10_000
@@ -41,6 +42,7 @@ class LoneCore:
             self.rng,
             self.rng.randbytes,
             compile_schema,
+            SimulatedStore(),
         )
 
     def hear(self, link: bytes, *messages: bytes) -> list[Accuse]:

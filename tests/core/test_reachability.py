@@ -2,7 +2,7 @@
 
 from mesh.core.commands import LinkClosed
 from mesh.core.reachability import WORKING, Reachability
-from mesh.core.routing import BOARD, CUSTODY, GOSSIP, LOG, PARTITIONS, VOTING
+from mesh.core.routing import BOARD, GOSSIP, LOG, PARTITIONS, VOTING
 from protocols.signals import MemberUp
 
 PEER = bytes(32)
@@ -17,10 +17,10 @@ def told(reachability: Reachability) -> set[str]:
 def test_who_gives_work_to_peers_hears_of_every_refused_dial_and_the_others_once() -> None:
     reachability = Reachability()
     reachability.observe(UP)
-    assert told(reachability) == {GOSSIP, *WORKING, BOARD, VOTING, LOG, CUSTODY, PARTITIONS}
+    assert told(reachability) == {GOSSIP, *WORKING, BOARD, VOTING, LOG, PARTITIONS}
     assert told(reachability) == {GOSSIP, *WORKING}
     reachability.observe(UP)  # gossip has new word of it, and all take it for alive
-    assert told(reachability) == {GOSSIP, *WORKING, BOARD, VOTING, LOG, CUSTODY, PARTITIONS}
+    assert told(reachability) == {GOSSIP, *WORKING, BOARD, VOTING, LOG, PARTITIONS}
 
 
 def test_a_link_that_opens_brings_a_peer_back_once() -> None:

@@ -250,7 +250,7 @@ class Mesh:
         self.wanted: dict[tuple[bytes, str], int] = {}
         self.avoided: dict[tuple[bytes, str], tuple[bytes, ...]] = {}
         self.barred: set[tuple[bytes, str, bytes]] = set()
-        self.auction_is_open = True
+        self._auction_is_open = True
         self.lot_counter = 0
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
         self._order = 0
@@ -464,6 +464,15 @@ class Mesh:
         return lambda: peer.end(key, outcome) if peer.machine is machine else None
 
     # The stand-in for the auction.
+
+    @property
+    def auction_is_open(self) -> bool:
+        return self._auction_is_open
+
+    @auction_is_open.setter
+    def auction_is_open(self, is_open: bool) -> None:
+        self._auction_is_open = is_open
+        self._clear()
 
     def _route(self, peer: Peer, event: msgspec.Struct) -> None:
         match event:

@@ -128,16 +128,13 @@ def test_what_a_deposed_leader_had_not_committed_is_never_released():
     assert made.look_up("a", id_of("k")).view is None
 
 
-def test_a_leader_whose_backlog_is_full_refuses_new_tasks_and_loses_none():
+def test_no_commit_is_lost_when_the_backlog_of_a_partition_is_full():
     settings = PartitionParameters(balance_ns=HOUR_NS, replace_ns=HOUR_NS, backlog_bytes=1000)
     made = founded(settings=settings)
     made.stall_disks()
     requests = []
     for _ in range(5):
-        try:
-            requests.append(made.offer("a", spec(value="x" * 1000)))
-        except Refused as refused:
-            assert (refused.kind, refused.retry_after_ns > 0) == ("Busy", True)  # noqa: PT017
+        requests.append(made.offer("a", spec(value="x" * 1000)))
         made.run(5 * MILLISECOND_NS)
     made.release_disks()
     for request in requests:
@@ -171,3 +168,23 @@ def test_a_step_that_is_larger_than_one_commit_takes_effect_whole_or_not_at_all(
     assert len(made.listed("b").views) == 1 + (count if entries >= 3 else 0)
     assert sum(map(len, made.rows().values())) // MEBIBYTE == (count if entries >= 3 else 0)
     assert not any(key.startswith(STAGED) for key in made.rows())
+
+
+@pytest.mark.parametrize(("limit", "value"), [("HELD_BYTES", 1000), ("HELD_LIMIT", 1)])
+def test_a_leader_that_holds_too_much_back_refuses_all_but_awaited_calls(monkeypatch, limit, value):
+    made = founded()
+    made.submit("a", spec())
+    monkeypatch.setattr(f"protocols.tasks.commit_outbox.{limit}", value)
+    made.stall_disks()
+    made.offer("a", spec(value="x" * 1000))
+    made.run(5 * MILLISECOND_NS)
+    with pytest.raises(Refused, match="Busy") as refused:
+        made.offer("a", spec())
+    assert refused.value.retry_after_ns
+    assert made.answer("w", made.offer("w", spec())).kind == "Busy"
+    (task,) = made.submit("a", spec(key=made.drawn_key("a")), is_awaited=True)
+    made.run(50 * MILLISECOND_NS)
+    assert made["a"].settled[task].state == "done"
+    made.release_disks()
+    made.run(100 * MILLISECOND_NS)
+    made.submit("a", spec())

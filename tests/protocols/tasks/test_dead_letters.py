@@ -3,7 +3,6 @@
 import msgspec
 import pytest
 
-from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.parameters import TaskParameters
@@ -139,8 +138,7 @@ def test_dead_letters_are_kept_longer_than_other_ends_and_bounded() -> None:
 def test_more_than_fit_are_refused_and_nothing_changes() -> None:
     made = mesh(pending_tasks=1)
     ids = [dead(made), dead(made)]
-    with pytest.raises(Refused) as caught:
-        made["a"].command(commands.RedriveTasks(1, tuple(ids)))
-    assert caught.value.kind == "Busy"
-    assert caught.value.retry_after_ns
+    told = redrive(made, *ids)
+    why = "not so many fit into what waits here already"
+    assert (told.tasks, told.refused) == ((), tuple((task, why) for task in ids))
     assert [made["a"].view(task).state for task in ids] == ["dead", "dead"]

@@ -51,7 +51,7 @@ def test_an_end_without_a_value_travels_too():
     made = custodian()
     (task,) = made["a"].submit(spec())
     made["a"].receive(made["b"], FollowTasks((task,)))
-    made["a"].command(commands.CancelTasks(1, task))
+    made["a"].request(commands.CancelTasks(1, task))
     assert [end.state for end in told(made)] == [OPEN, "cancelled"]
 
 

@@ -168,8 +168,9 @@ def test_a_claim_that_a_failover_interrupts_makes_one_child(victim, delay_ms):
     assert made.starts(id_of(key)) == 1
 
 
-def test_a_forwarding_row_lasts_as_long_as_its_task_and_no_longer(leaders):
-    age_ns = 20 * SECOND_NS
+def test_a_forwarding_row_lasts_as_long_as_its_task_and_no_longer(leaders, monkeypatch):
+    monkeypatch.setattr("protocols.tasks.key_claims.VERIFY_NS", 2 * SECOND_NS)
+    age_ns = 3 * SECOND_NS
     made, key = mesh(leaders, parameters=TaskParameters(settled_age_ns=age_ns, runs_age_ns=age_ns))
     flow = caller(made, 0, "plain")
     flow.call("1", key=key)
@@ -178,6 +179,7 @@ def test_a_forwarding_row_lasts_as_long_as_its_task_and_no_longer(leaders):
     assert made.view(child.task).state == "running"
     child.end(value=9)
     flow.end()
+    caller(made, 0, "plain")  # A leader forgets old tasks only while it has work.
     made.run_until(lambda: not made.is_recorded(child.task), 10 * age_ns)
     assert made.look_up("w", child.task).view is None
     made.submit("w", spec(key=key))

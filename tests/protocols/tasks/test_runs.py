@@ -8,7 +8,6 @@ from protocols.tasks import commands, consequences, events
 from protocols.tasks.messages import (
     BEGIN,
     UNDO,
-    CancelTask,
     FollowTasks,
     Outcome,
     Results,
@@ -420,7 +419,7 @@ def test_any_number_of_tasks_below_one_is_stopped() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(consequences, "STOPS_LIMIT", 3)
         ids = [step.task for step in handler.keep(*[call(str(at)) for at in range(20)]).steps]
-        made["a"].receive(made["b"], CancelTask(1, handler.task))
+        made["a"].request(commands.CancelTasks(1, handler.task))
         assert [made["a"].view(each).state for each in ids].count("cancelled") == 3
         made.run(MILLISECOND_NS)
     assert {made["a"].view(each).state for each in ids} == {"cancelled"}

@@ -9,7 +9,7 @@ from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events, messages, queries
-from protocols.tasks.cancelling import CANCELLED, UNSIGNED
+from protocols.tasks.cancelling import CANCELLED
 from protocols.tasks.messages import REDRIVEN_LIMIT
 from protocols.tasks.requests import surveys
 from protocols.wire import Signed, encode
@@ -184,17 +184,6 @@ def test_a_cancellation_is_signed_by_the_peer_at_which_it_is_made(name: str) -> 
     assert (said.task, said.user, said.reason) == (task, "ann", "changed my mind")
 
 
-def test_an_older_peers_cancellation_is_its_own() -> None:
-    made = plain("a", "b")
-    made["a"].run = made["b"].run = hanging
-    (task,) = made["a"].submit(spec())
-    made.run(20 * MILLISECOND_NS)
-    made["a"].receive(made["b"], messages.CancelTask(1, task))
-    view = made["a"].view(task)
-    assert (view.state, view.error_message) == ("cancelled", UNSIGNED)
-    assert (view.cancelled_by, view.signature) == (text_id(peer_id("b")), b"")
-
-
 def test_a_cancellation_with_a_wrong_signature_is_blamed_and_cancels_nothing() -> None:
     made = plain("a", "b")
     made["a"].run = made["b"].run = hanging
@@ -206,9 +195,10 @@ def test_a_cancellation_with_a_wrong_signature_is_blamed_and_cancels_nothing() -
         messages.CancelTask(1, task, good.said, good.signature),
         messages.CancelTask(1, task, encode(messages.Cancelled(task, "ann", "", 0)), b"x" * 64),
         messages.CancelTask(1, other, b"\xc1", b""),
+        messages.CancelTask(1, other),
     ):
         made["a"].receive(made["b"], wrong)
-    assert [blame.peer for blame in made.blamed] == [peer_id("b")] * 3
+    assert [blame.peer for blame in made.blamed] == [peer_id("b")] * 4
     assert {made["a"].view(each).state for each in (task, other)} == {"running"}
 
 

@@ -159,7 +159,7 @@ def test_beyond_the_pending_tasks_a_custodian_is_busy_and_says_when_to_try_again
     assert refused.kind == "Busy"
     assert refused.retry_after_ns
     made.auction_is_open = True
-    made["a"].command(commands.CancelTasks(1, made["a"].accepted[0]))
+    made["a"].request(commands.CancelTasks(1, made["a"].accepted[0]))
     assert made["a"].submit(spec())
 
 
