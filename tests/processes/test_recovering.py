@@ -28,6 +28,14 @@ def assert_kept(mesh: LocalMesh, tasks: list[str]) -> None:
     assert submit_keyed(mesh) == tasks
 
 
+def until_caught_up(mesh: LocalMesh) -> None:
+    with mesh.client() as client:
+        until(
+            lambda: not any(any(row["lag"].values()) for row in client.ask("partitions")),
+            "all replicas to catch up",
+        )
+
+
 def wipe(mesh: LocalMesh, name: str) -> None:
     """Kill a peer and delete its data, but not its keys."""
     mesh.kill(name)
@@ -69,7 +77,7 @@ def test_the_survivor_of_three_recovers_and_says_what_may_be_lost(tmp_path: Path
     with local_mesh(tmp_path, 3) as mesh:
         tasks = submit_keyed(mesh)
         assert mesh.cli("recover").row == {"recovered": [], "partitions": [], "may_be_lost": []}
-        until(lambda: not any(row["lag"] for row in mesh.cli("partitions").rows), "all copies")
+        until_caught_up(mesh)
         lose(mesh, "peer-1")
         lose(mesh, "peer-2")
         until(lambda: mesh.status("peer-3")["alive"] == 1, "their deaths to be known")
@@ -87,7 +95,7 @@ def test_the_learner_of_two_is_promoted_and_the_old_voter_comes_back_as_its_copy
 ) -> None:
     with local_mesh(tmp_path, 2) as mesh:
         tasks = submit_keyed(mesh)
-        until(lambda: not any(row["lag"] for row in mesh.cli("partitions").rows), "all copies")
+        until_caught_up(mesh)
         (voter,) = {row["leader"] for row in mesh.cli("partitions").rows}
         (learner,) = set(mesh.names()) - {voter}
         mesh.kill(voter)

@@ -59,8 +59,8 @@ def test_all_peers_are_replaced_one_by_one_and_no_task_or_replica_is_left_behind
     with local_mesh(tmp_path, 3) as mesh:
         with mesh.client() as client:
             tasks = [client.options(key=f"{n}").submit("echo", n=n).id for n in range(20)]
-        mesh.cli("up", "-n", "4", "--detach")
-        mesh.cli("electors", "add", "peer-4")
+        mesh.cli("up", "-n", "5", "--detach")
+        mesh.cli("electors", "add", "peer-4", "peer-5")
         for name in ("peer-1", "peer-2", "peer-3"):
             mesh.cli("remove", name)
             assert replicas(mesh) == set(mesh.names())
