@@ -168,13 +168,13 @@ def _states(folder: Path, peers: list[PeerEntry], spent: dict[str, Spent]) -> It
     )
     work = {key: GaugeMetricFamily(name, text, labels=["peer"]) for key, name, text in WORK}
     seen = processes()
-    sockets: list[Path] = []
+    members_here: list[PeerEntry] = []
     for entry in peers:
         pid = running_pid((folder / entry.pid_file).parent)
         status = _status(entry) if pid is not None else {}
         up.add_metric([entry.name], bool(status))
         if status and status["state"] != "left":
-            sockets.append(Path(entry.socket))
+            members_here.append(entry)
         if pid:
             usage = of_tree(pid, seen)
             memory.add_metric([entry.name], usage.memory)
@@ -190,14 +190,15 @@ def _states(folder: Path, peers: list[PeerEntry], spent: dict[str, Spent]) -> It
             if key in work:
                 work[key].add_metric([entry.name], value)
     yield from (up, members, memory, cpu, *work.values())
-    yield from _partitions(ask_partitions(sockets[:1], ASK_S) or [])
+    if members_here:
+        asked = members_here[0]
+        yield from _partitions(asked.name, ask_partitions([Path(asked.socket)], ASK_S) or [])
 
 
-def _partitions(rows: list[dict[str, Any]]) -> Iterator[Metric]:
-    plain = {
-        key: GaugeMetricFamily(name, text, labels=["partition"]) for key, name, text in PARTITIONS
-    }
-    labels = ["partition", "replica"]
+def _partitions(asked: str, rows: list[dict[str, Any]]) -> Iterator[Metric]:
+    """The label ``peer`` is the replica's peer, or for a whole partition the one that was asked."""
+    labels = ["peer", "partition"]
+    plain = {key: GaugeMetricFamily(name, text, labels=labels) for key, name, text in PARTITIONS}
     leader = GaugeMetricFamily(
         "mesh_replica_leader", "Whether a replica leads its partition.", labels=labels
     )
@@ -207,11 +208,11 @@ def _partitions(rows: list[dict[str, Any]]) -> Iterator[Metric]:
     for row in rows:
         partition = str(row["partition"])
         for key, family in plain.items():
-            family.add_metric([partition], int(row[key]))
+            family.add_metric([asked, partition], int(row[key]))
         for name in row["replicas"]:
-            leader.add_metric([partition, name], int(name == row["leader"]))
+            leader.add_metric([name, partition], int(name == row["leader"]))
         for name, entries in row["lag"].items():
-            lag.add_metric([partition, name], entries)
+            lag.add_metric([name, partition], entries)
     yield from (*plain.values(), leader, lag)
 
 

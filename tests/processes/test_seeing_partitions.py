@@ -57,8 +57,8 @@ def test_every_view_shows_leaders_replicas_and_lag(probes: LocalMesh) -> None:
         "PARTITION", "LEADER", "TERM", "REPLICAS", "LAG"
     ]  # fmt: skip
     metrics = text_of(probes, "metrics")
-    assert 'mesh_partition_copies{partition="15"} 3.0' in metrics
-    assert 'mesh_replica_lag_entries{partition="0",replica="peer-3"}' in metrics
+    assert 'mesh_partition_copies{partition="15",peer="peer-1"} 3.0' in metrics
+    assert 'mesh_replica_lag_entries{partition="0",peer="peer-3"}' in metrics
     found = findings(probes)
     assert [found[check]["level"] for check in CHECKS] == ["ok"] * 3
     assert "agree" in text_of(probes, "logs", "--kind", "partitions.replicas-compared")
