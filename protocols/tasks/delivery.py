@@ -18,6 +18,7 @@ from protocols.tasks.parameters import (
     MESSAGE_BYTES,
     NEVER,
     RECENT_LIMIT,
+    RECENT_NS,
     RECENT_VALUE_LIMIT,
     TaskParameters,
 )
@@ -63,7 +64,8 @@ class Delivery:
         self._bytes = 0
         self._again_at = NEVER
         self._undeliverable: list[tuple[bytes, Outcome]] = []
-        self._recent: OrderedDict[tuple[bytes, str, int], Outcome] = OrderedDict()
+        self._recent: OrderedDict[tuple[bytes, str, int], tuple[Outcome, int]] = OrderedDict()
+        """Acknowledged outcomes, and when they were first sent."""
 
     def send(self, custodian: bytes, outcomes: list[Outcome], now: Now) -> None:
         """Sends how attempts ended, in batches of a size that travels whole."""
@@ -139,7 +141,7 @@ class Delivery:
             done.extend(batch.outcomes)
             for outcome in batch.outcomes:
                 if outcome.size <= RECENT_VALUE_LIMIT:
-                    recent[(custodian, outcome.task, outcome.attempt)] = outcome
+                    recent[(custodian, outcome.task, outcome.attempt)] = (outcome, batch.born)
         while len(self._recent) > RECENT_LIMIT:
             self._recent.popitem(last=False)
         return done
@@ -167,9 +169,16 @@ class Delivery:
         batches = self._batches.values()
         return all(batch.waited > for_ns for batch in batches if batch.custodian == custodian)
 
-    def recent(self, custodian: bytes, task: str, attempt: int) -> Outcome | None:
-        """How an attempt ended whose result was acknowledged lately."""
-        return self._recent.get((custodian, task, attempt))
+    def recent(self, custodian: bytes, task: str, attempt: int, now: int) -> Outcome | None:
+        """How an attempt ended whose result was acknowledged lately.
+
+        An older result is not returned, because its task may have been forgotten, and its key
+        may name another task by now.
+        """
+        found = self._recent.get((custodian, task, attempt))
+        if found is None or now - found[1] >= min(RECENT_NS, self._parameters.settled_age_ns):
+            return None
+        return found[0]
 
     def hurry(self, custodian: bytes, now: int) -> None:
         """The custodian is back, or asks: what it has not acknowledged goes out again."""

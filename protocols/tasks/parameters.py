@@ -25,6 +25,7 @@ CHUNK_LIMIT = 256
 """Jobs shorter than a millisecond that are handed to the agents at once, per skill."""
 RECENT_LIMIT = 4096
 """Acknowledged outcomes that a worker remembers, to answer a repeated `Assign`."""
+RECENT_NS = 60 * SECOND_NS
 RECENT_VALUE_LIMIT = 16 * 1024
 MESSAGE_BYTES = 48 * 1024
 """Jobs and outcomes are packed into messages of about this size, which travel whole."""

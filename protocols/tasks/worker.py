@@ -259,7 +259,7 @@ class Worker:
                 continue
             if self._fences and job.term < self._fences.get(key, 0):
                 continue
-            recent = self._delivery.recent(link, job.task, job.attempt)
+            recent = self._delivery.recent(link, job.task, job.attempt, now.monotonic_ns)
             if recent is not None:
                 self._answers.setdefault(link, []).append(recent)
             elif fault := _fault_of(job):
@@ -298,7 +298,7 @@ class Worker:
             holders = (self._jobs.get(link, {}), *self._jobs.values())
             job = next((jobs[key] for jobs in holders if key in jobs), None)
             if job is None:
-                recent = self._delivery.recent(link, *key)
+                recent = self._delivery.recent(link, *key, now.monotonic_ns)
                 if recent is None:
                     missing.append(one)
                 else:

@@ -5,6 +5,7 @@ import pytest
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
+from protocols.tasks.parameters import TaskParameters
 from simulations.store import StoreImage
 from tests.protocols.tasks.mesh import echo, hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of
@@ -190,3 +191,13 @@ def test_a_peer_with_a_wiped_disk_tells_its_client_how_its_task_ended():
     made.run(15 * SECOND_NS)
     assert made["a"].settled[task].value == raw(6)
     assert made.starts(task) == 1
+
+
+def test_a_key_that_was_forgotten_does_not_get_the_result_that_its_worker_remembers():
+    made = founded(parameters=TaskParameters(settled_age_ns=2 * SECOND_NS))
+    made.submit("a", spec(key="k", value=5))
+    made.run(3 * SECOND_NS)
+    made.submit("a", spec())
+    made.run(2 * SECOND_NS)
+    made.submit("a", spec(key="k", value=6))
+    assert made.result(TASK) == ("done", 6)
