@@ -17,8 +17,8 @@ from protocols.wire import encode
 RUN = RunSummary("t", "order", "1", "r", "waiting", "", "", False, 2, False, "", None, 0)
 PAGE = HistoryPage(RUN, (b"\x80",), (StepTold("1", "note", "now", "done"),), 3)
 FROZEN = [
-    (ExportWanted(1, "t", 2, True), "95ac7461736b732e6578706f727401a17402c3"),
-    (MoveWanted(1, "t", "2", "r", True), "96aa7461736b732e6d6f766501a174a132a172c3"),
+    (ExportWanted(1, "t", 2, True, 3), "96ac7461736b732e6578706f727401a17402c303"),
+    (MoveWanted(1, "t", "2", "r", True, 3), "97aa7461736b732e6d6f766501a174a132a172c303"),
     (
         RunAnswer(1, page=PAGE),
         "95b07461736b732e72756e2d616e7377657201a0a0949da174a56f72646572a131a172a777616974696e67a0"

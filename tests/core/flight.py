@@ -64,9 +64,9 @@ class Flight:
     def __init__(
         self, folder: Path, limit: int = LARGE, boot: int = 1, store: SimulatedStore | None = None
     ) -> None:
-        """An empty `store` is given one partition, of which this core is the only voter."""
+        """The store, which has to be empty, is given one partition with this core as its voter."""
         lone = LoneCore(7)
-        self._store = store
+        self._store = store = store or SimulatedStore()
         tape = Tape()
         self.now = lone.now
         self.told: list[str] = []
@@ -83,11 +83,10 @@ class Flight:
             lone.rng,
             RecordedEntropy(lone.rng.randbytes, tape),
             compile_schema,
-            store and RecordedStore(store, tape),
+            RecordedStore(store, tape),
         )
-        if store is not None:
-            store.apply(found(lone.peer, [Site(lone.peer, "127.0.0.1")], partitions=1))
-            self.inner.restore((), self.now)
+        store.apply(found(lone.peer, [Site(lone.peer, "127.0.0.1")], partitions=1))
+        self.inner.restore((), self.now)
         opening = Opening(
             FORMAT,
             "1.2.3",

@@ -8,11 +8,9 @@ import pytest
 
 from mesh.core.peer import PeerCore
 from mesh.core.records import encode_entries
-from mesh.core.restoring import ASIDE_LIMIT, POWER_LOST, restored_core
+from mesh.core.restoring import ASIDE_LIMIT, restored_core
 from mesh.core.schemas import compile_schema
 from protocols.blackboard.commands import Edit, WriteBoard
-from protocols.custody.messages import DATA, Entry, Members
-from protocols.custody.records import DroppedRecord, EntriesRecord, GroupRecord
 from protocols.errors import StorageCorrupt
 from protocols.gossip.records import AcquaintanceMade
 from protocols.wire import Signed, encode
@@ -128,7 +126,7 @@ def test_whichever_record_is_damaged_the_peer_opens_with_its_invariants(voted):
         rng = random.Random(1)
         return PeerCore(
             voted.settings, peer.keyring, peer.credential, voted.root, peer.disk.boot + 1,
-            rng, rng.randbytes, compile_schema,
+            rng, rng.randbytes, compile_schema, peer.disk.store,
         )  # fmt: skip
 
     for at in range(0, len(disk), max(1, len(disk) // 25)):
@@ -144,62 +142,3 @@ def test_a_machine_that_fails_on_a_record_goes_on_without_it(written):
     core, aside = restored_core(lambda: LoneCore(1).core, [disk[0], bad, *disk[1:]], peer.now)
     assert keys_of(core) == ["default/a", "default/b", "default/c"]
     assert [each.machines for each in aside] == [("gossip",)]
-
-
-def test_who_holds_tasks_doubts_its_disk_after_a_damaged_record():
-    lone = LoneCore(1)
-    shard, another = b"a" * 32, b"b" * 32
-    members = Members((shard, another, lone.peer), (), True)
-    entries = tuple(Entry(1, DATA, bytes([number])) for number in range(3))
-    records = [
-        GroupRecord(shard, 1, 1, False, members),
-        EntriesRecord(shard, 0, entries),
-        EntriesRecord(shard, 9, entries),  # what came before it is missing
-        EntriesRecord(shard, 3, entries),
-    ]
-    disk = [encode_entries([("custody", record)]) for record in records]
-    whole, nothing = restored_core(lambda: LoneCore(1).core, disk[:2], lone.now)
-    assert not nothing
-    assert not whole.custody.group(shard).is_doubtful
-    core, aside = restored_core(lambda: LoneCore(1).core, disk, lone.now)
-    assert [each.machines for each in aside] == [("custody",)]
-    group = core.custody.group(shard)
-    assert group.is_doubtful
-    assert group.log.last == 3
-    again, _ = restored_core(lambda: LoneCore(1).core, core.snapshot(), lone.now)
-    assert again.custody.group(shard).is_doubtful
-
-
-def test_who_holds_tasks_doubts_its_disk_after_a_loss_of_power():
-    lone = LoneCore(1)
-    record = GroupRecord(b"a" * 32, 1, 1, False, Members((b"a" * 32, lone.peer), (), True))
-    disk = [encode_entries([("custody", record)]), POWER_LOST]
-    core, aside = restored_core(lambda: LoneCore(1).core, disk, lone.now)
-    assert not aside
-    assert core.custody.group(b"a" * 32).is_doubtful
-
-
-@pytest.mark.parametrize("is_checkpoint", [False, True])
-@pytest.mark.parametrize("replicas", [4, 5, 6])
-def test_a_replica_that_rejoined_a_group_of_more_than_three_opens_whole(replicas, is_checkpoint):
-    """Commit addc65ee wrote all former members as learners, and could not read that back."""
-    lone = LoneCore(1)
-    others = [bytes([number]) * 32 for number in range(replicas - 1)]
-    entries = (Entry(1, DATA, b"a task"),)
-    records = [
-        ["group", lone.peer, 1, 2, True, [[], [lone.peer, *others], False]],
-        EntriesRecord(lone.peer, 0, entries),
-        GroupRecord(others[0], 1, 1, False, Members((lone.peer, *others[:2]), (), True)),
-        EntriesRecord(others[0], 0, entries),
-    ]
-    if is_checkpoint:
-        disk = [encode([("custody", record)]) for record in records]
-    else:
-        step = [DroppedRecord(lone.peer), records[0]]
-        steps = [step, *([record] for record in records[1:])]
-        disk = [encode([("custody", record) for record in step]) for step in steps]
-    core, aside = restored_core(lambda: LoneCore(1).core, disk, lone.now)
-    assert aside == []
-    own, other = core.custody.group(lone.peer), core.custody.group(others[0])
-    assert (own.members.all, own.log.last) == ((lone.peer, *others), 1)
-    assert (other.log.last, other.is_doubtful) == (1, False)

@@ -14,12 +14,13 @@ from hypothesis import strategies as st
 from mesh.core.peer import PeerCore
 from mesh.core.restoring import restored_core
 from mesh.core.schemas import compile_schema
-from protocols.custody.records import GroupRecord
 from protocols.machine import SECOND_NS
+from protocols.tasks.records import SpecRecorded
 from simulations import peer as simulated
 from simulations.plan import Plan
 from simulations.run import Run
 from simulations.schedule import Crash, Cut, DiskTrouble, Pause
+from simulations.store import SimulatedStore
 from tests.simulation.schedules import SMALL, faults
 
 LONG = msgspec.structs.replace(SMALL, duration_s=22.0)
@@ -39,10 +40,10 @@ def reopen(world, peer, records):
     """Starts another core from these records of a peer. Nothing may be set aside."""
 
     def make():
-        rng = random.Random(1)
+        rng, store = random.Random(1), SimulatedStore()
         return PeerCore(
             world.settings, peer.keyring, peer.credential, world.root, peer.disk.boot + 1,
-            rng, rng.randbytes, compile_schema,
+            rng, rng.randbytes, compile_schema, store,
         )  # fmt: skip
 
     core, aside = restored_core(make, records, peer.clock())
@@ -86,11 +87,11 @@ def test_a_peer_that_was_replaced_during_a_long_pause_reads_its_records_back():
 
 @pytest.mark.parametrize("is_in_checkpoint", [False, True])
 def test_the_simulator_notices_a_record_that_does_not_decode(monkeypatch, is_in_checkpoint):
-    unreadable = GroupRecord(b"shard", 1, 1, False, "no members")
+    unreadable = SpecRecorded("no skill")
     if is_in_checkpoint:
         monkeypatch.setattr(simulated, "CHECKPOINT_RECORDS", 0)
-        monkeypatch.setattr("protocols.custody.custody.Custody.snapshot", lambda _: [unreadable])
+        monkeypatch.setattr("protocols.tasks.tasks.Tasks.snapshot", lambda _: [unreadable])
     else:
-        monkeypatch.setattr("protocols.custody.custody.KnownRecord", lambda *_: unreadable)
+        monkeypatch.setattr("protocols.tasks.catalogue.SpecRecorded", lambda *_: unreadable)
     with pytest.raises(AssertionError, match=r"^records-read-back: at peer-"):
         Run(Plan(SMALL, 0, ())).execute()

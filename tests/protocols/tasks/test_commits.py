@@ -2,7 +2,6 @@
 
 import pytest
 
-from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.messages import RaftMessages
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT, PartitionParameters
@@ -178,10 +177,9 @@ def test_a_leader_that_holds_too_much_back_refuses_all_but_awaited_calls(monkeyp
     made.stall_disks()
     made.offer("a", spec(value="x" * 1000))
     made.run(5 * MILLISECOND_NS)
-    with pytest.raises(Refused, match="Busy") as refused:
-        made.offer("a", spec())
-    assert refused.value.retry_after_ns
-    assert made.answer("w", made.offer("w", spec())).kind == "Busy"
+    for name in "aw":
+        refused = made.answer(name, made.offer(name, spec()))
+        assert (refused.kind, refused.retry_after_ns > 0) == ("Busy", True)
     (task,) = made.submit("a", spec(key=made.drawn_key("a")), is_awaited=True)
     made.run(50 * MILLISECOND_NS)
     assert made["a"].settled[task].state == "done"

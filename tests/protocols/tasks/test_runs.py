@@ -420,7 +420,7 @@ def test_any_number_of_tasks_below_one_is_stopped() -> None:
         patch.setattr(consequences, "STOPS_LIMIT", 3)
         ids = [step.task for step in handler.keep(*[call(str(at)) for at in range(20)]).steps]
         made["a"].request(commands.CancelTasks(1, handler.task))
-        assert [made["a"].view(each).state for each in ids].count("cancelled") == 3
+        assert [made["a"].view(each).state for each in ids].count("cancelled") == 6, "in two steps"
         made.run(MILLISECOND_NS)
     assert {made["a"].view(each).state for each in ids} == {"cancelled"}
 

@@ -6,13 +6,13 @@ import msgspec
 import pytest
 
 from mesh.core.settings import CoreSettings
-from protocols.custody.parameters import CustodyParameters
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.partitions.routes import peer_of
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import TasksAccepted, TaskView
 from simulations.agents import Behaviour, ModelledSkill
 from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world import Layout, World
 
 SKILL = ModelledSkill("work", 8, timeout_ms=9000, behaviour=Behaviour(duration_ms=1500))
 
@@ -39,31 +39,39 @@ def views(world: World, task: str) -> list[tuple[str, TaskView]]:
     return [(name, view) for name, view in found if view is not None]
 
 
+def leader_of(world: World, partition: int) -> bytes:
+    return peer_of(world.peers[0].core.partitions.route(partition).leader)
+
+
 @pytest.mark.parametrize("seed", range(3))
 def test_tasks_of_a_peer_that_is_killed_are_finished_by_another(seed: int) -> None:
     accepted = Accepted()
-    settings = CoreSettings(custody=CustodyParameters(holders=3))
-    world = World(seed, 4, settings, checkers=(accepted,))
-    first, *others = world.peers
-    first.start(())
-    for peer in others:
+    world = World(seed, 4, CoreSettings(), layout=Layout(count=8), checkers=(accepted,))
+    for peer in world.peers:
         peer.start((SKILL,))
     world.run(6 * SECOND_NS)
+    first = next(peer for peer in world.peers if peer.peer == leader_of(world, 0))
     inputs = [msgspec.Raw(msgspec.msgpack.encode({"index": index})) for index in range(20)]
     specs = tuple(TaskSpec("work", value) for value in inputs)
     world.submit(first, SubmitTasks(0, specs), lambda request: None)
     world.run(300 * MILLISECOND_NS)
     assert len(accepted.tasks) == 20
     assert min(accepted.tasks.values()) >= 2
+    before = {task: view for task in accepted.tasks for _, view in views(world, task)}
+    assert {view.custodian for view in before.values()} == {first.peer}
     first.stop()
     world.run(15 * SECOND_NS)
     for task in accepted.tasks:
         ((name, view),) = views(world, task)
-        assert (view.state, view.attempts) == ("done", 1), f"{name}: {view}"
+        assert view.state == "done", f"{name}: {view}"
+        survived = [each for each in view.history if each.peer != first.peer]
+        assert [each.status for each in survived] == ["ok"]
         assert view.custodian == world.peers[int(name[-1]) - 1].peer
     first.start()
     world.run(10 * SECOND_NS)
-    assert {name for task in accepted.tasks for name, _ in views(world, task)} == {"peer-1"}
+    assert [view.state for task in accepted.tasks for _, view in views(world, task)] == [
+        "done"
+    ] * 20
     for peer in world.peers:
         assert peer.core is not None
         peer.core.check()
