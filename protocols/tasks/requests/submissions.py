@@ -151,8 +151,11 @@ class ClientSubmissions:
 
     def submit_again(self, lost: Iterable[tuple[TaskSpec, int]], now: Now) -> None:
         """Submit calls on the fast path again, because their leader was lost with them."""
+        together: dict[int, list[TaskSpec]] = {}
         for spec, begun in lost:
-            order = _Order(SubmitTasks(0, (spec,), again=True, is_awaited=True), begun)
+            together.setdefault(begun, []).append(spec)
+        for begun, specs in together.items():
+            order = _Order(SubmitTasks(0, tuple(specs), again=True, is_awaited=True), begun)
             self._prepare(order, now)
             self._begin(order, now)
 
@@ -191,7 +194,7 @@ class ClientSubmissions:
             ]
         hint = self._hint(command, mono)
         draw = self._submissions.ids.next
-        order.specs = [spec if spec.key else replace(spec, id=draw(hint)) for spec in specs]
+        order.specs = [s if s.key or s.id else replace(s, id=draw(hint)) for s in specs]
         order.ids = [keyed_id(s.space, s.key) if s.key else s.id for s in order.specs]
         order.is_fast = is_fast and self._following.has_room_for(order.size)
         order.parts = self._split(order, range(len(specs)), {})
