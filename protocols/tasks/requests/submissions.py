@@ -68,17 +68,19 @@ class _Order:
         specs: Its tasks with their ids and versions; empty until it has been checked.
         sent: The messages without an answer, by number: their parts, and whether they are real.
         since: When it began to wait for its present leaders.
+        due: When it is looked at next.
         may_exist: Some of its tasks have been accepted, or may have been before it came here.
     """
 
     __slots__ = (
-        "begun", "command", "ids", "is_dry_run", "is_fast", "may_exist", "parts", "sent", "since",
-        "size", "specs",
+        "begun", "command", "due", "ids", "is_dry_run", "is_fast", "may_exist", "parts", "sent",
+        "since", "size", "specs",
     )  # fmt: skip
 
     def __init__(self, command: SubmitTasks, begun: int) -> None:
         self.command = command
         self.begun = self.since = begun
+        self.due = NEVER
         self.size = sum([len(spec.input) for spec in command.tasks])
         self.specs: list[TaskSpec] = []
         self.ids: list[str] = []
@@ -276,7 +278,7 @@ class ClientSubmissions:
             leader = self._leader_of(part, now)
             # Frozen tasks are on their way, and must not be accepted anew before they arrive.
             if not leader or any(order.ids[index] in self._store.frozen for index in part.indexes):
-                part.leader, part.due = b"", now + RETRY_NS
+                part.leader, part.due = b"", (now // RETRY_NS + 1) * RETRY_NS  # All wake together.
                 continue
             part.pause = min(2 * part.pause, self._parameters.resend_most_ns)
             part.pause = part.pause or self._parameters.resend_first_ns
@@ -293,7 +295,11 @@ class ClientSubmissions:
                 ),
             )  # fmt: skip
         dues = [part.due for part in order.parts if not part.copies]
-        self._due = min(self._due, self._patience_ends(order), *dues, NEVER)
+        self._look_by(order, min(self._patience_ends(order), *dues, NEVER))
+
+    def _look_by(self, order: _Order, due: int) -> None:
+        order.due = min(order.due, due)
+        self._due = min(self._due, due)
 
     def _patience_ends(self, order: _Order) -> int:
         if not order.parts:
@@ -319,11 +325,11 @@ class ClientSubmissions:
         found = self._answered(message.request)
         if found is None:
             return
-        _, part = found
+        order, part = found
         if message.partition == NOT_HERE:
             self._leaders.deny(part.partition, link, now.monotonic_ns)
         part.due, part.pause = now.monotonic_ns + SOON_NS, 0
-        self._due = min(self._due, part.due)
+        self._look_by(order, part.due)
 
     def answered(self, link: bytes, message: SubmitAnswer, now: Now) -> None:
         """Take a leader's answer."""
@@ -371,7 +377,7 @@ class ClientSubmissions:
         is_lagging = answer.refusal in LAGGING and now < order.begun + self._parameters.describe_ns
         if is_lagging or (is_passing and order.is_in_doubt):
             part.due, part.pause = now + max(RETRY_NS, answer.retry_ms * MILLISECOND_NS), 0
-            self._due = min(self._due, part.due)
+            self._look_by(order, part.due)
         elif order.is_in_doubt and not order.command.again:
             self._unconfirmed(order, f"a part of it was refused: {answer.message}")
         else:
@@ -422,8 +428,8 @@ class ClientSubmissions:
 
     def specs_changed(self) -> None:
         """Look again at what waits, at the end of this step."""
-        if self._orders:
-            self._due = 0
+        for order in self._orders:
+            self._look_by(order, 0)
 
     def wake(self, now: Now) -> None:
         """Send again what is due, and give up what has waited for too long."""
@@ -431,6 +437,10 @@ class ClientSubmissions:
             return
         self._due = NEVER
         for order in tuple(self._orders):
+            if order.due > now.monotonic_ns:
+                self._look_by(order, order.due)
+                continue
+            order.due = NEVER
             try:
                 self._look_at(order, now)
             except Refused as refused:
