@@ -143,7 +143,11 @@ class Keeping:
             self._outbox.blame(link, f"a step that nobody keeps: {error}")
             self._refuse(link, message, Refused("InvalidStep", str(error)), -1)
         else:
+            mark = self._outbox.mark()
             self._telling.answer(task, link, message.number, places)
+            # The end of a local child waits for no commit, and must not overtake this answer.
+            if self._promotion.stays_local(task):
+                self._outbox.local_since(mark)
         self._parked.pop(key, None)
 
     def history(self, link: bytes, message: HistoryWanted, now: Now) -> None:

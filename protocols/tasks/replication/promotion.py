@@ -96,6 +96,11 @@ class Promotion:
             task.is_awaited = False
             self._backlog.setdefault(task.id[-HINT_LENGTH:], {})[task] = None
 
+    def stays_local(self, task: Task) -> bool:
+        """Return whether a task is local, and cannot become part of this step's commits."""
+        may_move = bool(self._wanted) and self._leaders.partition_of(task.id) in self._leaders.terms
+        return task.partition == LOCAL and not may_move
+
     # A step.
 
     def move(self, now: int) -> list[Task]:
