@@ -158,8 +158,13 @@ class Catalogue:
         return self._names.get(peer, "its custodian" if peer == self._me else text_id(peer))
 
     def away(self) -> list[str]:
-        """The names of peers that were members here, and are not now."""
-        return [name for peer, name in self._names.items() if peer not in self.members]
+        """The names of peers that were members here, are not now, and may come back."""
+        absent = [peer for peer in self._names if peer not in self.members]
+        return [self._names[peer] for peer in absent if peer not in self._outbox.forsaken]
+
+    def everybody(self) -> tuple[bytes, ...]:
+        """This peer, and the live members."""
+        return (self._me, *self.members)
 
     def hosts(self, skill: str, version: str, requires: tuple[str, ...] = ()) -> list[bytes]:
         """The live peers that host a skill and have these labels."""

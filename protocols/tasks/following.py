@@ -93,8 +93,8 @@ class Following:
         self._tasks: dict[str, _Followed] = {}
         self._to_ask: dict[str, None] = {}
         self._unanswered: dict[str, None] = {}
-        self._searches: dict[str, tuple[set[bytes], int]] = {}
-        """By task: the members that have not answered yet, and until when they may."""
+        self._searches: dict[str, set[bytes]] = {}
+        """By task: the members, and this peer, that have not answered yet."""
         self._attaching: list[_Attaching] = []
         self._round = 1
         self._specs_bytes = 0
@@ -231,11 +231,11 @@ class Following:
 
     def _lacks(self, link: bytes, task: str, followed: _Followed) -> None:
         """Take note that a peer does not have a task."""
-        if link == followed.peer:
+        if link == followed.peer and task not in self._searches:
             followed.peer = b""
             self._ask_anew(task, followed)
         elif task in self._searches:
-            silent, _ = self._searches[task]
+            silent = self._searches[task]
             silent.discard(link)
             if not silent:
                 del self._searches[task]
@@ -262,15 +262,20 @@ class Following:
         elif followed.spec is not None:
             self.lost.append(followed.spec)
             self._forget(task)
-        elif followed.peer or (was_drawn_for_local_store(task) and self._catalogue.away()):
-            return  # The peer whose local store has it may come back.
-        elif not followed.is_searched and self._catalogue.members:
+        elif self._may_come_back(task, followed):
+            return
+        elif not followed.is_searched:
             followed.is_searched = True
-            due = now + self._parameters.lookup_ns
-            self._searches[task] = (set(self._catalogue.members), due)
+            self._searches[task] = set(self._catalogue.everybody())
             self._to_ask[task] = None
         else:
             self._unknown(task, ends)
+
+    def _may_come_back(self, task: str, followed: _Followed) -> bool:
+        """Return whether a peer that is away may have a task in its local store."""
+        if followed.peer and followed.peer not in self._outbox.forsaken:
+            return True
+        return was_drawn_for_local_store(task) and bool(self._catalogue.away())
 
     def _unknown(self, task: str, ends: dict[bytes, list[Settled]]) -> None:
         for attaching in self._attaching:
@@ -317,7 +322,7 @@ class Following:
         questions: dict[tuple[bytes, int], list[str]] = {}
         for task in self._to_ask:
             followed = self._tasks[task]
-            for member in sorted(self._searches[task][0]) if task in self._searches else ():
+            for member in sorted(self._searches[task]) if task in self._searches else ():
                 questions.setdefault((member, LOCAL), []).append(task)
             is_there = self._catalogue.is_here(followed.peer)
             if is_there:
@@ -340,9 +345,9 @@ class Following:
         """Ask again for what got no answer, and now and then for everything."""
         if self._retry_at <= now:
             self._retry_at = NEVER
-            for task in [task for task, (_, due) in self._searches.items() if due <= now]:
-                del self._searches[task]
-                self._ask_anew(task, self._tasks[task])
+            for task, silent in tuple(self._searches.items()):
+                for gone in [peer for peer in silent if not self._catalogue.is_here(peer)]:
+                    self._lacks(gone, task, self._tasks[task])
             self._to_ask |= self._unanswered
         if self._poll_at <= now:
             self._poll_at = now + self._parameters.resend_most_ns if self._tasks else NEVER
