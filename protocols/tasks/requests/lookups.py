@@ -56,13 +56,14 @@ class _Lookup:
     Attributes:
         claimed_by: The partition that has claimed the id, or `LOCAL` if none is known to have.
         numbers: Each phase asks under a new number. Only the last one can say where to go on.
+        leader: The peer that was asked as the leader under the last number, or no bytes.
         asked: The peers that were asked, which alone may answer.
         silent: The members that have not said yet whether their local stores have the task.
     """
 
     __slots__ = (
-        "again_at", "asked", "claimed_by", "command", "due", "message", "numbers", "phase",
-        "phase_ends", "silent", "task",
+        "again_at", "asked", "claimed_by", "command", "due", "leader", "message", "numbers",
+        "phase", "phase_ends", "silent", "task",
     )  # fmt: skip
 
     def __init__(self, command: Command, task: str, message: AboutOne, due: int) -> None:
@@ -73,6 +74,7 @@ class _Lookup:
         self.phase = LEADER
         self.claimed_by = LOCAL
         self.numbers: list[int] = []
+        self.leader = b""
         self.asked: dict[bytes, None] = {}
         self.silent: dict[bytes, None] = {}
         self.again_at, self.phase_ends = 0, NEVER
@@ -150,10 +152,14 @@ class Lookups:
 
     # Asking.
 
-    def _enter(self, lookup: _Lookup, phase: int, now: int, pause: int = 0) -> None:
+    def _renumber(self, lookup: _Lookup, leader: bytes) -> None:
         number = self._outbox.next_request()
         lookup.numbers.append(number)
         self._by_number[number] = lookup
+        lookup.leader = leader
+
+    def _enter(self, lookup: _Lookup, phase: int, now: int, pause: int = 0) -> None:
+        self._renumber(lookup, b"")
         lookup.phase, lookup.phase_ends, lookup.again_at = phase, NEVER, now + pause
         if phase == MEMBERS:
             lookup.silent = dict.fromkeys((self._keyring.peer, *self._catalogue.members))
@@ -175,8 +181,12 @@ class Lookups:
             peers = list(lookup.silent)
         elif leader := self._leaders.of(self._partition(lookup), now):
             peers, partition = [leader], self._partition(lookup)
+            if leader != lookup.leader:
+                self._renumber(lookup, leader)  # It may have been asked for its local store before.
         else:
             peers = [me, *self._catalogue.members]
+            if lookup.leader:
+                self._renumber(lookup, b"")
         message = replace(lookup.message, request=lookup.numbers[-1], partition=partition)
         for peer in peers:
             lookup.asked[peer] = None
@@ -202,7 +212,7 @@ class Lookups:
             lookup.silent.pop(link, None)
             if not lookup.silent:
                 self._enter(lookup, LEADER_AGAIN, now)
-        elif link != self._leaders.of(self._partition(lookup), now):
+        elif link != lookup.leader or link != self._leaders.of(self._partition(lookup), now):
             return
         elif verdict == NOT_HERE:
             lookup.again_at = min(lookup.again_at, now + SOON_NS)
