@@ -40,7 +40,13 @@ from protocols.tasks.messages import (
     WorkflowProgress,
 )
 from protocols.tasks.outcomes import LATE, Change, Outcomes, must_compensate
-from protocols.tasks.parameters import MESSAGE_BYTES, NEVER, TERM, TaskParameters
+from protocols.tasks.parameters import (
+    JOBS_PER_CUSTODIAN_LIMIT,
+    MESSAGE_BYTES,
+    NEVER,
+    TERM,
+    TaskParameters,
+)
 from protocols.tasks.placement import Pools
 from protocols.tasks.records import AttemptsRecorded
 from protocols.tasks.replication.promotion import Promotion
@@ -50,6 +56,7 @@ from protocols.tasks.skills import fault_of
 from protocols.tasks.store import TaskStore
 from protocols.tasks.task import (
     CRASHED,
+    LOST,
     OK,
     OUTCOME_STATUSES,
     RUNNING,
@@ -64,6 +71,8 @@ from protocols.tasks.workflow_outcomes import WorkflowOutcomes
 JOB_BYTES = 248
 """What a job takes beside its input and its tracestate, at most."""
 OBSERVED_NS = 100 * MILLISECOND_NS
+GIVEN_UP = ("cancelled", LOST)
+"""The statuses of attempts that a custodian has ended, although they may still run."""
 
 
 class Attempts:
@@ -100,6 +109,8 @@ class Attempts:
         self._outbox = outbox
         self._suspected: dict[bytes, None] = {}
         """Peers with attempts out that do not answer gossip, and said nothing here since."""
+        self._inherited: dict[bytes, dict[JobKey, None]] = {}
+        """Attempts of earlier leaders that their workers may hold for them still, by worker."""
         self.vacated: dict[Slots, int] = {}
         """Slots that parked attempts of this step gave back."""
 
@@ -172,11 +183,45 @@ class Attempts:
 
     def adopt(self, peer: bytes, tasks: Iterable[Task]) -> None:
         """Asks a worker to report to this custodian on attempts that an earlier one sent it."""
-        by_term: dict[int, list[JobKey]] = {}
+        keys = [
+            JobKey(task.id, task.current.number)
+            for task in tasks
+            if task.current is not None and task.current.is_restored and not task.current.is_heard
+        ]
+        self._send_adoptions(peer, keys)
+
+    def inherit(self, tasks: Iterable[Task]) -> None:
+        """Adopts the attempts that were given up, too, at once or when their workers are back.
+
+        Such a worker may never have heard of it, and would wait for the earlier leader for ever.
+        """
         for task in tasks:
-            attempt = task.current
-            if attempt is not None and attempt.is_restored and not attempt.is_heard:
-                by_term.setdefault(self._term_of(task), []).append(JobKey(task.id, attempt.number))
+            for attempt in task.history if task.partition != LOCAL else ():
+                if attempt is task.current or attempt.status in GIVEN_UP:
+                    keys = self._inherited.setdefault(attempt.peer, {})
+                    keys[JobKey(task.id, attempt.number)] = None
+        for peer, keys in tuple(self._inherited.items()):
+            self._inherited[peer] = dict.fromkeys(tuple(keys)[-JOBS_PER_CUSTODIAN_LIMIT:])
+            if self._catalogue.is_here(peer):
+                self._adopt_given_up(peer)
+
+    def _adopt_given_up(self, peer: bytes) -> None:
+        given_up: list[JobKey] = []
+        for key in self._inherited.pop(peer, ()):
+            task = self._store.tasks.get(key.task)
+            attempt = None if task is None else task.attempt(key.attempt, peer)
+            if task is None or attempt is None or attempt.is_heard:
+                continue
+            if attempt is task.current:
+                self._inherited.setdefault(peer, {})[key] = None
+            elif attempt.status in GIVEN_UP:
+                given_up.append(key)
+        self._send_adoptions(peer, given_up)
+
+    def _send_adoptions(self, peer: bytes, attempts: list[JobKey]) -> None:
+        by_term: dict[int, list[JobKey]] = {}
+        for key in attempts:
+            by_term.setdefault(self._term_of(self._store.tasks[key.task]), []).append(key)
         for term, keys in by_term.items():
             for at in range(0, len(keys), BATCH_LIMIT):
                 self._outbox.send(
@@ -530,6 +575,7 @@ class Attempts:
     def cleared(self, peer: bytes) -> None:
         """Gossip holds the peer alive."""
         self._suspected.pop(peer, None)
+        self._adopt_given_up(peer)
         self.adopt(peer, self._store.flights.get(peer, ()))
 
     def peer_lost(self, peer: bytes, why: str, has_ended: bool, now: Now) -> None:

@@ -217,6 +217,7 @@ class Custodian:
                 flights.setdefault(task.current.peer, []).append(task)
             if task.state == DEAD or (task.state in UNDECIDED and not task.is_awaited):
                 self.promotion.want_later(task)
+        self.attempts.inherit(tasks)
         for peer, out in flights.items():
             if self._catalogue.is_gone(peer):
                 self.attempts.lost(out, peer, "its peer is gone", False, now)
