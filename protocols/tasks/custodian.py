@@ -31,7 +31,7 @@ from protocols.tasks.forwarded import Forwarded
 from protocols.tasks.gate import Gate
 from protocols.tasks.gatekeeper import Gatekeeper
 from protocols.tasks.ids import Ids
-from protocols.tasks.keeping import Keeping
+from protocols.tasks.keeping import UNREPLICATED, Keeping
 from protocols.tasks.key_claims import KeyClaims
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import (
@@ -302,7 +302,7 @@ class Custodian:
         while self.promotion.has_moved:
             has_frozen = has_frozen or bool(frozen)
             self.leave(frozen)
-            self.keeping.keys_changed(now)
+            self.keeping.keys_changed((UNREPLICATED,), now)
             self._settle(now)
             if self.partitions.has_changes:
                 self.partitions.end_step()
@@ -320,9 +320,9 @@ class Custodian:
         """Writes and tells what was settled, and binds what can be bound."""
         mono = now.monotonic_ns
         attempts = self.attempts
-        if self.claims.has_news:
-            self.claims.has_news = False
-            self.keeping.keys_changed(now)
+        if self.claims.news:
+            news, self.claims.news = self.claims.news, set()
+            self.keeping.keys_changed(news, now)
         self.shared.end_step(now)
         self.consequences.follow(now)
         if self.gate.touched or self.settlements.ready or self.gatekeeper.due <= mono:

@@ -7,6 +7,7 @@ Invariants:
     few-wait: at most `WANTED_LIMIT` requests wait for the spec of a skill.
 """
 
+from collections.abc import Container
 from itertools import islice
 
 import msgspec
@@ -71,10 +72,15 @@ from protocols.tasks.withdrawals import Withdrawals
 DRAINING_MS = 1_000
 Wanted = tuple[bytes, str, int, int]
 """Who asked for steps, for which attempt, and under which number."""
+UNREPLICATED = ""
+"""What a call with a key waits for while its caller is still in the local store."""
 
 
 class _KeysUndecided(Exception):
     """The partition of a call's key has yet to say whose the key is."""
+
+    def __init__(self, child: str) -> None:
+        self.child = child
 
 
 class Keeping:
@@ -107,8 +113,8 @@ class Keeping:
         self._outbox = outbox
         self._parked: dict[Wanted, tuple[StepsWanted, int]] = {}
         """Requests that wait for a skill's spec, and until when."""
-        self._claiming: dict[Wanted, StepsWanted] = {}
-        """Requests that wait for the partitions of their keys."""
+        self._claiming: dict[Wanted, tuple[StepsWanted, str]] = {}
+        """Requests that wait for the partitions of their keys, and the id that they wait for."""
 
     # What attempts want.
 
@@ -132,10 +138,10 @@ class Keeping:
             if places is None:
                 self._park(key, message, now)
                 return
-        except _KeysUndecided:
+        except _KeysUndecided as undecided:
             # Beyond the limit nothing is lost: the worker asks again until it is answered.
             if len(self._claiming) < WANTED_LIMIT:
-                self._claiming[key] = message
+                self._claiming[key] = (message, undecided.child)
         except Refused as refused:
             index = refused.index if isinstance(refused, InputRefused) else -1
             self._refuse(link, message, refused, index)
@@ -226,11 +232,10 @@ class Keeping:
         for (link, _, _, _), (message, _) in tuple(self._parked.items()):
             self.wanted(link, message, now)
 
-    def keys_changed(self, now: Now) -> None:
-        """A claim was decided, or tasks were replicated: calls with keys are looked at again."""
-        waiting, self._claiming = self._claiming, {}
-        for (link, _, _, _), message in waiting.items():
-            self.wanted(link, message, now)
+    def keys_changed(self, children: Container[str], now: Now) -> None:
+        """Claims were decided, or tasks were replicated: the calls that waited for that go on."""
+        for key in [key for key, (_, child) in self._claiming.items() if child in children]:
+            self.wanted(key[0], self._claiming.pop(key)[0], now)
 
     def wake(self, now: Now) -> None:
         """Looks again at what has waited for a spec for long enough."""
@@ -351,8 +356,9 @@ class Keeping:
         if not calls:
             return []
         claims = [self._claim(index, task, call, now) for index, _, call in calls]
-        if any(claim is not None and claim.verdict == PENDING for claim in claims):
-            raise _KeysUndecided
+        for claim in filter(None, reversed(claims)):
+            if claim.verdict == PENDING:
+                raise _KeysUndecided(claim.wanted.task)
         specs = [_spec_of(task, step, call) for _, step, call in calls]
         for at, claim in enumerate(claims):
             if claim is not None and claim.verdict == SHARED:
@@ -363,10 +369,15 @@ class Keeping:
         try:
             children = self._submissions.call(task, tuple(specs), now)
         except InputRefused as refused:
+            self._release(task, claims)
             raise InputRefused(calls[refused.index][0], refused.kind, refused.message) from None
-        for claim in filter(None, claims) if children is not None else ():
-            self._claims.used(task.partition, claim.wanted.task)
+        if children is not None:
+            self._release(task, claims)
         return children
+
+    def _release(self, task: Task, claims: list[Claim | None]) -> None:
+        for claim in filter(None, claims):
+            self._claims.used(task.partition, claim.wanted.task)
 
     def _claim(self, index: int, task: Task, call: Call, now: Now) -> Claim | None:
         """Returns the claim that a call needs before its child may be accepted, if it needs one."""
@@ -377,7 +388,7 @@ class Keeping:
             return None
         if task.partition == LOCAL:
             self._promotion.want(task)
-            raise _KeysUndecided
+            raise _KeysUndecided(UNREPLICATED)
         child = keyed_id(task.envelope.space, call.key)
         claim = self._claims.claim(task.partition, child, call, now.monotonic_ns)
         if claim is not None and claim.verdict == CONFLICT:

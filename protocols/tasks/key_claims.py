@@ -76,7 +76,7 @@ class KeyClaims:
     """The claims that this leader makes, and those that it answers.
 
     Attributes:
-        has_news: A claim has been decided, so the calls that wait should be looked at again.
+        news: The ids whose claims have been decided or have ended. Calls may wait for them.
     """
 
     def __init__(
@@ -97,9 +97,10 @@ class KeyClaims:
         self._rng = rng
         self._outbox = outbox
         self._claims: dict[tuple[int, str], Claim] = {}
+        self._unsent: dict[tuple[int, str], None] = {}
         self._to_verify: dict[tuple[int, str], None] = {}
         self._due = self._verify_at = NEVER
-        self.has_news = False
+        self.news: set[str] = set()
 
     # The caller's partition.
 
@@ -107,11 +108,15 @@ class KeyClaims:
         """Return None if a partition may accept an id as it is, and otherwise its claim on it."""
         claim = self._claims.get((partition, task))
         if claim is not None:
-            claim.ends = now + KEPT_NS
             is_other = claim.wanted.fingerprint != fingerprint(call.skill, call.input)
-            if is_other and claim.verdict != GRANTED:
-                return Claim(claim.wanted, claim.ask, claim.ends)  # It waits for its own turn.
-            return claim
+            if is_other and claim.verdict == SHARED:
+                return msgspec.structs.replace(claim, verdict=CONFLICT)
+            if not (
+                self._is_overtaken(partition, claim) or (is_other and claim.verdict == CONFLICT)
+            ):
+                claim.ends = now + KEPT_NS
+                return claim
+            self.used(partition, task)
         there, own = self._store.tasks.get(task), self._leaders.partition_of(task)
         if there is not None:
             if there.partition == partition:
@@ -125,15 +130,24 @@ class KeyClaims:
         if len(self._claims) < CLAIMS_LIMIT:
             self._claims[partition, task] = claim
             self._store.reserved[stand_in] = None
-            self._due = 0
+            self._unsent[partition, task] = None
         return claim
+
+    def _is_overtaken(self, partition: int, claim: Claim) -> bool:
+        """Return whether a partition was granted an id of its own, which another has claimed since.
+
+        No row records such a grant, so it holds only for as long as the id has no forwarding row.
+        """
+        forwards = self._partitions.by_number[partition].forwards
+        return claim.verdict == GRANTED and claim.wanted.task in forwards
 
     def used(self, partition: int, task: str) -> None:
         """Forget a claim, because its task or its stand-in exists now, or its call was refused."""
         claim = self._claims.pop((partition, task), None)
         if claim is not None:
             del self._store.reserved[claim.wanted.stand_in]
-            self.has_news = True
+            self._unsent.pop((partition, task), None)
+            self.news.add(task)
 
     def answered(self, link: bytes, message: ClaimsAnswer, now: int) -> None:
         """Take the verdicts of the partition that was asked."""
@@ -144,7 +158,8 @@ class KeyClaims:
             if link != self._leaders.of(claim.ask, now):
                 continue
             if verdict in (GRANTED, SHARED, CONFLICT):
-                claim.verdict, claim.due, self.has_news = verdict, NEVER, True
+                claim.verdict, claim.due = verdict, NEVER
+                self.news.add(task)
             else:
                 claim.ask = verdict if verdict >= 0 else self._leaders.partition_of(task)
                 claim.due = now if verdict >= 0 else now + SOON_NS
@@ -249,17 +264,24 @@ class KeyClaims:
         if self._to_verify:
             self._send_verifications(now)
         if self._due <= now:
-            self._send_claims(now)
+            self._due = NEVER
+            self._send_claims(tuple(self._claims), now)
+        elif self._unsent:
+            self._send_claims(tuple(self._unsent), now)
 
-    def _send_claims(self, now: int) -> None:
+    def _send_claims(self, keys: tuple[tuple[int, str], ...], now: int) -> None:
+        self._unsent.clear()
         batches: dict[tuple[int, int], list[KeyClaim]] = {}
-        for (claimant, task), claim in tuple(self._claims.items()):
+        for claimant, task in keys:
+            claim = self._claims[claimant, task]
             if claim.ends <= now:
                 self.used(claimant, task)
-            elif claim.due <= now:
-                claim.due = now + AGAIN_NS
+                continue
+            if claim.due <= now:
+                # Claims that are made at about the same time are repeated together.
+                claim.due = (now + AGAIN_NS) // SOON_NS * SOON_NS
                 batches.setdefault((claim.ask, claimant), []).append(claim.wanted)
-        self._due = min((min(c.due, c.ends) for c in self._claims.values()), default=NEVER)
+            self._due = min(self._due, claim.due, claim.ends)
         for (partition, claimant), claims in batches.items():
             if leader := self._leaders.of(partition, now):
                 for batch in _batches(claims):
@@ -279,7 +301,7 @@ class KeyClaims:
 
     def deadline(self) -> int:
         """Return when `end_step` is wanted."""
-        return 0 if self.has_news else min(self._due, self._verify_at)
+        return 0 if self.news else min(self._due, self._verify_at)
 
 
 def _batches(items: list[T]) -> Iterator[tuple[T, ...]]:
