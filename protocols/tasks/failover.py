@@ -39,14 +39,15 @@ class Failover:
             custodian.outbox.blame(self._me, f"{text}: {key[:80]!r}")
         self._drop_local([each.whole.accepted.task for each in tasks])
         recovery = Recovery(custodian, now)
-        for each in tasks:
-            if each.whole.accepted.task in custodian.store.tasks:
-                partition.delete_task(each.whole.accepted.task)  # Another partition has it.
-                custodian.partitions.change(number)
-                continue
-            custodian.questions.restore(each.head.told)
-            partition.restored(recovery.restore(each.whole, number))
-        recovery.finish()
+        with custodian.store.loading():
+            for each in tasks:
+                if each.whole.accepted.task in custodian.store.tasks:
+                    partition.delete_task(each.whole.accepted.task)  # Another partition has it.
+                    custodian.partitions.change(number)
+                    continue
+                custodian.questions.restore(each.head.told)
+                partition.restored(recovery.restore(each.whole, number))
+            recovery.finish()
         custodian.claims.leadership_started(number, now.monotonic_ns)
         custodian.register_rows.leadership_started(number, now.monotonic_ns)
 
@@ -54,11 +55,12 @@ class Failover:
         """Go on with tasks that come from a local store."""
         self._drop_local([each.task.accepted.task for each in tasks])
         recovery = Recovery(self._custodian, now)
-        for each in tasks:
-            if each.task.accepted.task not in self._custodian.store.tasks:
-                self._custodian.questions.restore(each.told)
-                recovery.restore(each.task, partition)
-        recovery.finish()
+        with self._custodian.store.loading():
+            for each in tasks:
+                if each.task.accepted.task not in self._custodian.store.tasks:
+                    self._custodian.questions.restore(each.told)
+                    recovery.restore(each.task, partition)
+            recovery.finish()
         self._custodian.questions.imported({each.task.accepted.task for each in tasks})
 
     def _drop_local(self, ids: list[str]) -> None:

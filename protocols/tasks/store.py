@@ -13,7 +13,8 @@ Invariants:
 """
 
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from itertools import chain
 
 import msgspec
@@ -72,6 +73,10 @@ class Shelf:
         self._taken(task)
         return task
 
+    def sort(self) -> None:
+        """Tasks are in the order of their ends again."""
+        self.since = OrderedDict(sorted(self.since.items(), key=lambda each: each[0].settled_wall))
+
     def _taken(self, task: Task) -> None:
         self.tasks -= 1
         self.bytes -= task.size
@@ -117,6 +122,7 @@ class TaskStore:
         self.importing: dict[int, None] = {}
         self.reserved: dict[str, None] = {}
         self.unsure_until = 0
+        self._is_loading = False
         self.tasks: dict[str, Task] = {}
         self.open_tasks = 0
         self.open_bytes = 0
@@ -303,8 +309,22 @@ class TaskStore:
         return self._runs if task.envelope.is_workflow else self._ended
 
     def _make_room(self, shelf: Shelf) -> None:
-        while shelf.is_crowded and len(shelf.since) > 1:
+        while shelf.is_crowded and len(shelf.since) > 1 and not self._is_loading:
             self._forget(shelf)
+
+    @contextmanager
+    def loading(self) -> Iterator[None]:
+        """Tasks come from elsewhere. Once all are here, those that ended first make room."""
+        shelves = {shelf: shelf.tasks for shelf in (self._ended, self._dead, self._runs)}
+        self._is_loading = True
+        try:
+            yield
+        finally:
+            self._is_loading = False
+        for shelf, before in shelves.items():
+            if shelf.tasks != before:
+                shelf.sort()
+                self._make_room(shelf)
 
     def let_go(self, task: Task) -> list[Task]:
         """The steps of a task name nothing any more; returns children that have ended."""
