@@ -94,7 +94,16 @@ class Promotion:
         """Move a task in its turn, because nobody awaits it who could submit it again."""
         if task.partition == LOCAL and not self._leaders.is_standalone:
             task.is_awaited = False
-            self._backlog.setdefault(task.id[-HINT_LENGTH:], {})[task] = None
+            self._put_off(task)
+
+    def _put_off(self, task: Task) -> None:
+        tasks = self._store.tasks
+        backlog = self._backlog.setdefault(task.id[-HINT_LENGTH:], {})
+        # While a partition is away, tasks end and are forgotten without ever moving.
+        if len(backlog) > 2 * len(tasks):
+            for forgotten in [each for each in backlog if tasks.get(each.id) is not each]:
+                del backlog[forgotten]
+        backlog[task] = None
 
     def stays_local(self, task: Task) -> bool:
         """Return whether a task is local, and cannot become part of this step's commits."""
@@ -117,7 +126,7 @@ class Promotion:
             if partition in self._leaders.terms and not self._outbox.is_full:
                 ready.setdefault(partition, []).append(task)
             else:
-                self._backlog.setdefault(task.id[-HINT_LENGTH:], {})[task] = None
+                self._put_off(task)
         for ending in tuple(self._backlog):
             partition = self._leaders.partition_of(ending)
             if self._leaders.of(partition, now) and not self._is_busy(partition):
