@@ -29,7 +29,7 @@ def fired(mesh):
     return sorted(int(key.split("/")[2]) for key in keys)
 
 
-def test_a_delayed_task_begins_at_its_time_though_its_custodian_is_gone(mesh):
+def test_a_delayed_task_begins_at_its_time_though_its_leader_is_gone(mesh):
     handle = mesh.client.options(delay=86_400).submit(tick)
     task = mesh.client.task(handle.id)
     assert (task["state"], task["waits_for"]) == ("waiting", "its time")

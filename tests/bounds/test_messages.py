@@ -1,4 +1,4 @@
-"""Reports that come late or twice, and messages and records that are made up."""
+"""Reports that come late or twice, and messages and rows that are made up."""
 
 import random
 
@@ -7,51 +7,43 @@ import pytest
 
 from mesh.limits import AMOUNT_LIMIT
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.signals import SwapAnswered, SwapAsked
 from protocols.tasks.bounds import NOTHING, Rate, Report, Terms, TurnWanted, only
-from protocols.tasks.copying import records_of
 from protocols.tasks.messages import LIMIT, SPEND, Step, StepsWanted
 from tests.protocols.tasks.handlers import Handler, call
 from tests.protocols.tasks.mesh import hanging, raw, skill, spec
-from tests.protocols.tasks.mesh_with_custody import MeshWithCustody
-from tests.protocols.tasks.test_lying_records import WORDS, changed, go_on, leaves, plain
+from tests.protocols.tasks.mesh_with_partitions import MeshWithPartitions
+from tests.protocols.tasks.test_lying_rows import WORDS, changed, go_on, leaves
 
 BOUND = b'{"x-mesh": {"rate": [5, "requests", 1000], "cache_ms": 9000, "reserve": [9, 0, 0, 0]}}'
 BUDGET = (100, AMOUNT_LIMIT, AMOUNT_LIMIT, 60_000)
 NUMBERS = (0, 0, 1, 2, 3, 40, 1000, 2**40, AMOUNT_LIMIT)
 
 
-class MeshWithKeys(MeshWithCustody):
-    """Handlers hang, and swaps are answered as the ordered log would."""
+class MeshWithBounds(MeshWithPartitions):
+    """Handlers hang at `w`, and `a` leads the only partition."""
 
     def __init__(self):
-        super().__init__("a", "b", "c")
-        self.values = {}
+        super().__init__("a", "b", "c", "w")
+        hosted = (skill(), 4), (skill("plain", input_schema=BOUND), 4)
         for name in self.peers:
-            self.start(name, (skill(), 4), (skill("plain", input_schema=BOUND), 4), run=hanging)
-        self.run(10 * MILLISECOND_NS)
-        self.open()
+            self.start(name, *(hosted if name == "w" else ()), run=hanging)
+        self.lead("a")
+        self.run(50 * MILLISECOND_NS)
 
-    def _route(self, peer, event):
-        if not isinstance(event, SwapAsked):
-            super()._route(peer, event)
-            return
-        reason = "" if self.values.get(event.key) == event.expected else "changed"
-        if not reason:
-            self.values[event.key] = event.wanted
-        time_ms = self.clock().wall_ns // MILLISECOND_NS
-        answer = SwapAnswered(event.request, reason, self.values.get(event.key), time_ms)
-        self.after(5 * MILLISECOND_NS, lambda: peer.command(answer))
+    def balance(self):
+        """Return the tokens that acme has spent and reserved."""
+        balance = msgspec.msgpack.decode(self.rows()[b"r/mesh/budgets/acme"])
+        return balance["spent"][0], balance["held"][0]
 
     def begin(self, name="echo", value=1, ask=False, principal=""):
         terms = Terms(budget=BUDGET, ask=ask, repeats=2)
-        self["a"].submit(spec(name, value, terms=terms, principal=principal))
+        (task,) = self.submit("a", spec(name, value, terms=terms, principal=principal))
         self.run(100 * MILLISECOND_NS)
-        return Handler(self, self["a"], self["a"].accepted[-1])
+        return Handler(self, self["a"], task)
 
     def say(self, handler, number, body):
         step = Step("-", SPEND if isinstance(body, Report) else LIMIT, "name", raw(body))
-        self["a"].receive(handler.peer, StepsWanted(handler.task, 1, number, (step,)))
+        self.leader().receive(handler.peer, StepsWanted(handler.task, 1, number, (step,)))
         self.run(20 * MILLISECOND_NS)
 
 
@@ -67,18 +59,36 @@ FIRST, SECOND = Report(1, NOTHING, (1,), only(0, 90)), Report(2, NOTHING, (1, 2)
     ids=["given up while it waits", "sent again after it was settled"],
 )
 def test_a_reservation_that_is_closed_is_not_made(reports):
-    made = MeshWithKeys()
+    made = MeshWithBounds()
     handler = made.begin(principal="acme")
     for report in reports:
         made.say(handler, report.number, report)
     made.run(SECOND_NS)
-    balance = msgspec.msgpack.decode(made.values["mesh/budgets/acme"])
-    assert (balance["spent"][0], balance["held"][0]) == (1, 0)
+    assert made.balance() == (1, 0)
+
+
+def test_a_settlement_whose_commit_is_lost_is_not_given_back_twice():
+    made = MeshWithBounds()
+    handlers = [made.begin(value=each, principal="acme") for each in (1, 2)]
+    for handler in handlers:
+        made.say(handler, 1, Report(1, NOTHING, (1,), only(0, 40)))
+        made.run(100 * MILLISECOND_NS)
+    assert made.balance() == (0, 80)
+    made.isolate("a", is_noticed=False)
+    made.say(handlers[0], 2, Report(2, only(0, 10), ()))
+    made.run(6 * SECOND_NS)
+    made.heal()
+    made.run(6 * SECOND_NS)
+    assert made.leader() is not made["a"]
+    assert made.balance() == (0, 80)
+    made.say(handlers[0], 2, Report(2, only(0, 10), ()))
+    made.run(SECOND_NS)
+    assert made.balance() == (10, 40)
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_nothing_that_an_attempt_says_breaks_its_custodian(seed):
-    rng, made = random.Random(seed), MeshWithKeys()
+def test_nothing_that_an_attempt_says_breaks_its_leader(seed):
+    rng, made = random.Random(seed), MeshWithBounds()
     handlers = [
         made.begin(rng.choice(("echo", "plain")), each, each > 1, "acme" * (each % 2))
         for each in range(4)
@@ -94,33 +104,30 @@ def test_nothing_that_an_attempt_says_breaks_its_custodian(seed):
             body = TurnWanted(Rate(most, "tokens", window_ms), amount, unused_ms)
         made.say(rng.choice(handlers), rng.choice((number, 1)), body)  # checks all invariants
     made.run(12 * SECOND_NS)
-    assert made["a"].view(made.begin().task).state == "running"
+    assert made.view(made.begin().task).state == "running"
 
 
 @pytest.fixture(scope="module")
-def logs():
-    """What a custodian wrote of tasks with all bounds, step by step and as a snapshot."""
-    made = MeshWithKeys()
+def rows():
+    """The decoded rows of a partition with tasks that have all bounds, and with registers."""
+    made = MeshWithBounds()
     schedule = {"name": "s", "cron": "* * * * * *", "skill": "echo", "input": 1}
-    made["a"].submit(spec("mesh.schedule", schedule), spec(terms=Terms(delay_ms=3000)))
+    made.submit("a", spec("mesh.schedule", schedule), spec(terms=Terms(delay_ms=3000)))
     for handler in (made.begin(principal="acme"), made.begin("plain", ask=True)):
         made.say(handler, 1, FIRST)
         made["a"].receive(handler.peer, StepsWanted(handler.task, 1, 2, (call("1", 2, "plain"),)))
     made.run(SECOND_NS)
-    written = []
-    for _ in range(2):
-        counted = made.shards[made["a"].id].counted
-        written.append(plain([record for data in counted for record in records_of(data)]))
-        made.show("a")
-        made.run(20 * MILLISECOND_NS)
-    assert "tasks.accounts" in leaves(written)
-    return written
+    found = made.rows()
+    assert {b"r/mesh/budgets/acme", b"r/mesh/schedules/s", b"r/clock"} <= set(found)
+    return {key: msgspec.msgpack.decode(value) for key, value in found.items()}
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_successor_goes_on_whatever_is_changed_in_bounds_and_accounts(seed, logs):
-    rng, records = random.Random(seed), logs[seed % 2]
-    words = [*WORDS, *NUMBERS, *leaves(records)]
+def test_a_new_leader_goes_on_whatever_is_changed_in_bounds_and_accounts(seed, rows):
+    rng, rows = random.Random(seed), dict(rows)
+    words = [*WORDS, *NUMBERS, *leaves(list(rows.values()))]
+    tasks = [key for key in rows if key.startswith(b"t/")]
     for _ in range(rng.choice((1, 3, 12))):
-        records = changed(records, rng, words)
-    go_on(records)
+        key = rng.choice(rng.choice((tasks, tasks, list(rows))))
+        rows[key] = changed(rows[key], rng, words)
+    go_on(rows)

@@ -97,13 +97,13 @@ def test_exclusive_tasks_keep_to_the_rate_too(mesh):
     assert busiest(begun(mesh), 10) == 6
 
 
-def test_without_a_quorum_tasks_wait_and_say_why(mesh):
+def test_without_a_majority_of_replicas_tasks_wait_and_say_why(mesh):
     mesh.kill("peer-2")
     mesh.kill("peer-3")
     mesh.run(10)
     handle = mesh.client.submit(fetch)
     mesh.run(3)
-    assert "1 of 3 electors are alive" in mesh.client.task(handle.id)["waits_for"]
+    assert "and for a leader of partition" in mesh.client.task(handle.id)["waits_for"]
     mesh.restart("peer-2")
     handle.result()
 

@@ -162,7 +162,6 @@ def play(seed, is_brief=False):
     with patch.object(electorate, "CLOCKS_APART_MS", apart_ms):
         mesh = LocalMesh(peers=3 if is_brief else rng.choice((3, 4, 5)), agents=agent, seed=seed)
     with mesh:
-        mesh.run(3)  # until all shards are on three disks
         played = Play(mesh, rng, is_timely)
         loads = [load(played) for load in ([rng.choice(Play.LOADS)] if is_brief else Play.LOADS)]
         for load in loads:
