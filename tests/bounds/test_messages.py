@@ -42,8 +42,9 @@ class MeshWithBounds(MeshWithPartitions):
         return Handler(self, self["a"], task)
 
     def say(self, handler, number, body):
+        handler.custodian = self.leader()
         step = Step("-", SPEND if isinstance(body, Report) else LIMIT, "name", raw(body))
-        self.leader().receive(handler.peer, StepsWanted(handler.task, 1, number, (step,)))
+        handler.custodian.receive(handler.peer, StepsWanted(handler.task, 1, number, (step,)))
         self.run(20 * MILLISECOND_NS)
 
 
