@@ -166,6 +166,8 @@ class ChildTold(msgspec.Struct, frozen=True):
     """How many equal calls the attempt has made so far."""
     is_raced: bool = False
     """A workflow may stop waiting for it, in a race or where it fails fast."""
+    stand_in: str = ""
+    """The id that the handler was given instead, because `child` lives in another partition."""
 
 
 class Sent(msgspec.Struct, frozen=True):

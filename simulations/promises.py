@@ -45,6 +45,7 @@ class Promises:
 
     Attributes:
         changed_at: When a process or a leadership last started or ended.
+        shared: The tasks that handlers have called with a key.
     """
 
     hears = (
@@ -56,6 +57,7 @@ class Promises:
         self._leaders: list[dict[SimulatedPeer, None]] = [{} for _ in range(partitions)]
         """The peers that act as the leader of each partition. A deposed one may not know yet."""
         self.changed_at: Instant = 0
+        self.shared: dict[str, None] = {}
         self._replicated: set[str] = set()
         """Tasks that were on several disks when they were first acknowledged."""
         self._asked: set[str] = set()
@@ -103,6 +105,8 @@ class Promises:
     def asked(self, world: "World", peer: SimulatedPeer, command: SubmitTasks) -> None:
         """Note a submission that is about to be made."""
         for spec in command.tasks:
+            if spec.parent and spec.key:
+                self.shared[keyed_id(spec.space, spec.key)] = None
             if not is_drawn(spec):
                 continue
             task = keyed_id(spec.space, spec.key)

@@ -11,6 +11,7 @@ import msgspec
 
 from protocols.tasks.events import QuestionOpened, TasksSettled
 from protocols.tasks.people import PEOPLE
+from protocols.tasks.task import CANCELLED
 from simulations.observations import JobFinished, JobHanded
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World
@@ -19,13 +20,19 @@ from simulations.world import Violation, World
 class AttemptsRunOnce:
     """A core hands an attempt to its agents once; no two peers ever get the same one."""
 
-    hears = (JobHanded, JobFinished)
+    hears = (JobHanded, JobFinished, TasksSettled)
 
     def __init__(self) -> None:
         self._handed: dict[tuple[str, int], tuple[str, int]] = {}
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Takes note of what agents are given."""
+        if isinstance(event, TasksSettled):
+            for each in event.settled:
+                if each.state == CANCELLED and each.task in world.promises.shared:
+                    # Its key is free, and a caller in another partition starts it from the top.
+                    self._handed = {k: v for k, v in self._handed.items() if k[0] != each.task}
+            return
         assert isinstance(event, JobHanded | JobFinished), "it hears nothing else"
         attempt, where = (event.task, event.attempt), (peer.name, peer.starts)
         before = self._handed.get(attempt)
@@ -86,6 +93,8 @@ class ResultsAreEarned:
     def _check(self, world: World, peer: SimulatedPeer, task: str, producer: bytes) -> None:
         if not producer and any(view.is_cached for _, view in world.views(task)):
             return
+        if task not in self._latest and any(t in world.promises.shared for t, _ in self._finished):
+            return  # It stands in for a keyed child; see `keys.py`.
         key = (task, producer)
         attempt = self._finished.get(key, self._handed_to_liars.get(key))
         if attempt is None:

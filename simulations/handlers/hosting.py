@@ -18,6 +18,7 @@ from mesh.testing.agents import HandlerSkill, HostedAgents
 from mesh.testing.executor import HandlerExecutor, Job
 from protocols.machine import SECOND_NS
 from protocols.tasks.events import ChildrenAccepted, RunJobs, TasksAccepted
+from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import NOTE, Noted
 from simulations.agents import Key, Workers
 from simulations.clients.runs import RunLoad
@@ -151,14 +152,16 @@ class _ObservedExecutor(HandlerExecutor):
         specs = self._world.requests[event.request]
         parent = (specs[0].parent, specs[0].attempt)
         job = next((job for key, job in self.handlings.items() if key[1:] == parent), None)
-        if job is None or not all(event.tasks):
+        if job is None:
             return
         generation = (msgspec.msgpack.decode(job.run.state) or (0,))[0]
-        for child, spec in zip(event.tasks, specs, strict=True):
+        for given, spec in zip(event.tasks, specs, strict=True):
+            child = keyed_id(spec.space, spec.key) if spec.key else given
             call = _call(spec.skill, spec.input)
             told = ChildTold(
                 *job.key, generation, spec.place, child, call, spec.fresh, spec.key,
                 self._calls[*parent, call], RACED in msgspec.msgpack.decode(spec.input),
+                "" if given == child else given,
             )  # fmt: skip
             self._world.observe(self._peer, told)
 
