@@ -367,6 +367,7 @@ class Tasks:
         self._leaders_changed(now, peer)
 
     def _on_member_down(self, command: MemberDown, now: Now) -> None:
+        was_here = command.peer in self._catalogue.members
         self._catalogue.down(command.peer)
         self._cache.member_changed(command.peer)
         self._custodian.peer_down(command, now)
@@ -374,9 +375,11 @@ class Tasks:
         if command.reason == "revoked":
             self._outbox.forsake(command.peer)
             self._worker.forsake(command.peer)
-        self._leaders.changed(now.monotonic_ns)
         self._surveys.member_down(command.peer, now.monotonic_ns)
-        self._leaders_changed(now, command.peer)
+        # Each refused dial says so again, and asking again would make a leader dial once more.
+        if was_here or command.reason == "revoked":
+            self._leaders.changed(now.monotonic_ns)
+            self._leaders_changed(now, command.peer)
 
     def _on_described(self, link: bytes, message: messages.SkillDescribed, now: Now) -> None:
         if self._catalogue.described(link, message):
