@@ -198,8 +198,8 @@ class Promotion:
         frozen = {t.id: Frozen(kept_of(t, store), self._questions.told_at(t)) for t in chosen}
         self.has_moved = True
         is_led = partition in self._leaders.terms
-        # After a power cut, tasks that have gone to another peer must not run here as well.
-        self._outbox.persist(TasksCopiedRecorded(tuple(frozen)), sync=not is_led)
+        # After a power cut, tasks that their partition has must not run in the local store as well.
+        self._outbox.persist(TasksCopiedRecorded(tuple(frozen)), sync=True)
         if not is_led:
             store.frozen |= frozen
             store.importing[partition] = None
