@@ -109,16 +109,17 @@ class _Settled:
     hears: tuple[type[msgspec.Struct], ...] = (TasksSettled,)
 
     def __init__(self) -> None:
-        self.done = 0
+        self.done: set[str] = set()
         self.at = 0
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """Tasks ended at their custodian."""
+        """Tasks have ended. Their leader says so first, and then the peer that follows them."""
         assert isinstance(event, TasksSettled)
         for settled in event.settled:
             assert settled.state == "done", f"{settled.task} is {settled.state}"
-        self.done += len(event.settled)
-        self.at = world.now
+            if settled.task not in self.done:
+                self.done.add(settled.task)
+                self.at = world.now
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""
@@ -183,8 +184,8 @@ def measure(
     refused = world.ask(custodian, _specs(batch, known), lambda _: None)
     assert refused is None, f"the batch is refused: {refused}"
     tasks = len(batch.durations)
-    ended = world.run_until(lambda: settled.done == tasks, LONGEST_NS, 50 * MILLISECOND_NS)
-    assert ended, f"{settled.done} of {tasks} tasks ended within {LONGEST_NS // SECOND_NS} s"
+    ended = world.run_until(lambda: len(settled.done) == tasks, LONGEST_NS, 50 * MILLISECOND_NS)
+    assert ended, f"{len(settled.done)} of {tasks} tasks end within {LONGEST_NS // SECOND_NS} s"
     return Makespan(
         seed,
         settled.at - begun,

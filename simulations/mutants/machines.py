@@ -235,10 +235,12 @@ class _RunsOn(contextlib.ExitStack):
 
 
 _CRASHES = ("crash-storm", "disk-trouble", "nested-crashes", "everything-at-once")
+_LOCAL = ("cut-off", "pair")
+"""Scenarios in which tasks stay in the journal of a local store."""
 _LOSS = ("lossy", "partition-heal", "everything-at-once", "nested-crashes")
 
 MACHINE_MUTANTS = (
-    Mutant("effects leave before their record is on disk", _gate_forgets, _CRASHES),
+    Mutant("effects leave before their record is on disk", _gate_forgets, (*_LOCAL, *_CRASHES)),
     Mutant("a custodian acknowledges before its record", _ack_at_once, _CRASHES),
     Mutant(
         "signatures are not checked",
@@ -295,8 +297,8 @@ MACHINE_MUTANTS = (
     Mutant("attempts are not asked after", _unswept, _LOSS),
     Mutant("a repeated assignment runs again", _runs_twice, ("one-way", "partition-heal")),
     Mutant("a parked handler keeps its slot", _parked_keep_their_slot, ("nested",)),
-    Mutant("a restart forgets attempts", _restart_forgets_attempts, _CRASHES),
-    Mutant("a restart forgets ends", _restart_forgets_ends, _CRASHES),
+    Mutant("a restart forgets attempts", _restart_forgets_attempts, _LOCAL),
+    Mutant("a restart forgets ends", _restart_forgets_ends, _LOCAL),
     Mutant("deadlines are not kept", _no_schema_of_time, ("calm", "sick")),
     Mutant("a lost attempt is not retried", _losses_uncounted, ("crash-storm", "partition-heal")),
     Mutant(
@@ -339,11 +341,6 @@ MACHINE_MUTANTS = (
             patch.object(Grants, "deadline", nothing),
         ),
         ("lossy", "partition-heal", "crash-storm"),
-    ),
-    Mutant(
-        "children outlive a cancelled parent",
-        lambda: patch.object(Custodian, "cancel_children", nothing),
-        ("nested",),
     ),
     Mutant(
         "labels are not asked for",

@@ -102,7 +102,7 @@ RUN_MUTANTS = (
     Mutant(
         "a restart forgets steps",
         lambda: patch.object(Recovery, "_put_steps", nothing),
-        _FLOWS,
+        ("cut-off",),
     ),
     Mutant("a workflow that failed begins with nothing", _workflows_make_all_anew, _FLOWS),
     Mutant(
@@ -113,7 +113,7 @@ RUN_MUTANTS = (
     Mutant(
         "what is below a stopped task goes on",
         lambda: patch.object(Stopping, "stop_below", nothing),
-        ("tree",),
+        ("tree", "nested"),
     ),
     Mutant(
         "children that nobody claims go on",

@@ -15,6 +15,7 @@ from simulations.mutants.machines import MACHINE_MUTANTS
 from simulations.mutants.partitions import PARTITION_MUTANTS
 from simulations.mutants.patches import Mutant
 from simulations.mutants.replay import REPLAY_MUTANTS
+from simulations.mutants.replication import REPLICATION_MUTANTS
 from simulations.mutants.runs import RUN_MUTANTS
 from simulations.mutants.voting import VOTING_MUTANTS
 from simulations.outcome import prepare
@@ -31,6 +32,7 @@ MUTANTS = (
     *RUN_MUTANTS,
     *REPLAY_MUTANTS,
     *PARTITION_MUTANTS,
+    *REPLICATION_MUTANTS,
 )
 
 

@@ -26,14 +26,14 @@ class Runs:
 
     def __init__(self) -> None:
         self.by: Counter[str] = Counter()
-        self.settled = 0
+        self.settled: set[str] = set()
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         match event:
             case JobHanded():
                 self.by[peer.name] += 1
             case TasksSettled():
-                self.settled += len(event.settled)
+                self.settled.update(each.task for each in event.settled)
 
     def finish(self, world: World) -> None:
         """Nothing is wrong."""
@@ -54,12 +54,12 @@ def calls_meet(seed: int, is_busy: bool) -> Counter[str]:
         assert world.ask(elsewhere, (spec,), lambda _: None) is None
         world.run(5 * SECOND_NS)
     runs.by.clear()
-    before = runs.settled
+    before = len(runs.settled)
     for number in range(CALLS):
         spec = TaskSpec("work", INPUT, strategy="least_loaded")
         assert world.ask(here, (spec,), lambda _: None) is None
         world.run(SECOND_NS)
-        assert runs.settled == before + number + 1
+        assert len(runs.settled) == before + number + 1
     return runs.by
 
 

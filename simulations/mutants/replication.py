@@ -1,0 +1,92 @@
+"""Guards of tasks on the partitions: commits, failovers, local stores and what clients are told."""
+
+from typing import Any
+from unittest.mock import patch
+
+import msgspec
+
+from protocols.tasks import commit_outbox
+from protocols.tasks.following import Following
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.imports import Imports
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.messages import NOT_HERE, UNKNOWN
+from protocols.tasks.records import KeptTask
+from protocols.tasks.recovery import Recovery
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.requests import submissions
+from protocols.tasks.task import Task
+from simulations.mutants.patches import Mutant, Patch, nothing
+
+
+def _loads_without(**missing: Any) -> Patch:
+    restore = Recovery.restore
+
+    def forgetful(self: Recovery, kept: KeptTask, partition: int) -> Task:
+        is_row = partition != LOCAL
+        return restore(
+            self, msgspec.structs.replace(kept, **missing) if is_row else kept, partition
+        )
+
+    return patch.object(Recovery, "restore", forgetful)
+
+
+def _anybody_denies() -> Patch:
+    locate = LedPartitions.locate
+
+    def rash(self: LedPartitions, *arguments: Any, **more: Any) -> Task | int:
+        found = locate(self, *arguments, **more)
+        return UNKNOWN if found == NOT_HERE else found
+
+    return patch.object(LedPartitions, "locate", rash)
+
+
+def _awaited_keys_stay_local() -> Patch:
+    return patch.object(submissions, "drawn_hint", lambda key: "aaa")
+
+
+_FAILOVERS = ("one-partition", "custody-brief")
+
+REPLICATION_MUTANTS = (
+    Mutant(
+        "effects leave before their commit",
+        lambda: patch.object(commit_outbox, "_waits", lambda effect: False),
+        _FAILOVERS,
+    ),
+    Mutant(
+        "a deposed leader says what it never committed",
+        lambda: patch.object(commit_outbox, "_without", lambda effect, tasks: effect),
+        _FAILOVERS,
+    ),
+    Mutant("a new leader forgets steps", lambda: _loads_without(steps=()), _FAILOVERS),
+    Mutant("a new leader forgets ends", lambda: _loads_without(end=None), _FAILOVERS),
+    Mutant("a new leader forgets attempts", lambda: _loads_without(history=()), _FAILOVERS),
+    Mutant("a peer that does not lead denies a task", _anybody_denies, _FAILOVERS),
+    Mutant("a caller's key takes the fast path", _awaited_keys_stay_local, _FAILOVERS),
+    Mutant(
+        "what is on one disk is said to be replicated",
+        lambda: patch.object(Leaders, "copies", lambda self, partition: 3),
+        ("single", "cut-off"),
+    ),
+    Mutant(
+        "an unknown outcome is called a refusal",
+        lambda: patch.object(submissions, "UNCONFIRMED", submissions.UNAVAILABLE),
+        ("cut-off",),
+    ),
+    Mutant(
+        "a local store keeps its tasks",
+        lambda: patch.object(Promotion, "want_later", nothing),
+        ("cut-off",),
+    ),
+    Mutant(
+        "a leader imports nothing",
+        lambda: patch.object(Imports, "chunk", nothing),
+        ("cut-off",),
+    ),
+    Mutant(
+        "a call that is lost with its leader is not submitted again",
+        lambda: patch.object(Following, "keep_spec", nothing),
+        ("one-partition", "failover"),
+    ),
+)
