@@ -21,6 +21,7 @@ from mesh.runtime.process import launcher
 from mesh.runtime.process.converging import wait_converged
 from mesh.runtime.process.serve_file import Serving, command
 from mesh.storage.folder import MeshFolder
+from mesh.storage.founding import FoundingSettings
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 AGENTS = Path(__file__).resolve().parent / "agents"
@@ -72,9 +73,10 @@ class LocalMesh:
 
     # Up and down.
 
-    def create(self, count: int, agents: Sequence[str] = ()) -> None:
+    def create(self, count: int, agents: Sequence[str] = (), replicas: int = 3) -> None:
         """Makes the folder and its peers' keys; nothing runs yet."""
-        self._folder = launcher.prepare(self.path, count, agents)
+        founding = FoundingSettings(replicas=replicas)
+        self._folder = launcher.prepare(self.path, count, agents, founding=founding)
 
     def up(self) -> None:
         """Starts the peers that do not run, and waits until all see all."""
@@ -255,12 +257,12 @@ def finish(process: "subprocess.Popen[str]", timeout_s: float = PATIENCE_S) -> R
 
 
 @contextlib.contextmanager
-def local_mesh(path: Path, count: int, agents: Sequence[str] = ()) -> Any:
+def local_mesh(path: Path, count: int, agents: Sequence[str] = (), replicas: int = 3) -> Any:
     """A running mesh of so many peers, stopped at the end whatever happens."""
     mesh = LocalMesh(path / ".mesh")
     RUNNING.append(mesh)
     try:
-        mesh.create(count, agents)
+        mesh.create(count, agents, replicas)
         mesh.up()
         yield mesh
     finally:

@@ -13,6 +13,8 @@ from mesh.client import AsyncClient, Outcome
 from tests.processes.rig import CREW, TRIO_CREW, LocalMesh, finish, local_mesh, until
 
 INPUTS = 3000
+PEERS = 5
+"""As many as a partition needs replicas to keep its majority when two peers fail together."""
 
 
 @pytest.mark.slow
@@ -20,7 +22,7 @@ def test_every_index_comes_exactly_once_with_its_own_result(tmp_path: Path) -> N
     file = tmp_path / "in.jsonl"
     lines = [json.dumps({"path": "", "index": i, "seconds": 0.004}) for i in range(INPUTS)]
     file.write_text("\n".join(lines), encoding="utf-8")
-    with local_mesh(tmp_path, 4, [CREW]) as mesh:
+    with local_mesh(tmp_path, PEERS, [CREW], replicas=PEERS) as mesh:
         process = mesh.start_cli("map", "mark_index", str(file))
         assert process.stdout is not None
         rows = []
@@ -40,7 +42,7 @@ def test_every_index_comes_exactly_once_with_its_own_result(tmp_path: Path) -> N
 
 @pytest.mark.slow
 def test_the_same_inline(tmp_path: Path) -> None:
-    with local_mesh(tmp_path, 4, [TRIO_CREW]) as mesh:
+    with local_mesh(tmp_path, PEERS, [TRIO_CREW], replicas=PEERS) as mesh:
         with mesh.client("peer-1", "peer-2") as client:
             values = [{"seconds": 0.002, "value": i} for i in range(INPUTS)]
             results = client.map("inline_wait", values)
@@ -115,6 +117,6 @@ def _back(mesh: LocalMesh) -> None:
     until(lambda: not mesh.pid("peer-3"), "the killed peer to end")
     mesh.up()
     until(
-        lambda: all(mesh.status(name).get("alive") == 4 for name in mesh.names()),
+        lambda: all(mesh.status(name).get("alive") == PEERS for name in mesh.names()),
         "all to see all",
     )
