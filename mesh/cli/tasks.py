@@ -22,6 +22,7 @@ from mesh.cli.output import (
     TIMED_OUT,
     USAGE,
     fail,
+    fail_refused,
     line_of,
     print_json,
     print_table,
@@ -167,7 +168,7 @@ def cancel(
     A workflow with undo steps ends once they have run; this command does not wait for that.
     Exit status 1 where one had ended already, or nobody knows it.
     """
-    from mesh.client import Client
+    from mesh.client import Client, Refused
     from mesh.client.calls import COMPENSATING
 
     if bool(task_ids) == bool(key):
@@ -177,9 +178,17 @@ def cancel(
         fail(f"no task under the key {key!r} goes on")
     faults = []
     undoing = []
+    unavailable = []
     with Client(dir=folder) as client:
         for task_id in wanted:
-            state = client.cancel(task_id, force=force)
+            try:
+                state = client.cancel(task_id, force=force)
+            except Refused as error:
+                if error.kind != "Unavailable" or len(wanted) == 1:
+                    raise
+                # The other tasks may be in partitions that have a leader.
+                unavailable.append(f"task {task_id}: {error.message}")
+                continue
             if not state:
                 faults.append(
                     f"no peer that can be reached knows a task {task_id!r}: "
@@ -192,7 +201,7 @@ def cancel(
                 undoing.append(task_id)
             elif state != "cancelled":
                 faults.append(f"task {task_id} was {state} already: nothing to cancel")
-    stopped = len(wanted) - len(faults) - len(undoing)
+    stopped = len(wanted) - len(faults) - len(undoing) - len(unavailable)
     if stopped and not as_json:
         print("cancelled" if len(wanted) == 1 else f"{stopped} cancelled")
     for task_id in undoing:
@@ -200,6 +209,8 @@ def cancel(
             f"task {task_id} ends once its undo steps have run: `mesh task {task_id} --wait` "
             f"waits for that, and `mesh cancel {task_id} --force` skips them"
         )
+    if unavailable:
+        fail_refused("Unavailable", "\n".join(unavailable if key else faults + unavailable))
     if faults and not key:
         fail("\n".join(faults))
 

@@ -74,6 +74,8 @@ def move(
     replay, or are running just now, stay where they are and are listed with the reason.
     Exit status 1 where a run stays, or a peer did not say which runs it has.
     """
+    from mesh.local.replication import unheard
+
     with on_interrupt(lambda: "the runs that were moved stay moved: run this again for the rest"):
         told = _moved(folder, workflow, version, task_ids or None, dry_run=dry_run)
     if as_json:
@@ -85,9 +87,9 @@ def move(
         say(f"{len(told['moved'])} {done} to version {version}, {len(told['refused'])} not")
     for refusal in told["refused"]:
         say(line_of(f"mesh: task {refusal['task']} is not moved: {refusal['reason']}"))
-    for peer in told["silent"]:
-        say(line_of(f"mesh: {peer} did not answer, so its runs were not looked at"))
-    if told["refused"] or told["silent"]:
+    for name in unheard(told):
+        say(line_of(f"mesh: {name} did not answer, so the runs there were not looked at"))
+    if told["refused"] or unheard(told):
         raise SystemExit(FAILED)
 
 
