@@ -356,9 +356,9 @@ class Keeping:
         if not calls:
             return []
         claims = [self._claim(index, task, call, now) for index, _, call in calls]
-        for claim in filter(None, reversed(claims)):
-            if claim.verdict == PENDING:
-                raise _KeysUndecided(claim.wanted.task)
+        pending = [claim for claim in claims if claim is not None and claim.verdict == PENDING]
+        if pending:
+            raise _KeysUndecided(pending[-1].wanted.task)
         specs = [_spec_of(task, step, call) for _, step, call in calls]
         for at, claim in enumerate(claims):
             if claim is not None and claim.verdict == SHARED:
