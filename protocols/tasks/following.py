@@ -275,7 +275,7 @@ class Following:
         """Return whether a peer that is away may have a task in its local store."""
         if followed.peer and followed.peer not in self._outbox.forsaken:
             return True
-        return was_drawn_for_local_store(task) and bool(self._catalogue.away())
+        return was_drawn_for_local_store(task) and bool(self._leaders.away())
 
     def _unknown(self, task: str, ends: dict[bytes, list[Settled]]) -> None:
         for attaching in self._attaching:

@@ -111,6 +111,13 @@ class Leaders:
         )
         return f"{which} that answers this peer (`mesh partitions` shows the replicas)"
 
+    def away(self) -> list[str]:
+        """Return the names of absent peers, including voters that this process has never met."""
+        catalogue = self._catalogue
+        voters = dict.fromkeys(peer for route in self._routes.values() for peer in route.voters)
+        unmet = [p for p in voters if not (catalogue.is_here(p) or catalogue.is_gone(p))]
+        return [*catalogue.away(), *map(catalogue.name_of, unmet)]
+
     def was_heard(self, peer: bytes, now: int) -> bool:
         """Return whether a leader has answered so recently that it needs no probe."""
         return peer == self._me or now < self._heard_at.get(peer, -HEARD_NS) + HEARD_NS

@@ -229,7 +229,7 @@ class Lookups:
         """Return why a task that its partition does not have may exist all the same."""
         missing = [self._catalogue.name_of(peer) for peer in lookup.silent]
         if was_drawn_for_local_store(lookup.task):
-            missing += self._catalogue.away()
+            missing += self._leaders.away()
         if not missing:
             return ""
         return f"it may be in the local store of {' or '.join(missing)}, which does not answer"

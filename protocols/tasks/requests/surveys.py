@@ -295,7 +295,7 @@ class Surveys:
                 text = f"no peer knows a question {command.question!r}"
                 if unsure:
                     text = f"no peer that answers knows a question {command.question!r}: {unsure}"
-                elif away := " or ".join(self._catalogue.away()):
+                elif away := " or ".join(self._leaders.away()):
                     text += f"; {away} cannot be reached now, and may have it in its local store"
                 event = GivenAnswered(
                     command.request, "Unreachable" if unsure else "UnknownQuestion", text
