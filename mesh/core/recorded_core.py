@@ -310,6 +310,7 @@ class RecordedCore:
         number = self._opening.segment
         self._opening = msgspec.structs.replace(self._opening, segment=number + 1 if number else 0)
         self._tape.entries, self._tape.size = [], 0
+        self._chain = Chain(self._chain.link)  # without the block that a failure left unfinished
         return self._guard(self._begin_segment)
 
     def _guard(self, action: Callable[..., None], *arguments: object) -> bool:

@@ -17,7 +17,7 @@ from simulations.answers import Diverged
 from simulations.reexecute import Moment, NotReplayable, is_recording, reexecute
 from tests.core.flight import INPUT, Flight
 
-SMALL = 360_000
+SMALL = 800_000
 """A limit that makes a few dozen tasks fill several segments."""
 
 
