@@ -71,7 +71,9 @@ def leave(mesh: LocalMesh) -> None:
 
 
 def lose_a_task(mesh: LocalMesh, then: Callable[[LocalMesh], None]) -> None:
-    mesh.client.submit("slow_double", n=1)
+    mesh.partition(["peer-1"], ["peer-2", "peer-3"])
+    mesh.run(10)
+    assert mesh.client.submit("slow_double", n=1).copies == 1
     mesh.kill("peer-1")
     then(mesh)
 
@@ -80,7 +82,7 @@ def lose_a_task(mesh: LocalMesh, then: Callable[[LocalMesh], None]) -> None:
 def test_a_broken_invariant_ends_the_test_while_it_runs_or_at_its_end(
     then: Callable[[LocalMesh], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # Disks that keep nothing: a custodian that comes back has lost what it accepted.
+    # Journals that keep nothing: a peer that comes back has lost its local store.
     monkeypatch.setattr(Disk, "append", lambda *arguments: True)
     with (
         pytest.raises(Violation, match="no-accepted-task-lost") as failed,
