@@ -29,10 +29,8 @@ from mesh.testing.virtual_replays import VirtualReplays
 from mesh.testing.waits import After, VirtualWaits
 from protocols.errors import Refused as RefusedCommand
 from protocols.machine import MILLISECOND_NS
-from protocols.tasks.events import SubmissionRefused, TasksAccepted, TasksSettled
 from protocols.tasks.messages import OPEN
 from protocols.voting.commands import AskVoter
-from protocols.voting.events import AnswerCast, BallotDecided, BallotEnded
 from simulations.peer import SimulatedPeer
 from simulations.world import World
 
@@ -40,9 +38,6 @@ UP_S = 0.001
 """So long after its start a peer is told who the electors are, and its agents are up."""
 TESTER = "tester"
 """The system user who answers questions."""
-OF_BALLOTS = (
-    TasksAccepted, SubmissionRefused, TasksSettled, BallotDecided, BallotEnded, AnswerCast
-)  # fmt: skip
 
 
 class VirtualQuestions:
@@ -109,7 +104,7 @@ class VirtualQuestions:
             listener(event)
 
     def _notify_ballots(self, event: msgspec.Struct) -> None:
-        if isinstance(event, OF_BALLOTS):
+        if isinstance(event, BallotService.hears):
             # Some of these are followed by a command, and the core is in the middle of a step.
             self._after(0, lambda: self._ballots.notify(event))
 

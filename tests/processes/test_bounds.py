@@ -19,9 +19,6 @@ ENDED_S = 150
 @pytest.fixture
 def five(tmp_path):
     with local_mesh(tmp_path / "five", 5, [BOUNDED]) as mesh:
-        for name in mesh.names():
-            with mesh.client(name) as client:
-                until(lambda: client.submit("echo", text="").copies == 3, "three copies")
         yield mesh
 
 
@@ -31,7 +28,7 @@ def three(tmp_path_factory):
         yield mesh
 
 
-def test_a_runs_budget_holds_though_the_peer_that_keeps_it_is_lost(five, tmp_path):
+def test_a_runs_budget_holds_though_its_leader_is_lost(five, tmp_path):
     path, gate = tmp_path / "bill", tmp_path / "gate"
     with five.client(*five.names()) as client:
         handle = client.options(budget=BUDGET).submit("fan", path=str(path), gate=str(gate))

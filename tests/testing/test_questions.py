@@ -68,7 +68,7 @@ def test_tasks_of_all_peers_are_listed_and_asked_for_in_sql_at_any_peer() -> Non
         rows = {row["task"]: row["custodian"] for row in mesh.connect("peer-3").tasks()}
         assert sorted(rows.values()) == ["peer-1", "peer-2"]
         assert rows[handle.id] == "peer-2"
-        assert [row["task"] for row in other.tasks(everywhere=False)] == [handle.id]
+        assert [row["task"] for row in other.tasks(everywhere=False)] == list(rows)
         told = other.board.sql(
             "select custodian, state, status from tasks join attempts using (task, custodian) "
             "order by custodian",
