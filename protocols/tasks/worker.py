@@ -292,6 +292,8 @@ class Worker:
         """A new leader has taken over attempts that another one may have sent here."""
         moved: dict[bytes, dict[tuple[str, int], HeldJob]] = {}
         missing: list[JobKey] = []
+        # A job beyond the limit would not fit into a `Beat`. The leader gives it up for lost.
+        room = JOBS_PER_CUSTODIAN_LIMIT - len(self._jobs.get(link, ()))
         for one in message.jobs:
             key = (one.task, one.attempt)
             self._fences[key] = max(message.term, self._fences.pop(key, 0))
@@ -303,7 +305,8 @@ class Worker:
                     missing.append(one)
                 else:
                     self._answers.setdefault(link, []).append(recent)
-            elif job.term <= message.term:
+            elif job.term <= message.term and (job.custodian == link or room > 0):
+                room -= job.custodian != link
                 job.term = message.term
                 moved.setdefault(job.custodian, {})[key] = job
         while len(self._fences) > JOBS_PER_CUSTODIAN_LIMIT:

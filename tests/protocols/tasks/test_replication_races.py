@@ -128,6 +128,17 @@ def test_a_worker_that_was_away_during_a_failover_reports_to_the_new_leader():
     assert made.answer("w", request).kind == "Superseded"
 
 
+def test_a_worker_holds_no_more_for_a_new_leader_than_a_heartbeat_can_name(monkeypatch):
+    monkeypatch.setattr("protocols.tasks.worker.JOBS_PER_CUSTODIAN_LIMIT", 2)
+    made = founded(echo(2 * SECOND_NS), partitions=2)
+    made.lead("b", 1)
+    tasks = made.submit("c", *[spec(key=made.key_in(each)) for each in (0, 0, 1, 1)])
+    made.run_until(lambda: len(made["w"].running) == 4)
+    made.lead("a", 1)
+    assert [made.result(task) for task in tasks] == [("done", 1)] * 4
+    assert max(len(beat.running) for beat in sent(made, messages.Beat)) == 2
+
+
 def test_the_older_ends_of_a_new_partition_do_not_push_out_the_newest():
     made = founded(partitions=2, parameters=TaskParameters(settled_tasks=4))
     made.lead("b", 1)
