@@ -66,7 +66,7 @@ REPLAY_PATIENCE_S = 120.0
 """How long the home peer may take over one request of a move, which includes a replay."""
 COMPENSATING = "compensating"
 DELIVERIES = 3
-"""How often a message is sent to a task that exists, but whose leader does not take it."""
+"""How often a message is sent to a task whose leader does not answer."""
 
 
 class AsyncHandle(Generic[T]):
@@ -927,8 +927,9 @@ class AsyncCalls:
             value: what it receives.
 
         Raises:
-            Refused: ``UnknownTask``, ``Ended``, ``Unreachable``, or ``KeyConflict`` if the key was
-                used for a message with another name or value.
+            Refused: ``UnknownTask``, ``Ended``, or ``KeyConflict`` if the key was used for a
+                message with another name or value. After ``Unreachable`` the outcome is unknown,
+                and the error names the key with which a retry is safe.
         """
         await self._deliver(id, name, value)
 
@@ -939,19 +940,17 @@ class AsyncCalls:
             try:
                 await self.ask("send", {"task": task, "name": name, "value": value, "key": key})
             except Refused as refused:
-                is_passing = refused.kind in ("UnknownTask", "Unreachable")
-                if not (is_passing and tries_left and await self._exists(task)):
+                if refused.kind != "Unreachable":
                     raise
+                if not tries_left:
+                    text = (
+                        f"the outcome is unknown, because no leader has confirmed the message to "
+                        f"task {task}: it may still be delivered; a retry with the key {key!r} is "
+                        "safe, and one without it may deliver it twice"
+                    )
+                    raise Refused(refused.kind, text) from refused
             else:
                 return
-
-    async def _exists(self, task: str) -> bool:
-        """Whether a task may exist. The lookup waits for a failover that is under way."""
-        try:
-            await self.task(task)
-        except Refused as refused:
-            return refused.kind != "UnknownTask"
-        return True
 
     async def peers(self) -> list[dict[str, Any]]:
         """The peers of the mesh, as the home peer sees them."""

@@ -8,7 +8,9 @@ import pytest
 
 from mesh.client import Client, Refused
 from tests.processes.keepers import KEPT, lose, marks, row, until_kept
-from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, until
+from tests.processes.rig import AGENTS, PATIENCE_S, LocalMesh, local_mesh, until
+
+POST = str(AGENTS / "post.py")
 
 
 def is_unavailable(client: Client, task: str) -> bool:
@@ -102,6 +104,7 @@ def test_a_peer_that_is_lost_with_its_disk_right_after_the_start_takes_nothing_w
         assert results == list(range(10))
 
 
+@pytest.mark.slow
 def test_a_peer_that_is_cut_off_takes_unkeyed_work_and_replicates_it_later(tmp_path: Path) -> None:
     path = tmp_path / "marks"
     with local_mesh(tmp_path, 3, [KEPT]) as mesh:
@@ -120,6 +123,24 @@ def test_a_peer_that_is_cut_off_takes_unkeyed_work_and_replicates_it_later(tmp_p
     assert numbers(path) == [0, 1, 2]
 
 
+@pytest.mark.slow
+def test_a_message_that_no_leader_confirms_names_the_key_with_which_it_arrives_once(
+    tmp_path: Path,
+) -> None:
+    with local_mesh(tmp_path, 3, [POST]) as mesh, mesh.client("peer-1") as client:
+        handle = client.submit("inbox")
+        for name in ("peer-2", "peer-3"):
+            mesh.signal(name, signal.SIGSTOP)
+        with pytest.raises(Refused, match="the outcome is unknown") as refused:
+            client.send(handle.id, "mail", "pay 5")
+        for name in ("peer-2", "peer-3"):
+            mesh.signal(name, signal.SIGCONT)
+        client.options(key=refused.value.message.split("'")[1]).send(handle.id, "mail", "pay 5")
+        client.send(handle.id, "mail", "end")
+        assert handle.result(PATIENCE_S) == ["pay 5", "end"]
+
+
+@pytest.mark.slow
 def test_in_a_mesh_of_two_only_keyed_work_needs_the_voter(tmp_path: Path) -> None:
     path = tmp_path / "marks"
     with local_mesh(tmp_path, 2, [KEPT]) as mesh, mesh.client("peer-2") as client:

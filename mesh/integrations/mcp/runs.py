@@ -114,11 +114,7 @@ class Runs:
         except Refused as refusal:
             if refusal.kind != "UnknownTask":
                 raise
-        raise Refused(
-            "UnknownRun",
-            f"no run {run!r} of an offered skill is known. Check the id; if a peer has just "
-            "died, ask again in a few seconds",
-        )
+        raise Refused("UnknownRun", f"no run {run!r} of an offered skill is known. Check the id")
 
     async def _again(self, status: Status) -> Status:
         """A newer status; the same while another peer takes the run over."""
