@@ -67,6 +67,8 @@ REPLAY_PATIENCE_S = 120.0
 COMPENSATING = "compensating"
 DELIVERIES = 3
 """How often a message is sent to a task whose leader does not answer."""
+UNCONFIRMED_LIMIT = 256
+"""Messages with an unknown outcome whose keys a client remembers; the oldest makes room."""
 
 
 class AsyncHandle(Generic[T]):
@@ -928,29 +930,34 @@ class AsyncCalls:
 
         Raises:
             Refused: ``UnknownTask``, ``Ended``, or ``KeyConflict`` if the key was used for a
-                message with another name or value. After ``Unreachable`` the outcome is unknown,
-                and the error names the key with which a retry is safe.
+                message with another name or value. After ``Unreachable`` the outcome is unknown.
+                This client then uses the same key when it next sends an equal message, so that
+                it arrives once; for other clients, the error names the key.
         """
         await self._deliver(id, name, value)
 
     async def _deliver(self, task: str, name: str, value: Any) -> None:
         """Sends a message to a task, and again with the same key if a failover gets in the way."""
-        key = self._options.key or os.urandom(8).hex()
-        for tries_left in reversed(range(DELIVERIES)):
+        message = {"task": task, "name": name, "value": value}
+        content, unconfirmed = bytes(encode_arguments(message)), self._core.unconfirmed_messages
+        key = self._options.key or unconfirmed.pop(content, "") or os.urandom(8).hex()
+        for _ in range(DELIVERIES):
             try:
-                await self.ask("send", {"task": task, "name": name, "value": value, "key": key})
+                await self.ask("send", {**message, "key": key})
             except Refused as refused:
                 if refused.kind != "Unreachable":
                     raise
-                if not tries_left:
-                    text = (
-                        f"the outcome is unknown, because no leader has confirmed the message to "
-                        f"task {task}: it may still be delivered; a retry with the key {key!r} is "
-                        "safe, and one without it may deliver it twice"
-                    )
-                    raise Refused(refused.kind, text) from refused
             else:
                 return
+        if not self._options.key:
+            unconfirmed[content] = key
+            if len(unconfirmed) > UNCONFIRMED_LIMIT:
+                del unconfirmed[next(iter(unconfirmed))]
+        text = (
+            f"the outcome is unknown, because no leader has confirmed the message to task {task}; "
+            f"sending it again is safe with this client, or with the key {key!r}"
+        )
+        raise Refused("Unreachable", text)
 
     async def peers(self) -> list[dict[str, Any]]:
         """The peers of the mesh, as the home peer sees them."""

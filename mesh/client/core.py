@@ -278,6 +278,8 @@ class ClientCore:
         self._hung_up = 0
         """Connections in a row that ended for something that was sent, nobody knows what."""
         self._refused_at = 0.0
+        self.unconfirmed_messages: dict[bytes, str] = {}
+        """The keys drawn for messages that may have been delivered, by their content."""
         self._peer = ""
         self._hint = self._local_hint = ""
         """What the home peer wants drawn keys to end with; "" where it has not said."""

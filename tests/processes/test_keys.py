@@ -124,9 +124,7 @@ def test_a_peer_that_is_cut_off_takes_unkeyed_work_and_replicates_it_later(tmp_p
 
 
 @pytest.mark.slow
-def test_a_message_that_no_leader_confirms_names_the_key_with_which_it_arrives_once(
-    tmp_path: Path,
-) -> None:
+def test_a_message_that_no_leader_confirms_is_safe_to_send_again(tmp_path: Path) -> None:
     with local_mesh(tmp_path, 3, [POST]) as mesh, mesh.client("peer-1") as client:
         handle = client.submit("inbox")
         for name in ("peer-2", "peer-3"):
@@ -135,6 +133,7 @@ def test_a_message_that_no_leader_confirms_names_the_key_with_which_it_arrives_o
             client.send(handle.id, "mail", "pay 5")
         for name in ("peer-2", "peer-3"):
             mesh.signal(name, signal.SIGCONT)
+        client.send(handle.id, "mail", "pay 5")
         client.options(key=refused.value.message.split("'")[1]).send(handle.id, "mail", "pay 5")
         client.send(handle.id, "mail", "end")
         assert handle.result(PATIENCE_S) == ["pay 5", "end"]
