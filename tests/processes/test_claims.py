@@ -5,22 +5,30 @@ from pathlib import Path
 import pytest
 
 from mesh.cli.stories import task_lines
+from mesh.client import Handle
 from tests.processes.rig import LANES, PATIENCE_S, local_mesh, until
+
+BATCH = 20
 
 
 @pytest.mark.slow
 def test_claimed_work_is_done_though_a_claimer_is_killed(tmp_path: Path) -> None:
     with local_mesh(tmp_path, 4, [LANES]) as mesh, mesh.client("peer-1") as client:
         view = client.options(strategy="board", deadline=PATIENCE_S)
-        tasks = [view.submit("hold", seconds=0.1 + n / 1000) for n in range(40)]
+        durations: list[float] = []
+        tasks: list[Handle[float]] = []
 
         def runs_at_the_victim() -> bool:
+            """Submits more each time, because a busy machine may be too slow to see it."""
+            more = [0.3 + (len(durations) + n) / 1000 for n in range(BATCH)]
+            durations.extend(more)
+            tasks.extend(view.submit("hold", seconds=seconds) for seconds in more)
             attempts = [each for task in tasks for each in client.why(task.id)["history"]]
             return any((each["peer"], each["status"]) == ("peer-3", "running") for each in attempts)
 
         until(runs_at_the_victim, "peer-3 has claimed something")
         mesh.kill("peer-3")
-        assert [task.result(PATIENCE_S) for task in tasks] == [0.1 + n / 1000 for n in range(40)]
+        assert [task.result(PATIENCE_S) for task in tasks] == durations
         stories = [client.why(task.id) for task in tasks]
         assert {story["strategy"] for story in stories} == {"board"}
         assert not any(story["lots"] for story in stories)

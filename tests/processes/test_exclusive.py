@@ -15,9 +15,13 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def bank(tmp_path: Path) -> Iterator[LocalMesh]:
-    """Four electors, all but the first of which host the teller."""
+    """Five electors, three of which host the teller.
+
+    Each holds a replica of every partition: without two of them the electors have no quorum, but
+    the partitions still have a majority.
+    """
     teller = f"{AGENTS / 'teller.py'}@peer-2,peer-3,peer-4"
-    with local_mesh(tmp_path / "mesh", 4, [teller]) as mesh:
+    with local_mesh(tmp_path / "mesh", 5, [teller], replicas=5) as mesh:
         yield mesh
 
 
@@ -42,7 +46,7 @@ def _begun(folder: Path, attempt: dict[str, Any]) -> Path:
 
 
 def _waits_for_electors(client: Client, task: str) -> bool:
-    return "2 of 4 electors are alive" in (client.why(task)["waits_for"] or "")
+    return "3 of 5 electors are alive" in (client.why(task)["waits_for"] or "")
 
 
 def test_who_is_paused_under_its_lease_has_a_lower_token_and_a_result_that_does_not_count(
