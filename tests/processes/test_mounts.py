@@ -50,6 +50,8 @@ def test_a_disk_that_fills_stops_its_peer_and_keeps_what_was_acknowledged(mesh: 
             assert client.home == "peer-2"
             assert client.call("echo", still="here") == {"still": "here"}
         mesh.up()
+        # The only voter's files were copied off the small disk.
+        assert mesh.cli("recover").row["recovered"]
         with mesh.client("peer-1") as client:
             for number, task in enumerate(accepted):
                 assert until_done(client, task)["result"]["number"] == number
