@@ -124,7 +124,9 @@ class Invariants:
         """
 
         def have_ended() -> bool:
-            return not self.open_tasks(world)
+            # A caller that gives up a child is told of its end at once, while it may still run.
+            cores = (peer.core for peer in world.peers if peer.core is not None)
+            return not (any(core.tasks.kept_undecided for core in cores) or self.open_tasks(world))
 
         for seconds in (QUIET_S, PEACE_S):
             if not advance(have_ended, seconds):
