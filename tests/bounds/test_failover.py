@@ -28,7 +28,8 @@ async def keyed(ctx: Context, count: int) -> int:
         try:
             await ctx.options(key=f"thought-{number}").call(think)
         except TaskFailed as failed:
-            assert failed.kind == "BudgetExceeded"
+            if failed.kind != "BudgetExceeded":
+                raise
             return number
     return count
 
