@@ -10,6 +10,7 @@ from pathlib import Path
 from mesh.local.discovery import PeerEntry
 from mesh.migration.old_journals import PeerState, migrated_set_aside, read_state, rewrite
 from mesh.migration.versions import has_old_journal
+from mesh.storage.errors import StorageFailed
 from mesh.storage.files import PRIVATE_FILE, make_private_folder, refusing_unwritable, sync_folder
 from mesh.storage.folder import PEERS, MeshFolder, PeerFolder
 from mesh.storage.keys import load_key, load_peer_keys
@@ -57,6 +58,11 @@ class LocalPeer:
 
     def back_up(self) -> None:
         """Copy its old journal and set-aside records. No connection to the journal may be open."""
+        if self.place.journal.with_name(f"{self.place.journal.name}-wal").exists():
+            raise StorageFailed(
+                f"SQLite could not merge the write-ahead log into {self.place.journal}, so a copy "
+                "would be incomplete: check the free space, and that nothing has the file open"
+            )
         for folder in (*reversed(self._backup.path.parents[:2]), self._backup.path):
             make_private_folder(folder)
         with refusing_unwritable(self._backup.path):

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from mesh.limits import REGISTER_PREFIXES
 from mesh.migration.copies import NOBODY
 from mesh.migration.old_journals import PeerState
 from mesh.migration.old_records import Reader
@@ -18,9 +19,6 @@ from protocols.voting.records import (
     LogVoteRecord,
     ReadmissionRecord,
 )
-
-PREFIXES = ("mesh/budgets/", "mesh/rates/", "mesh/schedules/")
-"""The keys of the log that were registers."""
 
 _log_decoder: msgspec.msgpack.Decoder[msgspec.Struct] = msgspec.msgpack.Decoder(
     LogVoteRecord | BlockRecord | LogElectorateRecord | LogStateRecord | ReadmissionRecord
@@ -42,6 +40,8 @@ def read_registers(
         progress = (0 if log.electorate is None else log.electorate.epoch, log.height)
         if log.height and progress > newest:
             entries = msgspec.msgpack.decode(log.state(), type=State).entries
-            registers = {key: value for key, value, _ in entries if key.startswith(PREFIXES)}
+            registers = {
+                key: value for key, value, _ in entries if key.startswith(REGISTER_PREFIXES)
+            }
             newest = progress
     return registers

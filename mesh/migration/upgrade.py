@@ -99,8 +99,8 @@ def export(folder: MeshFolder, file: Path, progress: Progress = lambda text: Non
         if not folder.backup.exists() and not any(is_old(peer.place) for peer in peers):
             raise ConfigurationError(f"no earlier release wrote {folder.path}: nothing to export")
         with _stopped(peers):
-            states, _ = _read(peers, (), progress)
-            write_state(file, HostState(_mesh_of(folder), states))
+            progress("migrating: reading the journals")
+            write_state(file, HostState(_mesh_of(folder), [peer.read() for peer in peers]))
             if folder.migrating.exists():
                 for peer in peers:
                     if peer.place.path.exists():
