@@ -2,6 +2,9 @@
 
 import pytest
 
+from mesh.core.settings import CoreSettings
+from protocols.machine import SECOND_NS
+from protocols.partitions.parameters import PartitionParameters
 from simulations.clients.tasks import Load
 from simulations.plan import draw
 from simulations.run import Run
@@ -20,6 +23,8 @@ def after(*faults: Fault, peers: int = 6, spares: int = 1, hosts: int = 0) -> Ru
         load=Load(submissions=15),
         behaviour=SMALL.behaviour,
         faults=faults,
+        # A second machine is lost only when the replicas of the first have been replaced.
+        settings=CoreSettings(partitions=PartitionParameters(replace_ns=3 * SECOND_NS)),
     )
     run = Run(draw(scenario, 1))
     run.execute()
