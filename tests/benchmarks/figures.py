@@ -83,10 +83,10 @@ def local_mesh(
 def replicated_mesh(
     peers: int, agents: Sequence[str] = (), **others: Any
 ) -> Iterator[tuple[Path, dict[str, Any]]]:
-    """A `local_mesh` in which every peer's tasks have three replicas.
+    """A `local_mesh` in which every partition has three healthy replicas.
 
-    For its first seconds a new mesh writes each task to one disk, which is much faster and is not
-    what users run. Whatever measures tasks on three or more peers starts its mesh with this.
+    A replica that is still starting costs its leader less than one that keeps up. Whatever
+    measures tasks on three or more peers starts its mesh with this.
     """
     with local_mesh(peers, agents, **others) as (folder, up):
         ends = time.monotonic() + REPLICAS_TIMEOUT_S

@@ -16,7 +16,7 @@ import psutil
 
 from tests.benchmarks.figures import Figure, median
 from tests.processes.partitioned import SETTLE_S, PartitionedMesh, partitioned_mesh
-from tests.processes.rig import LocalMesh, local_mesh, until
+from tests.processes.rig import LocalMesh, until
 
 PEERS, PARTITIONS = 3, 16
 VALUE_BYTES = 200
@@ -29,10 +29,9 @@ FAILOVERS = 3
 def run() -> Iterator[Figure]:
     with (
         tempfile.TemporaryDirectory(prefix="stigmesh-bench-") as scratch,
-        partitioned_mesh(Path(scratch) / "with", PEERS, PARTITIONS) as mesh,
+        partitioned_mesh(Path(scratch) / "mesh", PEERS, PARTITIONS) as mesh,
     ):
-        with local_mesh(Path(scratch) / "without", PEERS) as plain:
-            yield from idling(mesh, plain)
+        yield idling(mesh)
         yield from commits(mesh, "one after another", in_flight=1)
         yield from commits(mesh, f"{IN_FLIGHT} in flight", IN_FLIGHT)
         for fault in (signal.SIGKILL, signal.SIGSTOP):
@@ -41,13 +40,12 @@ def run() -> Iterator[Figure]:
             yield Figure(f"from {fault.name} until commits go on", median(took), "s", note=note)
 
 
-def idling(mesh: LocalMesh, plain: LocalMesh) -> Iterator[Figure]:
-    time.sleep(IDLE_S)  # leaderships are balanced, and tasks get their replicas
-    before = processor_s(mesh), processor_s(plain)
+def idling(mesh: LocalMesh) -> Figure:
+    time.sleep(IDLE_S)  # until the leaderships are balanced
+    before = processor_s(mesh)
     time.sleep(IDLE_S)
-    used, used_plain = processor_s(mesh) - before[0], processor_s(plain) - before[1]
-    note = " and ".join(f"{100 * each / PEERS / IDLE_S:.2f} %" for each in (used, used_plain))
-    yield Figure("idle processor time, with to without", used / used_plain, "times", note=note)
+    share = (processor_s(mesh) - before) / PEERS / IDLE_S
+    return Figure("processor time of an idle peer", 100 * share, "% of a core")
 
 
 def commits(mesh: PartitionedMesh, name: str, in_flight: int) -> Iterator[Figure]:

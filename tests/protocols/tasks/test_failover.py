@@ -387,3 +387,17 @@ def test_a_draining_worker_does_not_wait_for_ever_for_a_partition_without_a_lead
     made["w"].command(commands.Drain())
     made.run(20 * SECOND_NS)
     assert made["w"].seen(events.Drained)
+
+
+def test_values_that_take_several_rows_are_read_by_the_next_leader(monkeypatch):
+    monkeypatch.setattr("protocols.tasks.replication.tables.PIECE_BYTES", 600)
+    made = founded(hanging)
+    (task,) = made.submit("a", spec("flow", "i" * 2000))
+    Attempt(made, task).begin(note("1", "n" * 2000))
+    made.lead("b")
+    flow = Attempt(made, task)
+    assert made["b"].tasks.input(task) == raw("i" * 2000)
+    assert flow.history()["1"].value == raw("n" * 2000)
+    flow.end(value="r" * 2000)
+    made.lead("c")
+    assert made.view(task).value == raw("r" * 2000)

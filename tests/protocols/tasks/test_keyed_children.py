@@ -184,3 +184,13 @@ def test_a_forwarding_row_lasts_as_long_as_its_task_and_no_longer(leaders, monke
     assert made.look_up("w", child.task).view is None
     made.submit("w", spec(key=key))
     assert Attempt(made, child.task).is_running, "the key is free again"
+
+
+def test_calls_beyond_the_limit_of_claims_wait_their_turn(monkeypatch):
+    monkeypatch.setattr("protocols.tasks.key_claims.CLAIMS_LIMIT", 1)
+    made, _ = mesh("abc")
+    flow, keys = caller(made, 0, "plain"), [made.key_in(2) for _ in range(3)]
+    for key in keys:
+        flow.peer.call(flow.job, spec(key=key))
+    for key in keys:
+        made.running(id_of(key))

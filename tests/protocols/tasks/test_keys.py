@@ -201,3 +201,25 @@ def test_a_key_that_was_forgotten_does_not_get_the_result_that_its_worker_rememb
     made.run(2 * SECOND_NS)
     made.submit("a", spec(key="k", value=6))
     assert made.result(TASK) == ("done", 6)
+
+
+@pytest.mark.parametrize(("limit", "value"), [("ORDERS_LIMIT", 1), ("ORDERS_BYTES", 60)])
+def test_only_so_many_submissions_wait_for_a_leader(monkeypatch, limit, value):
+    monkeypatch.setattr(f"protocols.tasks.requests.submissions.{limit}", value)
+    made = founded()
+    request = made.offer("w", spec(key="k", value="x" * 40))
+    with pytest.raises(Refused, match="Busy") as refused:
+        made.offer("w", spec(key="l", value="x" * 40))
+    assert refused.value.retry_after_ns
+    made.answer("w", request)
+    made.submit("w", spec(key="l", value="x" * 40))
+
+
+def test_a_task_that_waited_for_a_leader_has_only_the_rest_of_its_time():
+    made = founded(hanging)
+    made.crash("a", is_noticed=False)
+    begun = made.now
+    made.submit("b", spec(key="k", deadline_ms=10_000))
+    assert made.now - begun > SECOND_NS
+    assert made.result(TASK)[0] == "expired"
+    assert made.now - begun < 10_500 * MILLISECOND_NS

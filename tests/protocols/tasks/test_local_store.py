@@ -6,10 +6,10 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.messages import AWAY
+from protocols.tasks.messages import AWAY, ImportChunk, ImportProgress
 from tests.protocols.tasks.attempt import Attempt, answer_the_question, questions
 from tests.protocols.tasks.handlers import ask, note
-from tests.protocols.tasks.mesh import echo, failing, hanging, raw, spec
+from tests.protocols.tasks.mesh import echo, failing, first, hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of
 
 
@@ -239,3 +239,17 @@ def test_a_keyed_child_of_a_local_run_waits_for_the_partition_of_its_key():
     Attempt(made, shared).end(value=9)
     assert flow.result(called) == 9
     assert made.starts(shared) == 1
+
+
+def test_an_import_of_many_chunks_goes_on_after_a_lost_chunk_and_a_new_leader(monkeypatch):
+    monkeypatch.setattr("protocols.tasks.imports.IMPORT_CHUNK_BYTES", 100)
+    made = cut_off()
+    (task,) = made.submit("c", spec(value="x" * 5000))
+    made.run(SECOND_NS)
+    made.drop = first(1, ImportProgress)
+    made.heal()
+    made.run_until(lambda: sum(isinstance(sent[2], ImportChunk) for sent in made.sent) > 10)
+    made.lead("b")
+    made.run_until(lambda: not made["c"].tasks.importing)
+    view = made.view(task)
+    assert (view.custodian, view.value) == (made["b"].id, raw("x" * 5000))
