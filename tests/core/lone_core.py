@@ -27,7 +27,7 @@ ROOT = Ed25519Keyring(b"r" * 32, bytes(32)).peer
 class LoneCore:
     """A core, and what its peer is; the peers of one test differ by their seeds."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, store: SimulatedStore | None = None) -> None:
         self.keyring = Ed25519Keyring(bytes([seed]) * 32, ROOT)
         self.peer = self.keyring.peer
         self.credential = chain(self.peer, WALL_S - LIFE_S, WALL_S + LIFE_S)
@@ -42,7 +42,7 @@ class LoneCore:
             self.rng,
             self.rng.randbytes,
             compile_schema,
-            SimulatedStore(),
+            store or SimulatedStore(),
         )
 
     def hear(self, link: bytes, *messages: bytes) -> list[Accuse]:

@@ -20,39 +20,65 @@ from mesh.runtime.local_server.connection import InsideLink
 from mesh.runtime.local_server.tasks import TaskService
 from mesh.runtime.workers.attempts import RunningJob, outcome_of
 from protocols.identity import text_id
+from protocols.machine import Now
+from protocols.partitions.founding import found
+from protocols.partitions.placement import Site
+from protocols.partitions.store import Write, Written
 from protocols.tasks.commands import HostSkills, JobsEnded, LookUpTask
-from protocols.tasks.events import TaskLookedUp
+from protocols.tasks.events import RunJobs, TaskLookedUp
 from protocols.tasks.messages import Assign, Job, Results
 from protocols.tasks.skills import SkillSpec
 from protocols.wire import BULK_LIMIT, Codec, encode
+from simulations.store import SimulatedStore
 from tests.core.lone_core import LoneCore
 
 WIRE = Codec(WIRE_KINDS)
 
 
 class Peer:
-    """A peer without neighbours, the way of a client into it, and its disk."""
+    """The only voter of a mesh's one partition, the way of a client into it, and its disks."""
 
-    def __init__(self):
-        self._lone = LoneCore(1)
-        self.core = self._lone.core
+    def __init__(self, disk=(), image=None):
+        lone, self.store = LoneCore(1), SimulatedStore()
+        if image is None:
+            self.store.apply(found(lone.peer, [Site(lone.peer, "host")], partitions=1))
+        else:
+            self.store.restore(image)
+        self.now = lone.now
+        self.core, aside = restored_core(lambda: LoneCore(1, self.store).core, disk, self.now)
+        assert aside == []
         self.name = text_id(self.core.peer)
-        self.disk, self.events, self.jobs, self.heard = [], [], [], []
+        self.disk, self.events, self.jobs, self.heard = list(disk), [], [], []
         self.desk = TaskService(self, lambda text: None, lambda peer: "peer")
         self.link = InsideLink(self.heard.append)
         self.submit(HostSkills(((SkillSpec("echo", "1", b"{}", b"{}"), 4),)))
+        while self.core.partitions.route(0) is None:
+            self.now = Now(max(self.now.monotonic_ns, self.core.deadline()), self.now.wall_ns)
+            self.core.wake(self.now)
+            self._carry_out()
+        self.core.check()
+        self.events.clear()
 
     def submit(self, command):
-        self.core.submit(command, self._lone.now)
+        self.core.submit(command, self.now)
+        self._carry_out()
+
+    def _carry_out(self):
         for record in self.core.take_records():
             self.disk.append(record.data)
             self.core.recorded(record.number)
+        answers = []
         for out in self.core.take_outward():
             assert not isinstance(out, Accuse)
-            if isinstance(out, Execute):
-                self.jobs += out.job.jobs
-            elif isinstance(out, Notify):
-                self.events.append(out.event)
+            match out:
+                case Execute(Write() as write):
+                    answers += [*self.store.apply(write), Written()]
+                case Execute(RunJobs(jobs)):
+                    self.jobs += jobs
+                case Notify(event):
+                    self.events.append(event)
+        for answer in answers:
+            self.submit(answer)
 
     def flush(self):
         """All is carried out at once."""
@@ -84,17 +110,15 @@ class Peer:
 
     def restarted(self):
         """Another process on its disk."""
-        fresh = Peer()
-        core, aside = restored_core(lambda: LoneCore(1).core, self.disk, self._lone.now)
-        assert aside == []
-        core.check()
-        fresh.core, fresh.disk = core, list(self.disk)
-        return fresh
+        return Peer(self.disk, self.store.copy())
+
+    def stored(self):
+        return list(self.core.snapshot()), len(self.disk), self.store.copy()
 
     def view(self, task):
         self.submit(LookUpTask(1, task))
-        (found,) = (each for each in self.events if isinstance(each, TaskLookedUp))
-        return found.view
+        (told,) = (each for each in self.events if isinstance(each, TaskLookedUp))
+        return told.view
 
 
 def passed_on(message):
@@ -104,10 +128,10 @@ def passed_on(message):
 
 def follow(peer, message):
     """Whether a task is accepted; follows it to its end where it is."""
-    disk, before = len(peer.disk), list(peer.core.snapshot())
+    before = peer.stored()
     answer = peer.ask(message)
     if isinstance(answer, Refused):
-        assert (list(peer.core.snapshot()), len(peer.disk), peer.jobs) == (before, disk, [])
+        assert (peer.stored(), peer.jobs) == (before, [])
         return False
     assert isinstance(answer, Accepted)
     (task,), (value,) = answer.tasks, message.inputs
