@@ -79,8 +79,10 @@ class Forwarded:
             )  # fmt: skip
         tasks = [self._store.tasks.get(task) for task in ids]
         is_local = all(task is not None and task.partition == LOCAL for task in tasks)
+        # This refusal rests on no commit, and must not wait for the slow disks that cause it.
+        is_busy = isinstance(answer, SubmitAnswer) and answer.refusal == "Busy"
         mark = self._outbox.mark()
-        self._outbox.send(link, answer)
+        self._outbox.send(link, answer, prompt=is_busy and all(task is None for task in tasks))
         if is_local and (message.is_awaited or message.partition == LOCAL):
             self._outbox.local_since(mark)
 
