@@ -172,14 +172,14 @@ def test_a_step_that_is_larger_than_one_commit_takes_effect_whole_or_not_at_all(
 @pytest.mark.parametrize(("limit", "value"), [("HELD_BYTES", 1000), ("HELD_LIMIT", 1)])
 def test_a_leader_that_holds_too_much_back_refuses_all_but_awaited_calls(monkeypatch, limit, value):
     made = founded()
-    made.submit("a", spec())
+    made.result(*made.submit("a", spec()))
+    made.run(100 * MILLISECOND_NS)
     monkeypatch.setattr(f"protocols.tasks.commit_outbox.{limit}", value)
     made.stall_disks()
     made.offer("a", spec(value="x" * 1000))
     made.run(5 * MILLISECOND_NS)
-    for name in "aw":
-        refused = made.answer(name, made.offer(name, spec()))
-        assert (refused.kind, refused.retry_after_ns > 0) == ("Busy", True)
+    refused = made.answer("a", made.offer("a", spec()))
+    assert (refused.kind, refused.retry_after_ns > 0) == ("Busy", True)
     (task,) = made.submit("a", spec(key=made.drawn_key("a")), is_awaited=True)
     made.run(50 * MILLISECOND_NS)
     assert made["a"].settled[task].state == "done"

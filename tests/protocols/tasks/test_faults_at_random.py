@@ -129,7 +129,9 @@ def live(seed):
     return history
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize(
+    "seed", [*range(4), *[pytest.param(seed, marks=pytest.mark.slow) for seed in range(4, 18)]]
+)
 def test_what_was_accepted_ends_once_and_as_it_should(seed):
     history = live(seed)
     made = history.made
