@@ -42,10 +42,10 @@ SIGNALS = frozenset(
     (
         SlotsWanted, SlotsReturned, SlotsRecalled, WorkObserved, PeerBarred, CapacityChanged,
         CompletionObserved, LoadChanged, events.LoadObserved, events.OfferPosted,
-        events.PlacesClaimed, events.LeaseAsked,
+        events.PlacesClaimed, events.ClaimsDecided, events.LeaseAsked,
     )
 )  # fmt: skip
-"""Events between machines that rest on no commit."""
+"""Events that rest on no commit. Most are signals between machines."""
 
 
 class _Held(NamedTuple):
@@ -241,6 +241,6 @@ def _part_without(said: msgspec.Struct, tasks: Container[str]) -> msgspec.Struct
             return None if any(task in tasks for task in said.tasks) else said
         case messages.StepsTold() | events.QuestionOpened() | events.StepEnded():
             return None if said.task in tasks else said
-        case events.BreakerChanged() | events.ClaimsDecided():
+        case events.BreakerChanged():
             return said
     return None
