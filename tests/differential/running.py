@@ -15,11 +15,11 @@ from tests.differential.interpreter import BLOCKS, FAILURE, RUNS, agent, describ
 from tests.differential.outside import Outside
 
 PATIENCE_S = 900
-REPLICAS_S = 3
-"""A younger mesh keeps a task on one disk, and runs it anew if that peer dies."""
+REJOIN_S = 3
+"""How long a peer that was paused may take to be back among the others."""
 PASSING = (
     "Unreachable",
-    "UnknownTask",
+    "Unavailable",
     "UnknownQuestion",
     "Ended",
     "QuestionEnded",
@@ -85,7 +85,6 @@ class Driver:
                 stack.enter_context(mock.patch("mesh.agent.journal.SHORT_SLEEP_S", 0))
                 stack.enter_context(mock.patch("mesh.agent.scheduler.AWAY_S", 0))
             mesh = stack.enter_context(self.mesh)
-            mesh.run(REPLICAS_S if len(mesh.peers) > 1 else 0)
             for number, run in RUNS.items():
                 client = mesh.client.options(key=f"run {number}", budget={"tokens": 10**6})
                 self.handles[number] = client.submit(workflow_for(run.program), run=number)
@@ -129,7 +128,7 @@ class Driver:
             mesh.restart(peer)
         elif self.rng.random() < 0.5:
             mesh.pause(peer, seconds)
-            self.paused_until = max(self.paused_until, mesh.now + seconds + REPLICAS_S)
+            self.paused_until = max(self.paused_until, mesh.now + seconds + REJOIN_S)
         else:
             mesh.partition([peer], [other for other in mesh.peers if other != peer])
             mesh.run(seconds)
