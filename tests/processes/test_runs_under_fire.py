@@ -30,7 +30,7 @@ def somebody_answers(mesh: LocalMesh) -> Iterator[None]:
 
     def answer() -> None:
         while not is_over.wait(0.2):
-            with contextlib.suppress(MeshError), mesh.client() as client:
+            with contextlib.suppress(MeshError, TimeoutError), mesh.client() as client:
                 for question in client.questions():
                     value = int(question["question"].partition(":")[0])
                     client.answer(question["id"], value)
@@ -52,7 +52,7 @@ def begin(mesh: LocalMesh, path: Path, seconds: float) -> str:
 
 def seen(mesh: LocalMesh, task: str) -> dict[str, Any]:
     """All that is known of a task; nothing where nobody can say it now."""
-    with contextlib.suppress(MeshError), mesh.client() as client:
+    with contextlib.suppress(MeshError, TimeoutError), mesh.client() as client:
         return client.why(task)
     return {}
 
