@@ -165,7 +165,7 @@ def test_an_elector_that_is_revoked_leaves_by_the_log_first(tmp_path: Path) -> N
         # Without a quorum beside it nothing is waited for.
         mesh.kill("peer-3")
         until(lambda: mesh.state_of("peer-3", "peer-1") == "dead", "peer-3 to be dead")
-        row = mesh.cli("revoke", "peer-2").row
+        row = mesh.cli("revoke", "peer-2", "--force").row
         assert (row["elector"], row["left"]) == (True, False)
 
 
