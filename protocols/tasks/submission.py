@@ -204,7 +204,9 @@ class Submissions:
                         planned.task or self.ids.next(hint), envelope, pool, spec.input, spec.key,
                         spec.weight_us, planned.fingerprint, now.wall_ns,
                     )  # fmt: skip
-                    task.is_fresh, task.is_awaited = not planned.task, is_awaited
+                    # An id that a peer drew has run nowhere else, except on the fast path.
+                    task.is_fresh = not planned.task or not (planned.spec.key or is_awaited)
+                    task.is_awaited = is_awaited
                     task.partition = partition if there is None else there.partition
                     self._add(task, spec, there is not None, now)
                     entry = Accepted(

@@ -144,7 +144,7 @@ class Task:
     `partition` is the one whose rows hold it, or `LOCAL` while it is in the local store.
     `is_watched`: a client of this peer hears of its end from this custodian, and follows nobody.
     `is_awaited`: whoever submitted it has its input, and awaits its end.
-    `is_fresh`: this very process made up the id, so it knows every attempt there ever was.
+    `is_fresh`: nobody had the id before this process, so it knows every attempt there ever was.
     Of any other task an earlier process may have given attempts that its disk forgot.
     """
 
