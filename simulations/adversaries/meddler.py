@@ -19,14 +19,17 @@ from simulations.peer import SimulatedPeer
 from simulations.world import World
 
 INTERVAL_NS = 5_000_000
+NOTICED_AFTER = 8
+"""One of this many lies arrives before its task has ended."""
 
 
 class Meddler(Adversary):
     """It is told of every attempt that anybody runs, as no real peer is."""
 
-    offences = ("never given",)
-
     interval_ns = INTERVAL_NS
+
+    def __init__(self) -> None:
+        self._provable = 0
 
     def act(self, world: World, peer: SimulatedPeer) -> None:
         """Meddles with what runs right now at honest peers."""
@@ -38,6 +41,9 @@ class Meddler(Adversary):
                 keeper = world.by_id[custodian]
                 if keeper.liar is None and keeper.core is not None and rng.random() < 0.2:
                     self._meddle(world, peer, other.peer, custodian, JobKey(task, attempt))
+                    self._provable += _knows_all_attempts(world, keeper, task)
+        if self._provable >= NOTICED_AFTER:
+            self.offences = ("never given",)
 
     def _meddle(
         self, world: World, peer: SimulatedPeer, worker: bytes, custodian: bytes, key: JobKey
@@ -61,3 +67,11 @@ class Meddler(Adversary):
         to_worker = (CancelJobs(keys), ResultsAck((batch, (1 << 32) + 1, (1 << 32) + 2)))
         world.inject(peer, custodian, tuple(encode(each) for each in to_custodian))
         world.inject(peer, worker, tuple(encode(each) for each in to_worker))
+
+
+def _knows_all_attempts(world: World, keeper: SimulatedPeer, task: str) -> bool:
+    """Return whether no other peer can have had a task: it has no key, and has never moved."""
+    view = next((view for peer, view in world.views(task) if peer is keeper), None)
+    if view is None or view.key or world.promises.began_alone(task):
+        return False
+    return view.accepted_wall_ns > keeper.clocks.at(world.promises.changed_at).wall_ns

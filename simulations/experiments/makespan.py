@@ -3,7 +3,8 @@
 300 tasks of exponential duration (mean 100 ms at speed 1) on ten workers with
 one slot each and speeds from 0.5 to 2, four milliseconds of round trip between
 any two peers; the eleventh peer takes the batch and has no slot of its own. The
-whole stack is in it: skills learnt by gossip, sealed bids, leases, late binding.
+whole stack is in it: skills learnt by gossip, sealed bids, leases, late binding,
+and a synced commit before each attempt and each result.
 
 Two schedulers to compare with:
 

@@ -257,9 +257,12 @@ def test_a_cancel_waits_only_for_undo_steps(skill, is_undone, state, invariant):
 
 
 def test_a_workflow_that_outlasts_its_deadline_without_showing_undo_steps_is_caught():
-    task = Task(EndsHaveReasons(can_fail=True))
+    task = Task(EndsHaveReasons(can_fail=False))
+    task.peer.start(())
+    task.world.run(5 * SECOND_NS)
     task.world.requests[1] = (TaskSpec(SAGA, encoded({}), deadline_ms=1_000),)
-    task.tell(TasksAccepted(1, ("t",), SAGA, ""), JobFinished(*task.key, 2, "compensated"))
+    accepted = TasksAccepted(1, ("t",), SAGA, "", copies=3)
+    task.tell(accepted, JobFinished(*task.key, 2, "compensated"))
     task.world.run(3 * SECOND_NS)
     with expect("deadline-kept"):
         task.ends("expired")
