@@ -160,8 +160,8 @@ class CustodianOutbox(TaskOutbox):
                 if not (type(effect) is Send and effect.to in self.forsaken)
             ]
 
-    def lose(self, partition: int, tasks: Container[str]) -> list[str]:
-        """Give up a partition's open commits, and all that was to be said of its tasks.
+    def lose(self, partition: int, remaining: Container[str]) -> list[str]:
+        """Give up a partition's open commits, and what was to be said of tasks that are gone.
 
         Answers that name no task are given up too, and those who asked will ask again.
 
@@ -176,8 +176,10 @@ class CustodianOutbox(TaskOutbox):
                 continue
             for effect in step.effects:
                 if type(effect) is Emit and type(effect.event) is events.TasksSettled:
-                    untold += [end.task for end in effect.event.settled if end.task in tasks]
-            kept = [part for each in step.effects if (part := _without(each, tasks)) is not None]
+                    untold += [e.task for e in effect.event.settled if e.task not in remaining]
+            kept = [
+                part for each in step.effects if (part := _without(each, remaining)) is not None
+            ]
             self._held_count -= len(step.effects) - len(kept)
             step.effects[:] = kept
         self.committed(partition, self.last(partition))
@@ -210,37 +212,37 @@ def _waits(effect: Effect) -> bool:
     return False
 
 
-def _without(effect: Effect, tasks: Container[str]) -> Effect | None:
-    """Return the part of a held effect that certainly does not rest on these tasks."""
+def _without(effect: Effect, remaining: Container[str]) -> Effect | None:
+    """Return the part of a held effect that is about the tasks that remain."""
     if isinstance(effect, Send):
-        message = _part_without(effect.message, tasks)
+        message = _part_without(effect.message, remaining)
         return None if message is None else replace(effect, message=message)
     assert isinstance(effect, Emit), "nothing-early: a custodian holds messages and events only"
-    event = _part_without(effect.event, tasks)
+    event = _part_without(effect.event, remaining)
     return None if event is None else Emit(event)
 
 
-def _part_without(said: msgspec.Struct, tasks: Container[str]) -> msgspec.Struct | None:
+def _part_without(said: msgspec.Struct, remaining: Container[str]) -> msgspec.Struct | None:
     match said:
         case messages.Assign() | messages.CancelJobs() | messages.ReclaimJobs():
-            jobs = tuple([job for job in said.jobs if job.task not in tasks])
+            jobs = tuple([job for job in said.jobs if job.task in remaining])
             return replace(said, jobs=jobs) if jobs else None
         case messages.TasksEnded():
-            ends = tuple([end for end in said.ends if end.state and end.task not in tasks])
+            ends = tuple([end for end in said.ends if end.state and end.task in remaining])
             return replace(said, ends=ends, moved=()) if ends else None
         case events.TasksSettled():
-            settled = tuple([end for end in said.settled if end.task not in tasks])
+            settled = tuple([end for end in said.settled if end.task in remaining])
             return replace(said, settled=settled) if settled else None
         case events.AttemptsStarted():
-            started = tuple([key for key in said.attempts if key.task not in tasks])
+            started = tuple([key for key in said.attempts if key.task in remaining])
             return replace(said, attempts=started) if started else None
         case events.AttemptsFailed():
-            failed = tuple([each for each in said.attempts if each[0] not in tasks])
+            failed = tuple([each for each in said.attempts if each[0] in remaining])
             return replace(said, attempts=failed) if failed else None
         case events.TasksAccepted():
-            return None if any(task in tasks for task in said.tasks) else said
+            return said if all(task in remaining for task in said.tasks) else None
         case messages.StepsTold() | events.QuestionOpened() | events.StepEnded():
-            return None if said.task in tasks else said
+            return said if said.task in remaining else None
         case events.BreakerChanged():
             return said
     return None

@@ -84,7 +84,7 @@ class Failover:
         custodian.promotion.leadership_ended(number)
         custodian.settlements.leadership_ended(number)
         tasks = {task.id: task for task in store.tasks.values() if task.partition == number}
-        untold = custodian.outbox.lose(number, tasks)
         custodian.leave(tasks.values())
+        untold = custodian.outbox.lose(number, store.tasks)
         custodian.followers.moved([task for task in tasks if task not in store.frozen])
-        return [task for task in untold if tasks[task].is_watched]
+        return [task for task in untold if task not in tasks or tasks[task].is_watched]
