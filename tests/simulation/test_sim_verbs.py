@@ -206,7 +206,9 @@ def test_a_replay_is_filtered(mesh: Mesh, mine: str) -> None:
     assert {(entry["kind"], entry["peer"]) for entry in entries} == {("event", "peer-2")}
     assert last["entries"] == len(entries) > 3
     assert last["digest"] == saved["digest"]
-    accepted = next(entry for entry in entries if entry["what"] == "TasksAccepted")
+    # Only the peers that lead partitions accept tasks.
+    everywhere = mesh("replay", "plan.json", "--kind", "event", "--json").out.splitlines()[:-1]
+    accepted = next(e for e in map(json.loads, everywhere) if e["what"] == "TasksAccepted")
     task = accepted["text"].split("tasks=['")[1].split("'")[0]
     told = mesh("replay", "plan.json", "--task", task, "--json").out.splitlines()
     kinds = [json.loads(line)["what"] for line in told[:-1]]
