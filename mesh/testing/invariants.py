@@ -10,7 +10,9 @@ import msgspec
 
 from mesh.testing.long_waits import is_away, kept
 from protocols.tasks.commands import AttachTasks, CancelTasks
-from protocols.tasks.events import TaskView
+from protocols.tasks.events import ChildrenSettled, TasksSettled, TaskView
+from protocols.tasks.following import LEFT
+from protocols.tasks.task import UNDECIDED
 from simulations.checkers.accepted import AcceptedTasksEnd
 from simulations.checkers.acknowledged import AcknowledgedResultsCount
 from simulations.checkers.answers import RequestsAreAnswered
@@ -56,12 +58,14 @@ Advance = Callable[[Callable[[], object], float], bool]
 class Invariants:
     """The checkers of one mesh; itself one of them, to ask again after a restart."""
 
-    hears = (PeerStarted,)
+    hears = (PeerStarted, ChildrenSettled, TasksSettled)
 
     def __init__(self) -> None:
         self._accepted = AcceptedTasksEnd()
         self._electorate = Electorate()
         self._number = QUESTIONS
+        self._unawaited: dict[str, None] = {}
+        """Children that may go on, although the attempt that awaited them has ended."""
 
     def checkers(self) -> tuple[Checker, ...]:
         """All of them."""
@@ -100,8 +104,16 @@ class Invariants:
         self._electorate.read(world)
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """A peer is back: it is asked for the ends that nobody was told."""
-        world.after(1, lambda: self._attach(world, peer))
+        """Follows children, and asks a peer that is back for the ends that nobody was told."""
+        match event:
+            case ChildrenSettled():
+                left = (each.task for each in event.settled if each.error_kind == LEFT)
+                self._unawaited |= dict.fromkeys(left)
+            case TasksSettled():
+                for each in event.settled:
+                    self._unawaited.pop(each.task, None)
+            case _:
+                world.after(1, lambda: self._attach(world, peer))
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""
@@ -114,7 +126,12 @@ class Invariants:
 
     def open_tasks(self, world: World) -> list[str]:
         """Tasks that were accepted, and whose end was not told."""
-        return self._accepted.open_tasks(world)
+        held = [
+            task
+            for task in self._unawaited
+            if any(view.state in UNDECIDED for _, view in world.views(task))
+        ]
+        return list(dict.fromkeys([*self._accepted.open_tasks(world), *held]))
 
     def rest(self, world: World, advance: Advance) -> None:
         """Lets a mesh without faults come to its end.
@@ -124,9 +141,7 @@ class Invariants:
         """
 
         def have_ended() -> bool:
-            # A caller that gives up a child is told of its end at once, while it may still run.
-            cores = (peer.core for peer in world.peers if peer.core is not None)
-            return not (any(core.tasks.kept_undecided for core in cores) or self.open_tasks(world))
+            return not self.open_tasks(world)
 
         for seconds in (QUIET_S, PEACE_S):
             if not advance(have_ended, seconds):

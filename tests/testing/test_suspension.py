@@ -342,3 +342,19 @@ def test_a_log_line_is_written_once_however_often_a_run_wakes(agent) -> None:
         mesh.client.send(run.id, "go")
         run.result()
         assert [line.text for line in mesh.logs] == ["begin", "early", "late", "between", "end"]
+
+
+def test_days_that_pass_at_once_stop_for_the_child_of_a_suspended_workflow(agent) -> None:
+    @agent.workflow(strict=True)
+    async def child(ctx: Context) -> None:
+        await ctx.sleep(DAY_S)
+        ctx.log("woken")
+
+    @agent.workflow(strict=True)
+    async def flow(ctx: Context) -> None:
+        await ctx.call(child)
+
+    with local_mesh(agent) as mesh:
+        mesh.client.submit(flow)
+        mesh.run(3 * DAY_S)
+        assert [line.at for line in mesh.logs] == [pytest.approx(DAY_S, abs=60)]
