@@ -183,9 +183,7 @@ def spent(folder: Path, story: dict[str, Any]) -> dict[str, Any]:
     children = costs.children_of(found.tasks.values())
     steps = costs.path(whole, lots, children)
     names = Names({entry.id: entry.name for entry in read_mesh(folder).peers})
-    logged = found.tasks.get(story["task"])
     return {
-        "accepted_by": story.get("accepted_by") if logged is None else logged.leader,
         **latency(story, found.tasks.values()),
         "whole_ms": costs.whole_us(whole) / 1000,
         "costs": {name: took / 1000 for name, took in costs.sums(steps).items()},

@@ -50,8 +50,8 @@ Copies = dict[str, Copy]
 """The tasks of one shard or journal, by id."""
 
 
-def restore(records: Sequence[msgspec.Struct], reader: Reader, now: Now) -> Copies:
-    """Return the tasks that records lead to. A record that the machine refuses is skipped."""
+def restore(records: Sequence[msgspec.Struct], peer: bytes, reader: Reader, now: Now) -> Copies:
+    """Return the tasks that a peer accepted. A record that the machine refuses is skipped."""
     records = list(records)
     while (machine := _restored(records, now)) is None:
         good, bad = 0, len(records)
@@ -64,7 +64,7 @@ def restore(records: Sequence[msgspec.Struct], reader: Reader, now: Now) -> Copi
     told: dict[str, list[str]] = {}
     for record in machine.snapshot():
         if isinstance(record, TasksKept):
-            tasks += record.tasks
+            tasks += [msgspec.structs.replace(task, accepted_by=peer) for task in record.tasks]
         elif isinstance(record, QuestionsToldRecorded):
             for question in record.questions:
                 view = machine.question(question)

@@ -110,13 +110,13 @@ class Shards:
         sources: list[Source] = []
         newest: dict[bytes, Copies] = {}
         for (shard, founded), group in sorted(self._groups.items()):
-            newest[shard] = self._read(group, now)
+            newest[shard] = self._read(shard, group, now)
             sources.append(Source(shard, founded, newest[shard]))
         for peer in self._peers:
             records = list(self._reader.decode(task_decoder, peer.tasks))
             unreplicated, doubtful = split_journal(records)
-            copies = restore(unreplicated, self._reader, now)
-            in_doubt = restore(doubtful, self._reader, now)
+            copies = restore(unreplicated, peer.id, self._reader, now)
+            in_doubt = restore(doubtful, peer.id, self._reader, now)
             shard_copies = newest.get(peer.id, {})
             # After a power cut the journal may not say that a task was proposed to the shard.
             for task in [task for task in copies if _is_same(copies[task], shard_copies.get(task))]:
@@ -126,13 +126,15 @@ class Shards:
             sources.append(Source(peer.id, 0, copies))
         return sources
 
-    def _read(self, group: _Group, now: Now) -> Copies:
+    def _read(self, shard: bytes, group: _Group, now: Now) -> Copies:
         best = group.best
-        copies = restore(best.task_records(self._reader), self._reader, now)
+        copies = restore(best.task_records(self._reader), shard, self._reader, now)
         for log in sorted(group.set_aside, key=lambda log: log.progress, reverse=True):
             if best.contains(log):
                 continue
-            added = _complete(copies, restore(log.task_records(self._reader), self._reader, now))
+            added = _complete(
+                copies, restore(log.task_records(self._reader), shard, self._reader, now)
+            )
             has_all_since = best.base <= log.base or log.term_at(best.base) == best.base_term
             if not has_all_since:
                 self.paused += pause(copies, added, SET_ASIDE, WHY_SET_ASIDE, now.wall_ns)

@@ -100,7 +100,7 @@ class Custodian:
         outbox: CustodianOutbox,
     ) -> None:
         """`may_submit` says whether more is accepted for a task's handler, or a client ("")."""
-        me = keyring.peer
+        self.peer = me = keyring.peer
         self._parameters = parameters
         self._catalogue = catalogue
         self._leaders = leaders
@@ -133,7 +133,7 @@ class Custodian:
         )  # fmt: skip
         ids = Ids(me, boot, drawn)
         self.submissions = Submissions(
-            parameters, ids, leaders, store, pools, gate, outcomes, promotion, timers,
+            me, parameters, ids, leaders, store, pools, gate, outcomes, promotion, timers,
             catalogue, outbox, may_submit,
         )  # fmt: skip
         self.redrives = Redrives(

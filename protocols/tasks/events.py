@@ -356,6 +356,8 @@ class TaskView(msgspec.Struct, frozen=True):
     claims: tuple["ClaimsDecided", ...] = ()
     partition: int = LOCAL
     """The partition that has it, or -1 while it is in its peer's local store."""
+    accepted_by: bytes = b""
+    """The peer at which its run was submitted."""
     result_bytes: int = 0
     elapsed_us: int = 0
     """How long the attempt that decided it ran."""

@@ -69,7 +69,7 @@ class Forwarded:
             self._outbox.send(link, answer, prompt=isinstance(answer, Redirect))
             return
         try:
-            answer = self._accept(message, specs, now)
+            answer = self._accept(link, message, specs, now)
         except Refused as refused:
             retry_ns = refused.retry_after_ns
             answer = SubmitAnswer(
@@ -108,7 +108,7 @@ class Forwarded:
         return SubmitAnswer(message.request, moved=tuple(moved)) if moved else None
 
     def _accept(
-        self, message: SubmitBatch, specs: tuple[TaskSpec, ...], now: Now
+        self, link: bytes, message: SubmitBatch, specs: tuple[TaskSpec, ...], now: Now
     ) -> Redirect | SubmitAnswer:
         command = SubmitTasks(0, specs, again=True, is_awaited=message.is_awaited)
         groups = self._submissions.checks.plan(command, now)
@@ -121,7 +121,9 @@ class Forwarded:
         is_fast = message.is_awaited and self._may_submit("")
         is_fast = is_fast and not any(group.envelope.is_workflow for group in groups)
         partition = LOCAL if is_fast else message.partition
-        ids = self._submissions.accept(replace(command, is_awaited=is_fast), groups, partition, now)
+        ids = self._submissions.accept(
+            replace(command, is_awaited=is_fast), groups, partition, link, now
+        )
         held = {self._store.tasks[task].partition for task in ids if task in self._store.tasks}
         if partition != LOCAL:
             # A call that was on the fast path moves into its partition when this step ends.

@@ -216,6 +216,7 @@ def view_of(
         steps=_steps_of(task) if with_value else (),
         copies=leaders.copies(task.partition),
         partition=task.partition,
+        accepted_by=task.accepted_by,
         cancelled_by=task.by,
         signature=task.signature,
         result_bytes=len(task.value) if task.state == DONE else 0,

@@ -284,6 +284,8 @@ class KeptTask(msgspec.Struct, frozen=True, array_like=True):
     account: Account | None = None
     status: WorkflowStatus | None = None
     parts: tuple[msgspec.Raw, ...] = ()
+    accepted_by: bytes = b""
+    """The peer at which its run was submitted; empty for the one whose journal this is."""
 
 
 class TasksKept(msgspec.Struct, frozen=True, array_like=True, tag="tasks.kept"):

@@ -142,6 +142,7 @@ class Recovery:
         task = Task(
             entry.task, envelope, pool, task_input, entry.key, entry.weight_us, print_, wall
         )
+        task.accepted_by = self._custodian.peer
         task.partition, task.is_awaited = partition, entry.is_awaited
         there = self._store.tasks.get(entry.task)
         if there is not None and not there.is_unasked:
@@ -277,6 +278,7 @@ class Recovery:
         task = self._add(
             kept.envelope, kept.accepted, kept.accepted_wall_ns, kept.fingerprint, partition
         )
+        task.accepted_by = kept.accepted_by or task.accepted_by
         task.attempts = max(task.attempts, kept.attempts_before)
         for one in kept.history:
             attempt = Attempt(one.number, one.lot, one.peer, None, 0, one.started_wall_ns)

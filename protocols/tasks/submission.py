@@ -107,6 +107,7 @@ class Submissions:
 
     def __init__(
         self,
+        me: bytes,
         parameters: TaskParameters,
         ids: Ids,
         leaders: Leaders,
@@ -120,6 +121,7 @@ class Submissions:
         outbox: CustodianOutbox,
         may_submit: Callable[[str], bool],
     ) -> None:
+        self._me = me
         self.ids = ids
         self._leaders = leaders
         self._store = store
@@ -136,7 +138,9 @@ class Submissions:
         self, command: SubmitTasks, groups: list[Group], hint: str, now: Now
     ) -> None:
         """Accepts a client's submission in the local store, with ids that end with the hint."""
-        for task in map(self._store.tasks.get, self.accept(command, groups, LOCAL, now, hint)):
+        for task in map(
+            self._store.tasks.get, self.accept(command, groups, LOCAL, self._me, now, hint)
+        ):
             if task is not None:
                 task.is_watched = True
 
@@ -161,7 +165,9 @@ class Submissions:
         if isinstance(planned, bytes):
             self._catalogue.want(planned, now.monotonic_ns)
             return None
-        return self.accept(command, planned, parent.partition, now, self.hint_below(parent))
+        return self.accept(
+            command, planned, parent.partition, parent.accepted_by, now, self.hint_below(parent)
+        )
 
     def id_below(self, parent: Task, space: str, key: str) -> str:
         """The id of a key that counts in one partition only, such as that of a schedule's run."""
@@ -174,9 +180,17 @@ class Submissions:
         return "" if self._leaders.is_standalone else hint_of(parent.id)
 
     def accept(
-        self, command: SubmitTasks, groups: list[Group], partition: int, now: Now, hint: str = ""
+        self,
+        command: SubmitTasks,
+        groups: list[Group],
+        partition: int,
+        by: bytes,
+        now: Now,
+        hint: str = "",
     ) -> list[str]:
         """Accepts what is checked in a partition that is led here, or locally; returns the ids.
+
+        `by` is the peer at which their run was submitted.
 
         Raises:
             Refused: the replicas are slow, and nothing has changed.
@@ -202,7 +216,7 @@ class Submissions:
                 if there is None or there.is_unasked:
                     task = Task(
                         planned.task or self.ids.next(hint), envelope, pool, spec.input, spec.key,
-                        spec.weight_us, planned.fingerprint, now.wall_ns,
+                        spec.weight_us, planned.fingerprint, now.wall_ns, by,
                     )  # fmt: skip
                     # An id that a peer drew has run nowhere else, except on the fast path.
                     task.is_fresh = not planned.task or not (planned.spec.key or is_awaited)

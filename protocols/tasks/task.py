@@ -149,6 +149,7 @@ class Task:
     """
 
     __slots__ = (
+        "accepted_by",
         "accepted_wall",
         "account",
         "attempts",
@@ -205,6 +206,7 @@ class Task:
         weight_us: int,
         fingerprint: bytes,
         accepted_wall: int,
+        accepted_by: bytes = b"",
     ) -> None:
         self.id = task_id
         self.envelope = envelope
@@ -215,6 +217,8 @@ class Task:
         self.weight_us = weight_us
         self.fingerprint = fingerprint
         self.accepted_wall = accepted_wall
+        self.accepted_by = accepted_by
+        """The peer at which its run was submitted."""
         self.state = ACCEPTED
         self.current: Attempt | None = None
         self.history: list[Attempt] = []

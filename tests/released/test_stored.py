@@ -47,9 +47,8 @@ FAILING = [
     ("peers", "--dir", "nowhere"),
 ]
 """Commands that fail, each with an exit status that scripts rely on."""
-PLACEMENT = ("copies", "custodian", "accepted_by")
-"""Keys that say where a task is just now, which changes as replicas catch up or elect a leader.
-A task belongs to its partition, so `accepted_by` names that one's leader as well."""
+PLACEMENT = ("copies", "custodian")
+"""Keys that say where a task is just now, which changes as replicas catch up or elect a leader."""
 
 
 def shapes(version, left):

@@ -322,7 +322,7 @@ class Views:
             "steps_bytes": view.step_bytes,
             "copies": view.copies,
             "cancelled_by": self.person(view.cancelled_by),
-            "accepted_by": self.name_of(view.custodian),
+            "accepted_by": self.name_of(view.accepted_by or view.custodian),
             "principal": view.principal or None,
             "budget": None if view.budget is None else by_unit(view.budget),
             "spent": by_unit(total(view.spent_by.values())),

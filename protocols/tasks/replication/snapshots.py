@@ -53,6 +53,7 @@ def kept_of(task: Task, store: TaskStore, with_steps: bool = True) -> KeptTask:
         None if task.account == UNUSED else task.account,
         None if steps is None or steps.status == NO_STATUS else steps.status,
         () if steps is None else steps.parts,
+        task.accepted_by,
     )  # fmt: skip
 
 
