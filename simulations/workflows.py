@@ -10,7 +10,7 @@ from protocols.tasks.commands import RedriveTasks
 from protocols.tasks.events import ChildrenAccepted, Settled, TasksAccepted, TasksResumed
 from protocols.tasks.messages import COMPENSATED
 from protocols.tasks.skills import KnownSkill
-from protocols.tasks.task import DEAD, DONE, FAILED, UNDECIDED
+from protocols.tasks.state.task import DEAD, DONE, FAILED, UNDECIDED
 from simulations.observations import AgentsTold, ChildTold, JobFinished, JobHanded, RedriveAsked
 
 if TYPE_CHECKING:

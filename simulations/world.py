@@ -40,7 +40,7 @@ from protocols.signals import host_of
 from protocols.statements import Revocation
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import ChildrenSettled, TasksSettled, TaskView
-from protocols.tasks.task import DEAD, DONE, SETTLED
+from protocols.tasks.state.task import DEAD, DONE, SETTLED
 from protocols.voting.electorate import Root, make_bundle
 from protocols.wire import Message, seal, tag_of
 from simulations.adversary import Adversary

@@ -20,8 +20,8 @@ from mesh.migration.pausing import pause
 from mesh.migration.shards import SET_ASIDE, Source
 from protocols.tasks.messages import CALL, OPEN
 from protocols.tasks.records import KeptStep, KeptTask
-from protocols.tasks.schedule import SCHEDULE
-from protocols.tasks.task import DONE
+from protocols.tasks.state.schedule import SCHEDULE
+from protocols.tasks.state.task import DONE
 from protocols.wire import encode
 
 DUPLICATE = "Duplicate"

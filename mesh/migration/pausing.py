@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from mesh.migration.copies import Copies, Copy
 from protocols.tasks.messages import NIL, OPEN
 from protocols.tasks.records import End, KeptTask
-from protocols.tasks.task import CANCELLED, DEAD, LOST
+from protocols.tasks.state.task import CANCELLED, DEAD, LOST
 
 
 def pause(copies: Copies, ids: Collection[str], kind: str, why: str, wall_ns: int) -> list[str]:

@@ -12,7 +12,7 @@ from mesh.testing.long_waits import is_away, kept
 from protocols.tasks.commands import AttachTasks, CancelTasks
 from protocols.tasks.events import ChildrenSettled, TasksSettled, TaskView
 from protocols.tasks.following import LEFT
-from protocols.tasks.task import UNDECIDED
+from protocols.tasks.state.task import UNDECIDED
 from simulations.checkers.accepted import AcceptedTasksEnd
 from simulations.checkers.acknowledged import AcknowledgedResultsCount
 from simulations.checkers.answers import RequestsAreAnswered

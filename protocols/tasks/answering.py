@@ -10,8 +10,8 @@ from protocols.tasks.cancelling import judged
 from protocols.tasks.custodian import Custodian
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import NOT_HERE, PENDING, AboutAll, AboutOne, Redirect, TaskFound
-from protocols.tasks.schedule import is_schedule
-from protocols.tasks.task import Task
+from protocols.tasks.state.schedule import is_schedule
+from protocols.tasks.state.task import Task
 
 Survey = messages.TasksTold | messages.RedriveTold | messages.QuestionsFound | messages.KeeperFound
 

@@ -1,10 +1,15 @@
 """The custodian's half: tasks accepted, kept and brought to their end.
 
-The way of a task: `submission.py` checks, records and queues it; `scheduler.py` says which
-slot takes it; `attempts.py` sends it there and hears of it; `keeping.py` keeps what it calls and
-waits for; `outcomes.py` ends it, or has it tried again; `consequences.py` does what that means for
-its steps, its callers and what is below. This module makes these parts, cancels tasks, follows
-members, and closes steps.
+This module makes the custodian's parts, cancels tasks, follows members, and closes steps. A task
+passes through these folders:
+
+    lifecycle/    accepts it, sends attempts, and ends it or has it tried again
+    limits/       holds it to its budgets, rate limits and times
+    placement/    says which slot takes it
+    workflows/    keeps what its handler calls and waits for
+    replication/  stores what has changed as rows of its partition
+
+All of them work on what `state/` holds.
 """
 
 import random
@@ -13,55 +18,50 @@ from collections.abc import Callable, Iterable
 from protocols.identity import Keyring
 from protocols.machine import SECOND_NS, Now
 from protocols.signals import MemberDown, MemberUp, PeerBarred
-from protocols.tasks.answers import Answers
-from protocols.tasks.attempts import Attempts
-from protocols.tasks.breakers import OPEN, Breakers
-from protocols.tasks.budgets import Budgets
-from protocols.tasks.cache import Cache
 from protocols.tasks.cancelling import Cancellation
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.commit_outbox import CustodianOutbox
-from protocols.tasks.consequences import Consequences
 from protocols.tasks.events import BreakerChanged
-from protocols.tasks.exclusive import Exclusion, waits_for
-from protocols.tasks.firing import Firing
-from protocols.tasks.followers import Followers
 from protocols.tasks.following import Following
 from protocols.tasks.forwarded import Forwarded
-from protocols.tasks.gate import Gate
-from protocols.tasks.gatekeeper import Gatekeeper
 from protocols.tasks.ids import Ids
-from protocols.tasks.keeping import UNREPLICATED, Keeping
-from protocols.tasks.key_claims import KeyClaims
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.followers import Followers
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.lifecycle.queries import Queries, awaits
+from protocols.tasks.lifecycle.redrive import Redrives
+from protocols.tasks.lifecycle.stopping import Stopping
+from protocols.tasks.lifecycle.submission import Submissions
+from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
+from protocols.tasks.limits.budgets import Budgets
+from protocols.tasks.limits.cache import Cache
+from protocols.tasks.limits.gatekeeper import Gatekeeper
+from protocols.tasks.limits.register_rows import RegisterRows
+from protocols.tasks.limits.registers import Registers
+from protocols.tasks.limits.schedule_control import ScheduleControl
+from protocols.tasks.limits.schedule_firing import Firing
+from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.messages import (
     ASK,
 )
-from protocols.tasks.open_steps import OpenSteps
-from protocols.tasks.outcomes import Outcomes
 from protocols.tasks.parameters import (
     MEMBERS_LIMIT,
     NEVER,
     TaskParameters,
 )
-from protocols.tasks.placement import Pools
-from protocols.tasks.queries import Queries, awaits
-from protocols.tasks.questions import Questions
-from protocols.tasks.redrive import Redrives
-from protocols.tasks.register_rows import RegisterRows
-from protocols.tasks.registers import Registers
+from protocols.tasks.placement.breakers import OPEN, Breakers
+from protocols.tasks.placement.exclusive import Exclusion, waits_for
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.placement.versions import Versions
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
-from protocols.tasks.run_requests import RunRequests
-from protocols.tasks.schedule_control import ScheduleControl
-from protocols.tasks.scheduler import Pool
-from protocols.tasks.settlements import UncommittedSettlements
-from protocols.tasks.shared_children import SharedChildren
 from protocols.tasks.skills import Compile
-from protocols.tasks.stopping import Stopping
-from protocols.tasks.store import TaskStore
-from protocols.tasks.submission import Submissions
-from protocols.tasks.task import (
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import (
     CANCELLED,
     DEAD,
     EXPIRED,
@@ -70,11 +70,16 @@ from protocols.tasks.task import (
     WAITING,
     Task,
 )
-from protocols.tasks.telling import Telling
-from protocols.tasks.timers import CLAIM, RETRY, Timers
-from protocols.tasks.versions import Versions
-from protocols.tasks.withdrawals import Withdrawals
-from protocols.tasks.workflow_outcomes import WorkflowOutcomes
+from protocols.tasks.state.timers import CLAIM, RETRY, Timers
+from protocols.tasks.workflows.answers import Answers
+from protocols.tasks.workflows.consequences import Consequences
+from protocols.tasks.workflows.key_claims import KeyClaims
+from protocols.tasks.workflows.open_steps import OpenSteps
+from protocols.tasks.workflows.run_requests import RunRequests
+from protocols.tasks.workflows.shared_children import SharedChildren
+from protocols.tasks.workflows.step_replies import Telling
+from protocols.tasks.workflows.step_requests import UNREPLICATED, Keeping
+from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.trust import Trust
 
 LATE_NS = SECOND_NS

@@ -26,7 +26,7 @@ from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import BATCH_LIMIT, LATER, NIL, OPEN, FollowTasks, TaskEnd, TasksEnded
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
-from protocols.tasks.task import CANCELLED, FAILED, SETTLED
+from protocols.tasks.state.task import CANCELLED, FAILED, SETTLED
 
 AWAITED_LIMIT = 262_144
 """Tasks that are followed here; beyond that, nothing more is submitted."""

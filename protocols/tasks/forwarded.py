@@ -9,10 +9,9 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks, TaskSpec
-from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.ids import LOCAL, is_unkeyed_id, keyed_id
-from protocols.tasks.key_claims import KeyClaims
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.submission import InputRefused, Submissions
 from protocols.tasks.messages import (
     NOT_HERE,
     PENDING,
@@ -22,9 +21,10 @@ from protocols.tasks.messages import (
     SubmitBatch,
 )
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.store import TaskStore
-from protocols.tasks.submission import InputRefused, Submissions
-from protocols.tasks.task import Task
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import Task
+from protocols.tasks.workflows.key_claims import KeyClaims
 from protocols.wire import TEXT_LIMIT
 
 _decoder = msgspec.msgpack.Decoder(tuple[TaskSpec, ...])

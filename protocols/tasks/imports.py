@@ -11,15 +11,15 @@ from collections.abc import Callable
 import msgspec
 
 from protocols.machine import SECOND_NS, Now
-from protocols.tasks.commit_outbox import CustodianOutbox
-from protocols.tasks.followers import Followers
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.messages import IMPORT_CHUNK_BYTES, ImportChunk, ImportProgress
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.store import TaskStore
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.store import TaskStore
 from protocols.wire import encode
 
 AGAIN_NS = SECOND_NS

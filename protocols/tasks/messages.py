@@ -525,7 +525,7 @@ class TasksEnded(Message, frozen=True, array_like=True, tag="tasks.followed"):
     """Tasks that are not here, each as `Redirect` would have it."""
 
 
-# What people and clients want of runs, wherever these are kept: `questions.py`, `requests/`.
+# What people and clients want of runs, wherever these are kept: `state/questions.py`, `requests/`.
 
 QUESTIONS_LIMIT = 1000
 """Questions in one `QuestionsFound`."""
@@ -728,7 +728,7 @@ class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
     partitions: LedField = ()
 
 
-# The history and the version of one run: `run_requests.py`.
+# The history and the version of one run: `workflows/run_requests.py`.
 
 
 class ExportWanted(Message, frozen=True, array_like=True, tag="tasks.export"):
@@ -796,7 +796,7 @@ class RunAnswer(Message, frozen=True, array_like=True, tag="tasks.run-answer"):
     page: HistoryPage | None = None
 
 
-# Tasks on their way into a partition: `forwarded.py`, `imports.py`, `key_claims.py`.
+# Tasks on their way into a partition: submissions, imports, and claims on keys.
 
 
 class SubmitBatch(Message, frozen=True, array_like=True, tag="tasks.submit"):
@@ -894,7 +894,7 @@ class ClaimsUnused(Message, frozen=True, array_like=True, tag="tasks.claims-unus
     claims: ClaimsField
 
 
-# Between a peer and the leader of a register's partition: `registers.py`, `register_rows.py`.
+# Between a peer and the leader of a register's partition: `limits/registers.py`, `limits/register_rows.py`.
 
 RegisterKey = Annotated[str, msgspec.Meta(max_length=512)]
 RegisterValue = Annotated[bytes, msgspec.Meta(max_length=8 * 1024)]
@@ -923,7 +923,7 @@ class SwapAnswer(Message, frozen=True, array_like=True, tag="tasks.swap-answer")
     time_ms: Amount
 
 
-# Between peers, whichever custodians they have: `cache.py`, `streams.py`.
+# Between peers, whichever custodians they have: `limits/cache.py`, `worker/streams.py`.
 
 
 class CacheWanted(Message, frozen=True, array_like=True, tag="tasks.cache-wanted"):

@@ -10,6 +10,8 @@ NEVER = 1 << 62
 
 TERM = 1
 """The term of attempts at tasks of a local store; those of partitions are higher."""
+CLOCK_LOOK_NS = 30 * SECOND_NS
+"""What is due by the wall clock is looked at so often at least: that clock may be set."""
 LOOKUPS_LIMIT = 1024
 """Questions to other peers that wait for an answer."""
 PARKED_SUBMISSIONS_LIMIT = 64

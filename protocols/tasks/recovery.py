@@ -7,11 +7,13 @@ import msgspec
 
 from protocols.machine import Now
 from protocols.tasks.custodian import Custodian
-from protocols.tasks.exclusive import is_between_steps
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.ids import LOCAL
+from protocols.tasks.lifecycle.outcomes import OVER, Change
+from protocols.tasks.lifecycle.stopping import UNCLAIMED
+from protocols.tasks.lifecycle.submission import replace
 from protocols.tasks.messages import DONE, NIL, OPEN
-from protocols.tasks.outcomes import OVER, Change
+from protocols.tasks.placement.exclusive import is_between_steps
 from protocols.tasks.records import (
     Accepted,
     AccountsRecorded,
@@ -31,10 +33,8 @@ from protocols.tasks.records import (
     TasksRedrivenRecorded,
 )
 from protocols.tasks.replication.snapshots import kept_of, records_of_kept
-from protocols.tasks.steps import MAIL, Steps, call_of, ended_call, steps_of
-from protocols.tasks.stopping import UNCLAIMED
-from protocols.tasks.submission import replace
-from protocols.tasks.task import (
+from protocols.tasks.state.steps import MAIL, Steps, call_of, ended_call, steps_of
+from protocols.tasks.state.task import (
     ACCEPTED,
     OWN_STATUSES,
     RUNNING,

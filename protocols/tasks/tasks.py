@@ -30,23 +30,19 @@ from protocols.signals import (
 )
 from protocols.tasks import commands, messages
 from protocols.tasks.answering import Answering
-from protocols.tasks.cache import Cache
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.claiming import Claiming
-from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.custodian import Custodian
-from protocols.tasks.errands import STOPPED, Errands
 from protocols.tasks.events import BreakerView, Drained, TaskView
 from protocols.tasks.failover import Failover
 from protocols.tasks.following import CLIENTS, Following
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.imports import Imports
-from protocols.tasks.jobs import HeldJob, Occupancy
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.queries import view_of, views_of
+from protocols.tasks.limits.cache import Cache
 from protocols.tasks.messages import AboutAll, AboutOne
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
-from protocols.tasks.queries import view_of, views_of
 from protocols.tasks.records import SpecRecorded
 from protocols.tasks.recovery import Recovery, kept_records
 from protocols.tasks.replication.partition import RowsOf
@@ -54,9 +50,13 @@ from protocols.tasks.requests.lookups import Lookups
 from protocols.tasks.requests.submissions import ClientSubmissions
 from protocols.tasks.requests.surveys import Surveys
 from protocols.tasks.skills import Compile, SkillSpec, fault_of
-from protocols.tasks.streams import Streams
-from protocols.tasks.task import UNDECIDED
-from protocols.tasks.worker import Worker
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.task import UNDECIDED
+from protocols.tasks.worker.board_claims import Claiming
+from protocols.tasks.worker.jobs import HeldJob, Occupancy
+from protocols.tasks.worker.step_client import STOPPED, Errands
+from protocols.tasks.worker.streams import Streams
+from protocols.tasks.worker.worker import Worker
 from protocols.trust import Trust
 
 OF_PARTITIONS = frozenset((PartitionLed, PartitionLost, PartitionRouted, RowsCommitted))

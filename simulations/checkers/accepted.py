@@ -24,7 +24,7 @@ from protocols.tasks.events import (
     TasksResumed,
     TasksSettled,
 )
-from protocols.tasks.task import CANCELLED, DEAD, DONE, FAILED
+from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FAILED
 from simulations.observations import RedriveAsked
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World

@@ -17,7 +17,7 @@ from protocols.tasks.events import (
     TasksSettled,
 )
 from protocols.tasks.messages import Results, ResultsAck
-from protocols.tasks.task import CANCELLED, DONE
+from protocols.tasks.state.task import CANCELLED, DONE
 from simulations import agents
 from simulations.observations import JobHanded, RedriveAsked, Sent
 from simulations.peer import SimulatedPeer

@@ -10,8 +10,8 @@ Invariants:
 import msgspec
 
 from protocols.tasks.events import QuestionOpened, TasksSettled
-from protocols.tasks.people import PEOPLE
-from protocols.tasks.task import CANCELLED
+from protocols.tasks.state.people import PEOPLE
+from protocols.tasks.state.task import CANCELLED
 from simulations.observations import JobFinished, JobHanded
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World

@@ -29,7 +29,6 @@ from typing import NamedTuple
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
-from protocols.tasks.consequences import SUPERSEDED
 from protocols.tasks.events import (
     AttemptsFailed,
     AttemptsStarted,
@@ -40,7 +39,8 @@ from protocols.tasks.events import (
     TasksSettled,
 )
 from protocols.tasks.messages import DONE, SPENT, StepsTold
-from protocols.tasks.task import CANCELLED, DEAD, EXPIRED, FAILED
+from protocols.tasks.state.task import CANCELLED, DEAD, EXPIRED, FAILED
+from protocols.tasks.workflows.consequences import SUPERSEDED
 from simulations.observations import (
     CancelAsked,
     ChildTold,

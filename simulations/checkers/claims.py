@@ -8,7 +8,7 @@ Invariants:
 import msgspec
 
 from protocols.tasks.events import AttemptsStarted, ClaimsDecided
-from protocols.tasks.placement import Claim, winners
+from protocols.tasks.placement.pools import Claim, winners
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World
 

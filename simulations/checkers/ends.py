@@ -26,7 +26,7 @@ from protocols.tasks.events import (
     TasksResumed,
     TasksSettled,
 )
-from protocols.tasks.task import CANCELLED, DEAD, FAILED, UNDECIDED
+from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNDECIDED
 from simulations.clock import SKEW_MOST_NS
 from simulations.observations import Asked, CancelAsked, RequestRefused
 from simulations.peer import SimulatedPeer

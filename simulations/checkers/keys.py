@@ -10,7 +10,7 @@ Invariants:
 import msgspec
 
 from protocols.tasks.events import ChildrenAccepted, TasksAccepted, TasksSettled
-from protocols.tasks.task import DONE
+from protocols.tasks.state.task import DONE
 from simulations.observations import ChildTold, JobHanded
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World

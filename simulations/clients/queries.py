@@ -14,7 +14,7 @@ import msgspec
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import LookUpTask
 from protocols.tasks.events import ChildrenAccepted, TaskLookedUp, TasksAccepted, TasksSettled
-from protocols.tasks.task import SETTLED
+from protocols.tasks.state.task import SETTLED
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World
 

@@ -20,22 +20,25 @@ from protocols.gossip.members import Merge, Roster
 from protocols.gossip.own_record import OwnRecord
 from protocols.gossip.parameters import GossipParameters
 from protocols.machine import Now
-from protocols.tasks import jobs, messages, outcomes, placement, submission, worker
-from protocols.tasks.attempts import Attempts
+from protocols.tasks import messages
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.custodian import Custodian
-from protocols.tasks.delivery import Delivery
-from protocols.tasks.exclusive import Exclusion
-from protocols.tasks.jobs import Hosted
+from protocols.tasks.lifecycle import outcomes, submission
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.messages import Results
 from protocols.tasks.outbox import TaskOutbox
-from protocols.tasks.outcomes import Outcomes
 from protocols.tasks.parameters import NEVER
-from protocols.tasks.placement import BoardPool, Claim
+from protocols.tasks.placement import pools as placement
+from protocols.tasks.placement.exclusive import Exclusion
+from protocols.tasks.placement.pools import BoardPool, Claim
 from protocols.tasks.recovery import Recovery
-from protocols.tasks.task import CONFIRMING, RENEW, Attempt, Task
-from protocols.tasks.timers import Timers
-from protocols.tasks.worker import Worker
+from protocols.tasks.state.task import CONFIRMING, RENEW, Attempt, Task
+from protocols.tasks.state.timers import Timers
+from protocols.tasks.worker import jobs, worker
+from protocols.tasks.worker.delivery import Delivery
+from protocols.tasks.worker.jobs import Hosted
+from protocols.tasks.worker.worker import Worker
 from protocols.trust import Trust
 from simulations.keyrings import SimulatedKeyring
 from simulations.mutants.patches import Mutant, Patch, Patches, nothing

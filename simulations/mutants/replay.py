@@ -9,11 +9,12 @@ from mesh.agent.journal import Journal
 from mesh.agent.places import Branch, branch_of
 from mesh.agent.scheduler import Scheduler, Wait
 from mesh.agent.workflow_run import Undo, WorkflowRun
-from protocols.tasks import exclusive, redrive_plan
+from protocols.tasks.lifecycle import redrive_plan
 from protocols.tasks.messages import DONE, OPEN
+from protocols.tasks.placement import exclusive
 from protocols.tasks.records import KeptStep
-from protocols.tasks.steps import Steps
-from protocols.tasks.task import Task
+from protocols.tasks.state.steps import Steps
+from protocols.tasks.state.task import Task
 from simulations.mutants.patches import Mutant, Patch
 
 

@@ -5,7 +5,6 @@ from unittest.mock import patch
 
 import msgspec
 
-from protocols.tasks import commit_outbox
 from protocols.tasks.following import Following
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.imports import Imports
@@ -16,7 +15,8 @@ from protocols.tasks.recovery import Recovery
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.requests import submissions
-from protocols.tasks.task import Task
+from protocols.tasks.state import commit_outbox
+from protocols.tasks.state.task import Task
 from simulations.mutants.patches import Mutant, Patch, nothing
 
 

@@ -6,19 +6,20 @@ from unittest.mock import patch
 import msgspec
 
 from protocols.machine import Now
-from protocols.tasks import messages, open_steps
-from protocols.tasks.answers import Answers
-from protocols.tasks.consequences import Consequences
-from protocols.tasks.keeping import Keeping
+from protocols.tasks import messages
+from protocols.tasks.lifecycle.outcomes import Change, Outcomes
+from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.messages import NIL, SPENT
-from protocols.tasks.open_steps import OpenSteps
 from protocols.tasks.outbox import TaskOutbox
-from protocols.tasks.outcomes import Change, Outcomes
 from protocols.tasks.records import KeptStep
 from protocols.tasks.recovery import Recovery
-from protocols.tasks.stopping import Stopping
-from protocols.tasks.store import CLIENT, Asker, TaskStore
-from protocols.tasks.task import Task
+from protocols.tasks.state.store import CLIENT, Asker, TaskStore
+from protocols.tasks.state.task import Task
+from protocols.tasks.workflows import open_steps
+from protocols.tasks.workflows.answers import Answers
+from protocols.tasks.workflows.consequences import Consequences
+from protocols.tasks.workflows.open_steps import OpenSteps
+from protocols.tasks.workflows.step_requests import Keeping
 from simulations.mutants.patches import Mutant, Patch, nothing
 
 

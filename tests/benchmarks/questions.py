@@ -17,7 +17,7 @@ from protocols.machine import SECOND_NS, Now
 from protocols.tasks.commands import AnswerQuestion, ListQuestions, SubmitTasks, TaskSpec
 from protocols.tasks.events import QuestionOpened
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.people import PEOPLE
+from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
 from tests.protocols.tasks.keys import MESH, KeyOf

@@ -4,7 +4,7 @@ import pytest
 
 from mesh import Agent, BudgetExceeded, Context, TaskFailed
 from mesh.testing import LocalMesh
-from protocols.tasks import principals
+from protocols.tasks.limits import principals
 
 agent = Agent("spenders")
 paid = []

@@ -4,7 +4,7 @@ import pytest
 
 from mesh import Agent, Context, NoRetry, TaskFailed
 from mesh.testing import LocalMesh
-from protocols.tasks import cache
+from protocols.tasks.limits import cache
 
 agent = Agent("cached")
 ran = []

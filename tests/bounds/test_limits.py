@@ -7,7 +7,9 @@ import pytest
 from mesh import Agent, Context, TaskFailed
 from mesh.agent import spending
 from mesh.testing import LocalMesh
-from protocols.tasks import bounds, budgets, gatekeeper, rates, streams
+from protocols.tasks import bounds
+from protocols.tasks.limits import budgets, gatekeeper, rates
+from protocols.tasks.worker import streams
 
 agent = Agent("crowds")
 

@@ -8,7 +8,7 @@ from mesh import Agent, Context, TaskFailed
 from mesh.local.amounts import rate_of
 from mesh.testing import LocalMesh
 from protocols.tasks.bounds import Rate
-from protocols.tasks.rates import ENTRIES_LIMIT, book
+from protocols.tasks.limits.rates import ENTRIES_LIMIT, book
 
 agent = Agent("limited")
 

@@ -4,9 +4,9 @@ import msgspec
 import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks import register_rows, registers
 from protocols.tasks.commands import SwapRegister
 from protocols.tasks.events import RegisterSwapped
+from protocols.tasks.limits import register_rows, registers
 from protocols.tasks.messages import SwapAnswer, SwapWanted
 from protocols.wire import encode
 from tests.protocols.tasks.mesh import Mesh

@@ -7,7 +7,8 @@ import pytest
 
 from mesh import Agent, Context, Refused
 from mesh.testing import LocalMesh
-from protocols.tasks import firing, schedule_control
+from protocols.tasks.limits import schedule_control
+from protocols.tasks.limits import schedule_firing as firing
 from simulations.schedule import Crash
 
 agent = Agent("clock")

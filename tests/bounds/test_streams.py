@@ -8,7 +8,7 @@ import pytest
 from mesh import Agent, Context, NoRetry, Restart, TaskFailed
 from mesh.local.streams import StreamReader
 from mesh.testing import LocalMesh
-from protocols.tasks import streams
+from protocols.tasks.worker import streams
 
 agent = Agent("writers")
 

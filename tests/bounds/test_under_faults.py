@@ -2,8 +2,9 @@
 
 import pytest
 
-from protocols.tasks import bounds, budgets, principals, rates
-from protocols.tasks.gate import Gate
+from protocols.tasks import bounds
+from protocols.tasks.limits import budgets, principals, rates
+from protocols.tasks.placement.gate import Gate
 from tests.bounds.under_faults import play
 
 

@@ -17,11 +17,11 @@ from protocols.tasks.bounds import (
     TurnWanted,
     call_digest,
 )
+from protocols.tasks.limits.principals import Balance
+from protocols.tasks.limits.rates import Entries
 from protocols.tasks.messages import CacheTold, CacheWanted, PartsTold, PartsWanted
-from protocols.tasks.principals import Balance
-from protocols.tasks.rates import Entries
 from protocols.tasks.records import AccountsRecorded, Envelope
-from protocols.tasks.schedule import Schedule
+from protocols.tasks.state.schedule import Schedule
 from protocols.wire import encode
 
 SOME, MORE, KEY, SEVEN = (1, 2, 3, 4), (5, 6, 7, 8), b"k" * 16, msgspec.Raw(b"\x07")

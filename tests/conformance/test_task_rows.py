@@ -19,7 +19,7 @@ from protocols.tasks.records import (
     TasksCopiedRecorded,
 )
 from protocols.tasks.replication import tables
-from protocols.tasks.steps import MAIL
+from protocols.tasks.state.steps import MAIL
 from protocols.wire import encode
 
 SEVEN = msgspec.Raw(b"\x07")

@@ -10,7 +10,7 @@ from protocols.partitions.store import Change
 from protocols.tasks.bounds import Account, ScheduleState
 from protocols.tasks.ids import keyed_id, partition_of, partition_of_name
 from protocols.tasks.replication.tables import forwarding_row, register_row, rows_of
-from protocols.tasks.schedule import SCHEDULE
+from protocols.tasks.state.schedule import SCHEDULE
 from tests.migration.old_mesh import call, task
 
 NOW = 1000

@@ -8,7 +8,7 @@ import pytest
 
 from mesh.cli.stories import task_lines
 from mesh.client import Client, Refused, TaskFailed
-from protocols.tasks.scheduler import DIRECT_SLOTS
+from protocols.tasks.placement.scheduler import DIRECT_SLOTS
 from tests.processes.rig import LANES, PATIENCE_S, LocalMesh, local_mesh, until
 
 FOR_LONG_S = 2 * PATIENCE_S

@@ -13,7 +13,7 @@ from protocols.tasks import commands, events
 from protocols.tasks.messages import Outcome
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import TasksRecorded
-from protocols.tasks.task import SETTLED
+from protocols.tasks.state.task import SETTLED
 from tests.protocols.tasks.mesh import RECORD_DECODER, Mesh, Peer, raw, skill, spec
 
 CUSTODIANS = ("a", "b")

@@ -14,7 +14,7 @@ from mesh.agent import replay as replaying
 from mesh.integrations.durable import units
 from mesh.local import async_exports, exports, run_history
 from mesh.testing import BadHistory, LocalMesh, ReplayMismatch, RunHistory, replay
-from protocols.tasks import exports as pages
+from protocols.tasks.workflows import exports as pages
 
 effects = []
 

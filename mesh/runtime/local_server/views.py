@@ -28,7 +28,7 @@ from protocols.tasks.events import AttemptView, BreakerView, ClaimsDecided, Step
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import NOTE, SLEEP
 from protocols.tasks.skills import version_order
-from protocols.tasks.steps import is_undo
+from protocols.tasks.state.steps import is_undo
 
 FORKED = "wrote two things to the blackboard under one number"
 CREDENTIALS_KEPT = 256

@@ -12,7 +12,7 @@ from mesh.web.forms import confirm, dialog, form
 from mesh.web.viewer import AT_ONCE, Skill, Viewer
 from mesh.web.widgets import Facts, Row, Table, badge, box, button, card, code, run_url, text
 from mesh.web.wording import duration, error_of, line, whole
-from protocols.tasks.people import PEOPLE
+from protocols.tasks.state.people import PEOPLE
 
 NO_INPUT = "It is not kept, or too large to show."
 ENDS = {"away": "suspended", "anew": "continued as new", "parked": "waiting"}

@@ -1,14 +1,14 @@
 """The partitions that this peer leads: where a task is, and the rows that each step changes."""
 
-from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import NOT_HERE, PENDING, UNKNOWN
-from protocols.tasks.questions import Questions
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.snapshots import kept_of
-from protocols.tasks.store import TaskStore
-from protocols.tasks.task import Task
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import Task
 
 
 class LedPartitions:

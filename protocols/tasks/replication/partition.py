@@ -15,14 +15,14 @@ from typing import Protocol
 import msgspec
 
 from protocols.signals import RowChanges
-from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.messages import NIL
 from protocols.tasks.records import KeptTask
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.snapshots import kept_step, kept_steps
 from protocols.tasks.replication.tables import Forward, Staged, StoredTask
-from protocols.tasks.steps import MAIL, Steps
-from protocols.tasks.task import Task
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.steps import MAIL, Steps
+from protocols.tasks.state.task import Task
 from protocols.wire import encode
 
 COMMIT_BYTES = 2 * tables.PIECE_BYTES

@@ -19,15 +19,15 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from protocols.machine import MILLISECOND_NS
-from protocols.tasks.commit_outbox import CustodianOutbox
 from protocols.tasks.ids import HINT_LENGTH, LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.parameters import NEVER
-from protocols.tasks.questions import Questions
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
 from protocols.tasks.replication.snapshots import kept_bytes, kept_of
-from protocols.tasks.store import TaskStore
-from protocols.tasks.task import RUNNING, UNDECIDED, Task
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import RUNNING, UNDECIDED, Task
 
 LONG_NS = 100 * MILLISECOND_NS
 """An awaited attempt that has been out for this long is replicated."""

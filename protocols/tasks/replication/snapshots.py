@@ -6,12 +6,11 @@ import msgspec
 
 from protocols.tasks.bounds import UNUSED
 from protocols.tasks.messages import NIL
-from protocols.tasks.outcomes import end_of
 from protocols.tasks.parameters import HISTORY_LIMIT
 from protocols.tasks.records import NO_STATUS, Accepted, KeptAttempt, KeptStep, KeptTask, TasksKept
-from protocols.tasks.steps import Steps, size_of
-from protocols.tasks.store import TaskStore
-from protocols.tasks.task import SETTLED, Task
+from protocols.tasks.state.steps import Steps, size_of
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import SETTLED, Task, end_of
 
 KEPT_PER_RECORD = 256
 KEPT_BYTES = 2 * 1024 * 1024

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from protocols.signals import RowChanges
 from protocols.tasks.messages import NIL
 from protocols.tasks.records import KeptStep, KeptTask
-from protocols.tasks.steps import MAIL
+from protocols.tasks.state.steps import MAIL
 from protocols.wire import encode
 
 TASKS, FORWARDS, REGISTERS, STAGED = b"t/", b"f/", b"r/", b"w/"

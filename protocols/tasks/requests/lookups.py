@@ -17,7 +17,6 @@ from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks import commands, events, messages
-from protocols.tasks.answers import ANSWERED
 from protocols.tasks.cancelling import cancellation
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.ids import LOCAL, was_drawn_for_local_store
@@ -25,7 +24,8 @@ from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import ANSWER_LIMIT, NOT_HERE, PENDING, UNKNOWN, AboutOne, Redirect
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import LOOKUPS_LIMIT, NEVER, TaskParameters
-from protocols.tasks.store import TaskStore
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.workflows.answers import ANSWERED
 from protocols.wire import NAME_LIMIT, encode
 
 AGAIN_NS = 500 * MILLISECOND_NS

@@ -25,12 +25,12 @@ from protocols.tasks.events import ChildrenAccepted, ChildrenSettled, Submission
 from protocols.tasks.following import CLIENTS, Following, failure
 from protocols.tasks.ids import HINT_LENGTH, LOCAL, drawn_hint, keyed_id
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.submission import Group, Submissions, refusal_of
 from protocols.tasks.messages import BATCH_LIMIT, NOT_HERE, Redirect, SubmitAnswer, SubmitBatch
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, PARKED_SUBMISSIONS_LIMIT, TaskParameters
-from protocols.tasks.store import TaskStore
-from protocols.tasks.submission import Group, Submissions, refusal_of
-from protocols.tasks.task import FAILED
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import FAILED
 from protocols.wire import encode
 
 UNAVAILABLE, UNCONFIRMED = "Unavailable", "Unconfirmed"

@@ -26,6 +26,7 @@ from protocols.tasks.events import (
 )
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.redrive import UNKNOWN_HERE
 from protocols.tasks.messages import NIL, QUESTIONS_LIMIT, REDRIVEN_LIMIT, AboutAll, QuestionView
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import (
@@ -36,7 +37,6 @@ from protocols.tasks.parameters import (
     NEVER,
     TaskParameters,
 )
-from protocols.tasks.redrive import UNKNOWN_HERE
 from protocols.tasks.requests.lookups import (
     AGAIN_NS,
     BUSY_NS,
@@ -46,7 +46,7 @@ from protocols.tasks.requests.lookups import (
     check_given,
     decoded_view,
 )
-from protocols.tasks.task import SETTLED, UNDECIDED
+from protocols.tasks.state.task import SETTLED, UNDECIDED
 from protocols.wire import NAME_LIMIT, encode
 
 ELECTION_NS = 5 * SECOND_NS

@@ -4,11 +4,11 @@ import heapq
 from collections.abc import Callable
 
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS
-from protocols.tasks.breakers import Breakers
 from protocols.tasks.messages import NIL
+from protocols.tasks.placement.breakers import Breakers
+from protocols.tasks.placement.scheduler import Pool, Slots
 from protocols.tasks.records import Envelope
-from protocols.tasks.scheduler import Pool, Slots
-from protocols.tasks.task import DONE, RUNNING, Attempt, Task
+from protocols.tasks.state.task import DONE, RUNNING, Attempt, Task
 
 ROUND_TRIP_NS = MILLISECOND_NS
 TARGET_US = 4_000

@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import SlotsWanted
 from protocols.tasks import commands, events
-from protocols.tasks.breakers import FAULTS_LEAST
 from protocols.tasks.messages import Assign
 from protocols.tasks.parameters import OFFER_UNITS_LIMIT, OFFERS_LIMIT, TaskParameters
-from protocols.tasks.placement import Claim, winners
+from protocols.tasks.placement.breakers import FAULTS_LEAST
+from protocols.tasks.placement.pools import Claim, winners
 from tests.protocols.tasks.mesh import Mesh, Peer, echo, failing, hanging, peer_id, skill, spec
 
 BOARD = spec(strategy="board")

@@ -5,7 +5,8 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import PeerBarred
 from protocols.tasks import events
-from protocols.tasks.breakers import (
+from protocols.tasks.lifecycle.queries import views_of
+from protocols.tasks.placement.breakers import (
     BREAKERS_LIMIT,
     CLOSED,
     FAULTS_LEAST,
@@ -18,7 +19,6 @@ from protocols.tasks.breakers import (
     Breaker,
     Breakers,
 )
-from protocols.tasks.queries import views_of
 from tests.protocols.tasks.mesh import Mesh, Peer, echo, failing, peer_id, skill, spec
 
 B, C = ("echo", "1", b"b"), ("echo", "1", b"c")

@@ -174,7 +174,7 @@ def test_a_leader_that_holds_too_much_back_refuses_all_but_awaited_calls(monkeyp
     made = founded()
     made.result(*made.submit("a", spec()))
     made.run(100 * MILLISECOND_NS)
-    monkeypatch.setattr(f"protocols.tasks.commit_outbox.{limit}", value)
+    monkeypatch.setattr(f"protocols.tasks.state.commit_outbox.{limit}", value)
     made.stall_disks()
     made.offer("a", spec(value="x" * 1000))
     made.run(5 * MILLISECOND_NS)

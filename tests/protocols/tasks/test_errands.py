@@ -6,7 +6,7 @@ import pytest
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import SlotsGranted
-from protocols.tasks import commands, errands, following
+from protocols.tasks import commands, following
 from protocols.tasks.events import (
     ChildrenAccepted,
     ChildrenSettled,
@@ -39,6 +39,7 @@ from protocols.tasks.messages import (
     TaskEnd,
     TasksEnded,
 )
+from protocols.tasks.worker import step_client as errands
 from protocols.wire import encode
 from tests.protocols.members import up
 from tests.protocols.tasks.mesh import Mesh, hanging, peer_id, raw, skill, spec

@@ -338,7 +338,7 @@ def test_an_assignment_that_was_lost_is_sent_again_under_the_same_token() -> Non
 
 
 def test_keys_asked_for_at_once_have_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("protocols.tasks.exclusive.LEASES_LIMIT", 8)
+    monkeypatch.setattr("protocols.tasks.placement.exclusive.LEASES_LIMIT", 8)
     made = mesh()
     made.has_quorum = False
     made["a"].submit(*(spec(value=n, exclusive=f"k{n}") for n in range(20)))
@@ -349,8 +349,8 @@ def test_keys_asked_for_at_once_have_a_limit(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_what_is_remembered_of_leases_that_end_has_limits(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("protocols.tasks.exclusive.LAPSING_LIMIT", 2)
-    monkeypatch.setattr("protocols.tasks.exclusive.RELEASES_LIMIT", 2)
+    monkeypatch.setattr("protocols.tasks.placement.exclusive.LAPSING_LIMIT", 2)
+    monkeypatch.setattr("protocols.tasks.placement.exclusive.RELEASES_LIMIT", 2)
     made = mesh()
     made["b"].run = made["c"].run = hanging
     tasks = made["a"].submit(*(spec(exclusive=f"k{n}") for n in range(4)))

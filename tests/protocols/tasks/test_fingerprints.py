@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from protocols.errors import Refused
-from protocols.tasks import submission
 from protocols.tasks.fingerprints import fingerprint
+from protocols.tasks.lifecycle import submission
 from tests.protocols.tasks.mesh import raw, spec
 from tests.protocols.tasks.test_recovery import compact, mesh
 

@@ -1,9 +1,10 @@
 """Who is told how a task ends that another peer keeps."""
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks import commands, followers
+from protocols.tasks import commands
 from protocols.tasks.events import CancelAnswered, ChildrenAccepted, ChildrenSettled
 from protocols.tasks.following import LOST_TRACK
+from protocols.tasks.lifecycle import followers
 from protocols.tasks.messages import LATER, OPEN, FollowTasks, TaskEnd, TasksEnded
 from tests.protocols.tasks.mesh import Mesh, echo, first, hanging, peer_id, raw, skill, spec
 

@@ -169,7 +169,7 @@ def test_a_claim_that_a_failover_interrupts_makes_one_child(victim, delay_ms):
 
 
 def test_a_forwarding_row_lasts_as_long_as_its_task_and_no_longer(leaders, monkeypatch):
-    monkeypatch.setattr("protocols.tasks.key_claims.VERIFY_NS", 2 * SECOND_NS)
+    monkeypatch.setattr("protocols.tasks.workflows.key_claims.VERIFY_NS", 2 * SECOND_NS)
     age_ns = 3 * SECOND_NS
     made, key = mesh(leaders, parameters=TaskParameters(settled_age_ns=age_ns, runs_age_ns=age_ns))
     flow = caller(made, 0, "plain")
@@ -187,7 +187,7 @@ def test_a_forwarding_row_lasts_as_long_as_its_task_and_no_longer(leaders, monke
 
 
 def test_calls_beyond_the_limit_of_claims_wait_their_turn(monkeypatch):
-    monkeypatch.setattr("protocols.tasks.key_claims.CLAIMS_LIMIT", 1)
+    monkeypatch.setattr("protocols.tasks.workflows.key_claims.CLAIMS_LIMIT", 1)
     made, _ = mesh("abc")
     flow, keys = caller(made, 0, "plain"), [made.key_in(2) for _ in range(3)]
     for key in keys:

@@ -5,8 +5,8 @@ from collections import Counter
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import LoadChanged, MemberUp, SlotsWanted
 from protocols.tasks import commands, events
-from protocols.tasks.breakers import FAULTS_LEAST
-from protocols.tasks.scheduler import DIRECT_SLOTS
+from protocols.tasks.placement.breakers import FAULTS_LEAST
+from protocols.tasks.placement.scheduler import DIRECT_SLOTS
 from tests.protocols.members import up
 from tests.protocols.tasks.mesh import Mesh, echo, failing, hanging, peer_id, skill, spec
 

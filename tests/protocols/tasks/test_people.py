@@ -8,7 +8,7 @@ import pytest
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.tasks import commands, events
-from protocols.tasks.people import PEOPLE
+from protocols.tasks.state.people import PEOPLE
 from tests.protocols.chains import make_chain
 from tests.protocols.tasks.keys import MESH, KeyOf
 from tests.protocols.tasks.mesh import Mesh, raw, spec

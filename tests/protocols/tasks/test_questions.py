@@ -11,7 +11,6 @@ from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
-from protocols.tasks.answers import ANSWERED
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import (
     ANSWER_LIMIT,
@@ -26,8 +25,9 @@ from protocols.tasks.messages import (
     QuestionView,
 )
 from protocols.tasks.parameters import LOOKUPS_LIMIT
-from protocols.tasks.questions import ABOUT_LIMIT, LIST_BYTES, question_id
 from protocols.tasks.records import KeptStep
+from protocols.tasks.state.questions import ABOUT_LIMIT, LIST_BYTES, question_id
+from protocols.tasks.workflows.answers import ANSWERED
 from protocols.wire import Signed
 from tests.protocols.chains import make_chain
 from tests.protocols.tasks.handlers import Handler, ask, begin, call, timed, workflow
@@ -540,7 +540,7 @@ def test_what_all_members_tell_together_has_a_limit(monkeypatch: Any) -> None:
 
 
 def test_ended_questions_are_remembered_to_a_limit(monkeypatch: Any) -> None:
-    monkeypatch.setattr("protocols.tasks.questions.CLOSED_LIMIT", 1)
+    monkeypatch.setattr("protocols.tasks.state.questions.CLOSED_LIMIT", 1)
     made, handler = asked(ask("1"), ask("2"))
     ids = [id_at(handler, place) for place in "12"]
     for question in ids:

@@ -6,12 +6,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks.breakers import Breakers
 from protocols.tasks.messages import NIL
-from protocols.tasks.queue import AGEING, STALE_LIMIT, Queue
+from protocols.tasks.placement.breakers import Breakers
+from protocols.tasks.placement.queue import AGEING, STALE_LIMIT, Queue
+from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.records import Envelope
-from protocols.tasks.scheduler import Pool
-from protocols.tasks.task import CANCELLED, RUNNING, SETTLED, Task
+from protocols.tasks.state.task import CANCELLED, RUNNING, SETTLED, Task
 from tests.protocols.tasks.mesh import Mesh, echo, skill, spec
 
 POOL = Pool(("work", "1", b"", (), ""), 4_000, Breakers())

@@ -5,7 +5,7 @@ import gc
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events, messages
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.task import Task
+from protocols.tasks.state.task import Task
 from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.mesh import echo, hanging, raw, spec
@@ -129,7 +129,7 @@ def test_a_worker_that_was_away_during_a_failover_reports_to_the_new_leader():
 
 
 def test_a_worker_holds_no_more_for_a_new_leader_than_a_heartbeat_can_name(monkeypatch):
-    monkeypatch.setattr("protocols.tasks.worker.JOBS_PER_CUSTODIAN_LIMIT", 2)
+    monkeypatch.setattr("protocols.tasks.worker.worker.JOBS_PER_CUSTODIAN_LIMIT", 2)
     made = founded(echo(2 * SECOND_NS), partitions=2)
     made.lead("b", 1)
     tasks = made.submit("c", *[spec(key=made.key_in(each)) for each in (0, 0, 1, 1)])

@@ -4,8 +4,9 @@ import msgspec
 import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks import commands, events, exports
+from protocols.tasks import commands, events
 from protocols.tasks.messages import AWAY, ExportWanted, MoveWanted, RunAnswer
+from protocols.tasks.workflows import exports
 from tests.protocols.tasks.handlers import Handler, ask, begin, call, note, timed, workflow
 from tests.protocols.tasks.mesh import hanging, peer_id, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import founded

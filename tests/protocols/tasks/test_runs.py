@@ -4,7 +4,7 @@ import pytest
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks import commands, consequences, events
+from protocols.tasks import commands, events
 from protocols.tasks.messages import (
     BEGIN,
     UNDO,
@@ -17,6 +17,7 @@ from protocols.tasks.messages import (
     WorkflowReport,
 )
 from protocols.tasks.parameters import HISTORY_LIMIT, TaskParameters
+from protocols.tasks.workflows import consequences
 from tests.protocols.tasks.handlers import Handler, ask, begin, call, note, timed, workflow
 from tests.protocols.tasks.mesh import Mesh, raw, skill, spec
 

@@ -9,7 +9,7 @@ import pytest
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks import commands
 from protocols.tasks.messages import ANEW, AWAY, Outcome
-from protocols.tasks.task import UNDECIDED
+from protocols.tasks.state.task import UNDECIDED
 from protocols.tasks.tasks import Tasks
 from tests.protocols.tasks.handlers import Handler, ask, call, note, timed, workflow
 from tests.protocols.tasks.mesh import (

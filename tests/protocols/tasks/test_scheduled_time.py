@@ -7,8 +7,8 @@ from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import QueuedRun
 from protocols.tasks.messages import NIL
 from protocols.tasks.records import Envelope
-from protocols.tasks.schedule import Schedule, scheduled_wall_ns
-from protocols.tasks.task import Task
+from protocols.tasks.state.schedule import Schedule, scheduled_wall_ns
+from protocols.tasks.state.task import Task
 
 ENVELOPE = Envelope("s", "1", "auction", b"", 0, 0, 0, 0, 0, "", "", 0, "", "")
 

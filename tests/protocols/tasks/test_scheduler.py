@@ -18,11 +18,11 @@ from protocols.signals import (
     SlotsWon,
 )
 from protocols.tasks import commands, messages
-from protocols.tasks.breakers import Breakers
 from protocols.tasks.messages import NIL
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.scheduler import FAR, HANDING_US, Pace, Pool
-from protocols.tasks.task import Attempt, Task
+from protocols.tasks.placement.breakers import Breakers
+from protocols.tasks.placement.scheduler import FAR, HANDING_US, Pace, Pool
+from protocols.tasks.state.task import Attempt, Task
 from tests.protocols.tasks.makespan import ENVELOPE, bound_ns, makespan_ns
 from tests.protocols.tasks.mesh import Mesh, echo, hanging, peer_id, skill, spec
 

@@ -8,8 +8,9 @@ import pytest
 from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks import commands, events, messages, queries
+from protocols.tasks import commands, events, messages
 from protocols.tasks.cancelling import CANCELLED
+from protocols.tasks.lifecycle import queries
 from protocols.tasks.messages import REDRIVEN_LIMIT
 from protocols.tasks.requests import surveys
 from protocols.wire import Signed, encode

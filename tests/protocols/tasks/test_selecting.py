@@ -3,9 +3,9 @@
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import LookUpTask
 from protocols.tasks.events import TaskLookedUp
+from protocols.tasks.lifecycle.queries import INPUT_SHOWN_BYTES
 from protocols.tasks.messages import Selection
 from protocols.tasks.parameters import INPUT_KEPT_BYTES
-from protocols.tasks.queries import INPUT_SHOWN_BYTES
 from tests.protocols.tasks.mesh import hanging, spec
 from tests.protocols.tasks.test_searching import answer, listed, plain
 

@@ -5,10 +5,10 @@ import pytest
 from protocols.effects import Send
 from protocols.machine import SECOND_NS
 from protocols.signals import MemberSuspected
-from protocols.tasks.breakers import Breakers
 from protocols.tasks.messages import BATCH_LIMIT, NIL, Beat, CancelJobs, JobKey
-from protocols.tasks.scheduler import Pool
-from protocols.tasks.task import Task
+from protocols.tasks.placement.breakers import Breakers
+from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.state.task import Task
 from protocols.wire import Codec, encode
 from tests.protocols.members import up
 from tests.protocols.tasks.makespan import ENVELOPE

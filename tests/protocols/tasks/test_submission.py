@@ -7,10 +7,10 @@ from protocols.effects import Emit, Persist
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
+from protocols.tasks.lifecycle.submission import InputRefused
 from protocols.tasks.messages import DescribeSkill, SkillDescribed
 from protocols.tasks.parameters import PARKED_SUBMISSIONS_LIMIT, TaskParameters
 from protocols.tasks.records import TasksRecorded
-from protocols.tasks.submission import InputRefused
 from tests.protocols.tasks.mesh import Mesh, first, peer_id, raw, skill, spec
 
 

@@ -7,9 +7,9 @@ from protocols.effects import Effect, Emit, Perform, Send
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import CapacityChanged, SlotsGranted, WorkObserved
 from protocols.tasks import commands, events, messages
-from protocols.tasks.jobs import Occupancy
 from protocols.tasks.messages import NIL, Assign, Job, JobKey, Outcome, Rejected, Results
 from protocols.tasks.parameters import CHUNK_LIMIT, JOBS_PER_CUSTODIAN_LIMIT, TaskParameters
+from protocols.tasks.worker.jobs import Occupancy
 from tests.protocols.members import down, up
 from tests.protocols.tasks.mesh import (
     Mesh,

@@ -4,7 +4,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import SlotsGranted
 from protocols.tasks import commands, events
 from protocols.tasks.messages import Assign, Job, Outcome
-from protocols.tasks.workload import LOAD_MOST_MS
+from protocols.tasks.worker.workload import LOAD_MOST_MS
 from tests.protocols.tasks.mesh import Mesh, Peer, hanging, peer_id, raw, skill
 
 BOSS = peer_id("a")

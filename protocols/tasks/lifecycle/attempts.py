@@ -1,0 +1,666 @@
+"""Attempts of this custodian: sent out, heard of, answered, lost.
+
+An attempt is recorded before it is sent, and counts until it is released; its
+result counts for ever, from the peer that it was given to.
+"""
+
+from collections.abc import Iterable
+
+from protocols.errors import Refused
+from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
+from protocols.signals import CompletionObserved
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.commands import LeaseTold
+from protocols.tasks.events import AttemptsStarted, TaskProgressed
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.outcomes import LATE, Change, Outcomes, must_compensate
+from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
+from protocols.tasks.messages import (
+    ANEW,
+    AWAY,
+    BATCH_LIMIT,
+    NIL,
+    NOT_HELD,
+    Adopt,
+    Assign,
+    Beat,
+    CancelJobs,
+    Job,
+    JobKey,
+    Outcome,
+    Parked,
+    Progress,
+    ReclaimJobs,
+    Rejected,
+    Results,
+    ResultsAck,
+    WorkflowProgress,
+)
+from protocols.tasks.parameters import (
+    JOBS_PER_CUSTODIAN_LIMIT,
+    MESSAGE_BYTES,
+    NEVER,
+    TERM,
+    TaskParameters,
+)
+from protocols.tasks.placement.breakers import Breakers
+from protocols.tasks.placement.exclusive import Exclusion
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.scheduler import Pool, Slots
+from protocols.tasks.records import AttemptsRecorded
+from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.skills import fault_of
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.schedule import scheduled_wall_ns
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import (
+    CRASHED,
+    LOST,
+    OK,
+    OUTCOME_STATUSES,
+    RUNNING,
+    SETTLED,
+    Attempt,
+    Pending,
+    Task,
+)
+from protocols.tasks.state.timers import Timers
+
+JOB_BYTES = 248
+"""What a job takes beside its input and its tracestate, at most."""
+OBSERVED_NS = 100 * MILLISECOND_NS
+GIVEN_UP = ("cancelled", LOST)
+"""The statuses of attempts that a custodian has ended, although they may still run."""
+
+
+class Attempts:
+    """Sends attempts, and hears of them."""
+
+    def __init__(
+        self,
+        parameters: TaskParameters,
+        store: TaskStore,
+        pools: Pools,
+        breakers: Breakers,
+        exclusion: Exclusion,
+        gate: Gate,
+        outcomes: Outcomes,
+        workflows: WorkflowOutcomes,
+        catalogue: Catalogue,
+        timers: Timers,
+        leaders: Leaders,
+        promotion: Promotion,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._parameters = parameters
+        self._timers = timers
+        self._store = store
+        self._pools, self._dirty = pools, pools.dirty
+        self._breakers = breakers
+        self._exclusion = exclusion
+        self._gate = gate
+        self._outcomes = outcomes
+        self._workflows = workflows
+        self._catalogue = catalogue
+        self._leaders = leaders
+        self._promotion = promotion
+        self._outbox = outbox
+        self._suspected: dict[bytes, None] = {}
+        """Peers with attempts out that do not answer gossip, and said nothing here since."""
+        self._inherited: dict[bytes, dict[JobKey, None]] = {}
+        """Attempts of earlier leaders that their workers may hold for them still, by worker."""
+        self.vacated: dict[Slots, int] = {}
+        """Slots that parked attempts of this step gave back."""
+
+    # Out.
+
+    def fill(self, pool: Pool, now: Now) -> None:
+        """Binds waiting tasks to slots that have room."""
+        for slots, tasks in pool.fill(now.monotonic_ns):
+            ready = [task for task in tasks if self._gate.may_run(task, now)]
+            if ready:
+                self._bind(pool, slots, ready, now)
+
+    def _bind(self, pool: Pool, slots: Slots, tasks: list[Task], now: Now) -> None:
+        outbox = self._outbox
+        is_local = tasks[-1].partition == LOCAL
+        others = [task for task in tasks if (task.partition == LOCAL) != is_local]
+        if others:
+            self._bind(pool, slots, others, now)
+            tasks = [task for task in tasks if (task.partition == LOCAL) == is_local]
+        mark = outbox.mark()
+        peer, lot = slots.peer, slots.lot
+        shown = "" if pool.has_no_lots else lot
+        running = slots.running
+        if len(running) < slots.count:
+            slots.heard_at = now.monotonic_ns
+        if not running:
+            slots.answered_at = now.monotonic_ns
+        mono, wall = now.monotonic_ns, now.wall_ns
+        patience = 1 + (len(running) + len(tasks)) // slots.count
+        keys: list[JobKey] = []
+        jobs: list[Job] = []
+        size, has_tokens = 0, False
+        for task in tasks:
+            task.attempts = number = task.attempts + 1
+            attempt = Attempt(number, lot, peer, slots, mono, wall)
+            attempt.patience = patience
+            task.history.append(attempt)
+            task.current = attempt
+            task.move(RUNNING)
+            self._exclusion.begun(task, attempt)
+            has_tokens = has_tokens or attempt.token > 0
+            running[task] = None
+            self._store.take_off(peer, task)
+            keys.append(JobKey(task.id, number))
+            job_size = task.size + JOB_BYTES + len(task.envelope.tracestate)
+            if number > 1:
+                job_size += self._begin_again(task, now)
+            if jobs and size + job_size > MESSAGE_BYTES:
+                outbox.send(peer, Assign(shown, pool.skill, pool.version, tuple(jobs)))
+                jobs, size = [], 0
+            jobs.append(job_of(task, attempt, wall, self._term_of(task)))
+            size += job_size
+        pool.running += len(tasks)
+        slots.peak = max(slots.peak, min(slots.count, len(running)))
+        started = tuple(keys)
+        if is_local:
+            tokens = tuple(task.history[-1].token for task in tasks) if has_tokens else ()
+            outbox.persist(AttemptsRecorded(wall, peer, lot, started, tokens))
+        outbox.send(peer, Assign(shown, pool.skill, pool.version, tuple(jobs)))
+        outbox.emit(AttemptsStarted(peer, lot, pool.skill, started))
+        if is_local:
+            outbox.local_since(mark)
+            self._promotion.sent(tasks, mono)
+        else:
+            for task in tasks:
+                outbox.touch(task)
+
+    def _term_of(self, task: Task) -> int:
+        return TERM if task.partition == LOCAL else self._leaders.terms[task.partition]
+
+    def adopt(self, peer: bytes, tasks: Iterable[Task]) -> None:
+        """Asks a worker to report to this custodian on attempts that an earlier one sent it."""
+        keys = [
+            JobKey(task.id, task.current.number)
+            for task in tasks
+            if task.current is not None and task.current.is_restored and not task.current.is_heard
+        ]
+        self._send_adoptions(peer, keys)
+
+    def inherit(self, tasks: Iterable[Task]) -> None:
+        """Adopts the attempts that were given up, too, at once or when their workers are back.
+
+        Such a worker may never have heard of it, and would wait for the earlier leader for ever.
+        """
+        for task in tasks:
+            for attempt in task.history if task.partition != LOCAL else ():
+                if attempt is task.current or attempt.status in GIVEN_UP:
+                    keys = self._inherited.setdefault(attempt.peer, {})
+                    keys[JobKey(task.id, attempt.number)] = None
+        for peer, keys in tuple(self._inherited.items()):
+            self._inherited[peer] = dict.fromkeys(tuple(keys)[-JOBS_PER_CUSTODIAN_LIMIT:])
+            if self._catalogue.is_here(peer):
+                self._adopt_given_up(peer)
+
+    def _adopt_given_up(self, peer: bytes) -> None:
+        given_up: list[JobKey] = []
+        for key in self._inherited.pop(peer, ()):
+            task = self._store.tasks.get(key.task)
+            attempt = None if task is None else task.attempt(key.attempt, peer)
+            if task is None or attempt is None or attempt.is_heard:
+                continue
+            if attempt is task.current:
+                self._inherited.setdefault(peer, {})[key] = None
+            elif attempt.status in GIVEN_UP:
+                given_up.append(key)
+        self._send_adoptions(peer, given_up)
+
+    def _send_adoptions(self, peer: bytes, attempts: list[JobKey]) -> None:
+        by_term: dict[int, list[JobKey]] = {}
+        for key in attempts:
+            by_term.setdefault(self._term_of(self._store.tasks[key.task]), []).append(key)
+        for term, keys in by_term.items():
+            for at in range(0, len(keys), BATCH_LIMIT):
+                self._outbox.send(
+                    peer, Adopt(term, tuple(keys[at : at + BATCH_LIMIT])), prompt=True
+                )
+
+    def touch(self, task: Task) -> None:
+        """A task waits for a slot again."""
+        self._dirty[task.pool] = None
+
+    def await_claims(self, task: Task, now: Now) -> None:
+        """An attempt has a while to ask for what earlier ones began."""
+        self._timers.claim(now.monotonic_ns + self._parameters.claim_ns, task)
+
+    def _begin_again(self, task: Task, now: Now) -> int:
+        """What earlier attempts had kept may answer this one; returns the bytes that go with it."""
+        if task.id in self._store.children:
+            self.await_claims(task, now)
+        if task.steps is None:
+            return 0
+        task.steps.asked = None
+        return len(task.steps.state)
+
+    def stop(
+        self,
+        task: Task,
+        state: str,
+        kind: str,
+        message: str,
+        now: Now,
+        is_unasked: bool = False,
+        by: str = "",
+        signature: bytes = b"",
+    ) -> None:
+        """An undecided task is over, and with it the attempt that is out.
+
+        `by` and `signature` say who had it cancelled, as `records.End` has them. The attempt at a
+        workflow that has undo steps is not stopped: it learns that they are due, and winds down.
+        """
+        if task.ending is not None:
+            return
+        attempt = None if must_compensate(task) else self._call_off(task)
+        self._outcomes.end(task, state, kind, message, now, attempt, is_unasked, by, signature)
+        self._dirty[task.pool] = None
+
+    def skip_undo(self, task: Task, now: Now) -> None:
+        """A workflow whose undo steps are due ends at once, without them."""
+        trouble = "its undo steps were skipped by a forced cancel"
+        self._outcomes.compensated(task, trouble, now, self._call_off(task))
+        self._dirty[task.pool] = None
+
+    def _call_off(self, task: Task) -> Attempt | None:
+        attempt = task.current
+        if attempt is not None:
+            attempt.status = "cancelled"
+            self._outbox.send(attempt.peer, CancelJobs((JobKey(task.id, attempt.number),)))
+        return attempt
+
+    def reclaim(self, pool: Pool, now: Now) -> None:
+        """Asks back what waits behind something slow, where other slots are free."""
+        for slots, tasks in pool.behind(now.monotonic_ns):
+            keys: list[JobKey] = []
+            for task in tasks:
+                assert task.current is not None, "one-attempt-out: nothing is out"
+                task.current.reclaimed_at = now.monotonic_ns
+                keys.append(JobKey(task.id, task.current.number))
+            for at in range(0, len(keys), BATCH_LIMIT):
+                self._outbox.send(slots.peer, ReclaimJobs(tuple(keys[at : at + BATCH_LIMIT])))
+
+    # Results.
+
+    def results(self, link: bytes, message: Results, now: Now) -> None:
+        """Outcomes from a worker; acknowledged once the step's record is on disk."""
+        self._suspected.pop(link, None)
+        tasks = self._store.tasks
+        sums: dict[Slots, list[int]] = {}
+        is_blamed = is_replicated = is_for_another = False
+        for outcome in message.outcomes:
+            task = tasks.get(outcome.task)
+            if task is None:
+                is_for_another |= self._store.may_lack(outcome.task, now.monotonic_ns)
+                continue
+            is_replicated = is_replicated or task.partition != LOCAL
+            attempt = task.current
+            if attempt is None or attempt.number != outcome.attempt or attempt.peer != link:
+                attempt = task.attempt(outcome.attempt, link)
+            if attempt is None:
+                if not is_blamed and self._would_know(task, outcome.attempt):
+                    self._outbox.blame(link, "a result of an attempt that it was never given")
+                    is_blamed = True
+                continue
+            if attempt.token:
+                attempt.is_over = True
+                self._exclusion.heard_end(task.id, attempt.number)
+            if task.state in SETTLED:
+                continue
+            if attempt is task.current:
+                if outcome.spent is not None:
+                    attempt.spent = outcome.spent
+                    self._gate.touched[task] = None
+                if attempt.token and outcome.status == OK:
+                    self._exclusion.confirm(task, Pending(outcome, link, message.batch), now)
+                    continue
+                slots = attempt.slots
+                if slots is not None:
+                    slots.heard_at = now.monotonic_ns
+                if slots is not None and outcome.status == OK:
+                    self._measure(sums, slots, task, attempt, outcome, now)
+                self._decide(task, attempt, outcome, now)
+            elif outcome.status == OK and not attempt.token and task.ending is None:
+                self._late(task, attempt, outcome, now)
+        for slots, (count, elapsed) in sums.items():
+            self._learn(slots, count, elapsed, now)
+        self._outcomes.judge(link, now)
+        if is_for_another or self._exclusion.is_unsure(link, message.batch):
+            return
+        mark = self._outbox.mark()
+        self._outbox.send(link, ResultsAck((message.batch,)))
+        if not is_replicated:
+            self._outbox.local_since(mark)
+
+    def _would_know(self, task: Task, attempt: int) -> bool:
+        """Whether nobody else can have given an attempt: another peer may lead its partition."""
+        is_ours = task.partition == LOCAL or attempt <= task.attempts
+        return task.is_fresh and task.state not in SETTLED and is_ours
+
+    def rejected(self, link: bytes, message: Rejected, now: Now) -> None:
+        """A worker's peer will not run these; slots that it does not honour are given up."""
+        for key in message.jobs:
+            task = self._store.tasks.get(key.task)
+            attempt = task.current if task is not None else None
+            if task is None or attempt is None:
+                continue
+            if attempt.number == key.attempt and attempt.peer == link:
+                self._dirty[task.pool] = None
+                if message.reason == NOT_HELD:
+                    self._outcomes.lost(task, "its peer does not have it", now)
+                    continue
+                if message.lot and not message.keeps_slot:
+                    self._pools.give_up(task.pool, message.lot, link)
+                self._outcomes.refused(task, message.reason, now)
+
+    # Leases.
+
+    def lease_told(self, command: LeaseTold, now: Now) -> None:
+        """The log's answer: a result counts or does not, an attempt goes on or is lost."""
+        lease = self._exclusion.told(command, now)
+        if lease is None or lease.task.current is None:
+            return
+        if has_result(lease.task) and lease.until:
+            assert lease.pending is not None, "it has a result"
+            self._decide(lease.task, lease.task.current, lease.pending.outcome, now)
+        else:
+            self._lease_over(lease.task, now)
+
+    def wake_leases(self, now: Now) -> None:
+        """Attempts whose leases could not be renewed in time are given up."""
+        for lease in self._exclusion.wake(now):
+            self._lease_over(lease.task, now)
+
+    def _lease_over(self, task: Task, now: Now) -> None:
+        attempt = task.current
+        assert attempt is not None, "one-attempt-out: nothing is out"
+        self._dirty[task.pool] = None
+        if not attempt.is_over:
+            self._outbox.send(attempt.peer, CancelJobs((JobKey(task.id, attempt.number),)))
+        self._outcomes.lost(task, "its lease ended", now)
+
+    def _fault(self, pool: Pool, outcome: Outcome) -> str | None:
+        """What is wrong with a result, by its skill's schema.
+
+        After a restart the peer that a task is for may be gone, and then what others
+        say of the same version holds; where nobody is known yet, what was known before.
+        """
+        skill = self._catalogue.skill
+        known = (
+            pool.known
+            or skill(pool.skill, pool.version, pool.to)
+            or skill(pool.skill, pool.version, b"")
+            or self._catalogue.remembered(pool.skill, pool.version)
+        )
+        return fault_of(known.check_output if known is not None else None, outcome.value)
+
+    def _decide(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
+        pool = task.pool
+        self._dirty[pool] = None
+        if task.envelope.is_workflow and self._workflows.decide(task, attempt, outcome, now):
+            return
+        if outcome.status == OK:
+            fault = self._fault(pool, outcome)
+            if fault is None:
+                self._outcomes.done(task, attempt, outcome, now)
+                return
+            outcome = Outcome(
+                outcome.task, outcome.attempt, "rejected", outcome.value, outcome.elapsed_us,
+                "InvalidOutput", f"{pool.skill} gave {fault}",
+            )  # fmt: skip
+        if outcome.status in (AWAY, ANEW):
+            try:
+                self._workflows.pause(task, outcome, now)
+            except Refused as refused:
+                outcome = Outcome(
+                    outcome.task, outcome.attempt, "rejected", outcome.value, outcome.elapsed_us,
+                    refused.kind, f"{pool.skill} {refused.message}",
+                )  # fmt: skip
+            else:
+                return
+        status = outcome.status if outcome.status in OUTCOME_STATUSES else "failed"
+        kind = outcome.error_kind or status.capitalize()
+        if status == CRASHED:
+            self._outcomes.crashed(task, kind, outcome.error_message)
+        else:
+            message, after_ms = outcome.error_message, outcome.retry_after_ms
+            self._outcomes.failed(task, status, kind, message, now, after_ms)
+
+    def _late(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
+        """A result of an attempt that was given up: as good as any."""
+        pool = task.pool
+        if self._fault(pool, outcome) is not None:
+            return
+        self._dirty[pool] = None
+        current = task.current
+        if current is not None:
+            self._outbox.send(current.peer, CancelJobs((JobKey(task.id, current.number),)))
+            current.status, current.ended_wall = "cancelled", now.wall_ns
+        steps = task.steps
+        self._outcomes.done(task, attempt, outcome, now)
+        if current is not None and steps is not None:
+            self._outcomes.changed.append(Change(task, LATE, steps))
+
+    def _measure(
+        self,
+        sums: dict[Slots, list[int]],
+        slots: Slots,
+        task: Task,
+        attempt: Attempt,
+        outcome: Outcome,
+        now: Now,
+    ) -> None:
+        entry = sums.get(slots)
+        if entry is None:
+            sums[slots] = [1, outcome.elapsed_us]
+            if len(slots.running) == 1:
+                whole_us = (now.monotonic_ns - attempt.started) / MICROSECOND_NS
+                slots.pace.observe_round_trip(whole_us - outcome.elapsed_us)
+        else:
+            entry[0] += 1
+            entry[1] += outcome.elapsed_us
+        if task.weight_us:
+            slots.pace.observe_weight(task.weight_us, outcome.elapsed_us)
+
+    def _learn(self, slots: Slots, count: int, elapsed_us: int, now: Now) -> None:
+        pace = slots.pace
+        pace.observe(count, elapsed_us)
+        self._breakers.succeeded(slots.breaker, count, now.monotonic_ns)
+        since_us = (now.monotonic_ns - slots.answered_at) / MICROSECOND_NS
+        if slots.answered_at and count > 1:
+            pace.observe_interval(since_us * slots.count / count)
+        slots.answered_at = now.monotonic_ns
+        slots.grow(self._parameters.target_us)
+        if slots.claimed_us and slots.observed_at <= now.monotonic_ns:
+            slots.observed_at = now.monotonic_ns + OBSERVED_NS
+            pool = slots.pool
+            observed = CompletionObserved(
+                slots.peer, slots.claimed_us, elapsed_us // count, pool.skill, pool.version
+            )
+            self._outbox.emit(observed)
+
+    # Signs of life.
+
+    def beat(self, link: bytes, message: Beat, now: Now) -> None:
+        """A worker names all attempts that it holds for this custodian.
+
+        What it still holds of a task that has ended is stopped: an attempt that was
+        written off while its peer was silent may not even have begun by then.
+        """
+        self._suspected.pop(link, None)
+        tasks = self._store.tasks
+        unwanted: list[JobKey] = []
+        for keys in (message.running, message.parked):
+            for key in keys:
+                task = tasks.get(key.task)
+                if task is None:
+                    continue
+                attempt = task.current
+                if attempt is None:
+                    if task.state in SETTLED:
+                        unwanted.append(key)
+                elif attempt.number == key.attempt and attempt.peer == link:
+                    attempt.seen = now.monotonic_ns
+                    attempt.is_heard = True
+        for at in range(0, len(unwanted), BATCH_LIMIT):
+            self._outbox.send(link, CancelJobs(tuple(unwanted[at : at + BATCH_LIMIT])))
+
+    def progress(self, link: bytes, message: Progress) -> None:
+        """A running handler says how far it is."""
+        task = self._store.tasks.get(message.task)
+        if task is None or task.current is None:
+            return
+        if task.current.number == message.attempt and task.current.peer == link:
+            task.progress = message.text
+            self._outbox.emit(
+                TaskProgressed(task.id, message.attempt, message.fraction, message.text)
+            )
+
+    def parked(self, link: bytes, message: Parked, now: Now) -> None:
+        """Attempts wait for children and give their slots back, or have taken them again."""
+        for key in message.jobs:
+            task = self._store.tasks.get(key.task)
+            attempt = task.current if task is not None else None
+            if task is None or attempt is None:
+                continue
+            if attempt.number != key.attempt or attempt.peer != link:
+                continue
+            attempt.seen = now.monotonic_ns
+            attempt.is_heard = True
+            if attempt.is_parked != message.waiting:
+                self._set_parked(task, attempt, message.waiting, now.monotonic_ns)
+
+    def _set_parked(self, task: Task, attempt: Attempt, waiting: bool, now: int) -> None:
+        pool = task.pool
+        self._dirty[pool] = None
+        attempt.is_parked = waiting
+        self._gate.touch(task)
+        slots = attempt.slots
+        if slots is not None and pool.slots.get((slots.lot, slots.peer)) is not slots:
+            slots = attempt.slots = None
+        if waiting:
+            pool.parked += 1
+            pool.running -= 1
+            if slots is not None:
+                del slots.running[task]
+                slots.heard_at = now
+                pool.free[slots] = None
+                self.vacated[slots] = self.vacated.get(slots, 0) + 1
+        else:
+            pool.parked -= 1
+            pool.running += 1
+            if slots is not None:
+                slots.running[task] = None
+
+    # Losses.
+
+    def suspect(self, peer: bytes, now: Now) -> None:
+        """A peer does not answer gossip: what it is silent about is not sent to it once more."""
+        flights = self._store.flights.get(peer)
+        if flights:
+            self._suspected[peer] = None
+            self._sweep_peer(peer, tuple(flights), now)
+
+    def cleared(self, peer: bytes) -> None:
+        """Gossip holds the peer alive."""
+        self._suspected.pop(peer, None)
+        self._adopt_given_up(peer)
+        self.adopt(peer, self._store.flights.get(peer, ()))
+
+    def peer_lost(self, peer: bytes, why: str, has_ended: bool, now: Now) -> None:
+        """A peer, or its process (`has_ended`), is gone, and all attempts there with it."""
+        self._suspected.pop(peer, None)
+        self.lost(self._store.flights.get(peer, ()), peer, why, has_ended, now)
+
+    def lost(
+        self, flights: Iterable[Task], peer: bytes, why: str, has_ended: bool, now: Now
+    ) -> None:
+        """These attempts at a peer are gone."""
+        tasks = tuple(task for task in flights if not has_result(task))
+        for task in tasks:
+            self._dirty[task.pool] = None
+        self._outcomes.peer_lost(tasks, peer, why, has_ended, now)
+
+    def sweep(self, now: Now) -> None:
+        """Looks for attempts that nobody speaks of any more, and for overlong ones."""
+        for peer in tuple(self._store.flights):
+            self._sweep_peer(peer, tuple(self._store.flights[peer]), now)
+            self.adopt(peer, self._store.flights.get(peer, ()))
+        for peer in [peer for peer in self._suspected if peer not in self._store.flights]:
+            del self._suspected[peer]
+
+    def _sweep_peer(self, peer: bytes, tasks: Iterable[Task], now: Now) -> None:
+        silence = self._parameters.beat_ns * self._parameters.silent_beats
+        is_suspected = peer in self._suspected
+        again: dict[tuple[Pool, str], list[Job]] = {}
+        for task in tasks:
+            attempt = task.current
+            assert attempt is not None, "one-attempt-out: in flight without an attempt"
+            if has_result(task):
+                continue
+            # Of what a suspect was sent, the first sending counts: it answers nobody.
+            is_unheard = is_suspected and not attempt.is_heard
+            last = attempt.started if is_unheard else attempt.seen
+            if now.monotonic_ns - last >= silence:
+                if attempt.is_heard or attempt.is_resent or is_suspected:
+                    self._dirty[task.pool] = None
+                    self._outcomes.silent(task, now)
+                else:
+                    attempt.is_resent = True
+                    attempt.seen = now.monotonic_ns
+                    job = job_of(task, attempt, now.wall_ns, self._term_of(task))
+                    again.setdefault((task.pool, attempt.lot), []).append(job)
+            elif task.envelope.timeout_ms:
+                # The worker counts from when the job begins; others of its slot come first.
+                patience = task.envelope.timeout_ms * MILLISECOND_NS * attempt.patience
+                if now.monotonic_ns - attempt.started >= patience + self._parameters.grace_ns:
+                    self._dirty[task.pool] = None
+                    self._outbox.send(peer, CancelJobs((JobKey(task.id, attempt.number),)))
+                    message = f"no answer in {task.envelope.timeout_ms} ms and the time to stop it"
+                    self._outcomes.failed(task, "timeout", "Timeout", message, now)
+        for (pool, lot), jobs in again.items():
+            shown = "" if pool.has_no_lots else lot
+            for job in jobs:
+                self._outbox.send(peer, Assign(shown, pool.skill, pool.version, (job,)))
+
+    def sweep_at(self, now: int) -> int:
+        """When to sweep next, while anything is out."""
+        return now + min(self._parameters.beat_ns, SECOND_NS) if self._store.flights else NEVER
+
+
+def job_of(task: Task, attempt: Attempt, wall: int, term: int) -> Job:
+    """One attempt, with what remains of its deadline."""
+    envelope = task.envelope
+    deadline_ms = 0
+    if envelope.deadline_wall_ns and task.ending is None:
+        deadline_ms = max(1, (envelope.deadline_wall_ns - wall) // MILLISECOND_NS)
+    steps, progress = task.steps, None
+    if envelope.is_workflow:
+        seen, parts = (0, 0) if steps is None else (steps.status.seen, len(steps.parts))
+        progress = WorkflowProgress(seen, parts, task.redriven_wall > 0)
+    return Job(
+        task.id, term, attempt.number, task.input,
+        envelope.timeout_ms, deadline_ms,
+        envelope.depth, envelope.traceparent, envelope.parent, envelope.space,
+        envelope.principal, bool(task.suspicions), attempt.token,
+        task.lease.ends_ms if task.lease is not None else 0, envelope.tracestate,
+        1 if steps is None else 1 + len(steps), NIL if steps is None else steps.state,
+        None if envelope.bounds is None else envelope.bounds.limits, progress,
+        scheduled_wall_ns(task) // MILLISECOND_NS if task.key else 0,
+    )  # fmt: skip
+
+
+def has_result(task: Task) -> bool:
+    """Whether a result is here that the log has yet to confirm: nothing more is expected."""
+    return task.lease is not None and task.lease.pending is not None

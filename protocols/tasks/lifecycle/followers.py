@@ -1,0 +1,139 @@
+"""The peers that a custodian tells how its tasks end; `following.py` is their side.
+
+What is told may be lost, and a new leader does not know who followed its tasks. So followers ask
+again from time to time, and at once when a partition has another leader.
+"""
+
+from collections.abc import Iterable, Sequence
+
+import msgspec
+
+from protocols.tasks.events import Settled
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.lifecycle.outcomes import told_of
+from protocols.tasks.messages import (
+    BATCH_LIMIT,
+    LATER,
+    NIL,
+    NOT_HERE,
+    OPEN,
+    PENDING,
+    UNKNOWN,
+    FollowTasks,
+    TaskEnd,
+    TasksEnded,
+)
+from protocols.tasks.parameters import MESSAGE_BYTES
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.task import SETTLED, Task
+
+FOLLOWERS_LIMIT = 262_144
+"""Pairs of a task and a peer that is told of it. Peers beyond that find out by asking."""
+ANSWER_BYTES = 8 * 1024 * 1024
+"""Results in the answer to one question, above which the others are told as `LATER`."""
+END_BYTES = 128
+
+
+class Followers:
+    """Whom this custodian tells how its tasks end."""
+
+    def __init__(self, partitions: LedPartitions, outbox: CustodianOutbox) -> None:
+        self._partitions = partitions
+        self._outbox = outbox
+        self._peers: dict[str, tuple[bytes, ...]] = {}
+        self._count = 0
+
+    def add(self, peer: bytes, task: str) -> None:
+        """Have a peer told how an undecided task ends."""
+        peers = self._peers.get(task, ())
+        if peer not in peers and self._count < FOLLOWERS_LIMIT:
+            self._peers[task] = (*peers, peer)
+            self._count += 1
+
+    def has(self, peer: bytes, task: str) -> bool:
+        """Return whether a peer is to be told how a task ends."""
+        return peer in self._peers.get(task, ())
+
+    def asked(self, peer: bytes, message: FollowTasks) -> None:
+        """Tell a peer at once what there is to say of some tasks, and later the rest."""
+        ends: list[TaskEnd] = []
+        moved: list[tuple[str, int]] = []
+        size, is_local = 0, True
+        for task_id in message.tasks:
+            found = self._partitions.locate(task_id, message.partition)
+            is_local = is_local and isinstance(found, Task) and found.partition == LOCAL
+            if found == UNKNOWN:
+                ends.append(TaskEnd(task_id, ""))
+            elif found == PENDING:
+                self.add(peer, task_id)
+                ends.append(TaskEnd(task_id, OPEN))
+            elif isinstance(found, int):
+                moved.append((task_id, found))
+            elif found.state not in SETTLED:
+                self.add(peer, task_id)
+                ends.append(TaskEnd(task_id, OPEN))
+            elif size and size + len(found.value) > ANSWER_BYTES:
+                ends.append(TaskEnd(task_id, LATER))
+            else:
+                size += len(found.value)
+                ends.append(end_of(told_of(found)))
+        mark = self._outbox.mark()
+        self._tell(peer, ends, message.round)
+        if is_local:
+            self._outbox.local_since(mark)
+        if moved:
+            self._outbox.send(peer, TasksEnded((), message.round, tuple(moved)))
+
+    def ended(self, settled: Sequence[Settled]) -> None:
+        """Tell the followers of tasks that have ended."""
+        if not self._peers:
+            return
+        ends: dict[bytes, list[TaskEnd]] = {}
+        for one in settled:
+            for peer in self._pop(one.task):
+                ends.setdefault(peer, []).append(end_of(one))
+        for peer, mine in ends.items():
+            self._tell(peer, mine, 0)
+
+    def moved(self, tasks: Iterable[str]) -> None:
+        """Tell the followers of tasks that are no longer here to ask the partitions' leaders."""
+        moved: dict[bytes, list[tuple[str, int]]] = {}
+        for task in tasks:
+            for peer in self._pop(task):
+                moved.setdefault(peer, []).append((task, NOT_HERE))
+        for peer, mine in moved.items():
+            for at in range(0, len(mine), BATCH_LIMIT):
+                told = TasksEnded((), 0, tuple(mine[at : at + BATCH_LIMIT]))
+                self._outbox.send(peer, told, prompt=True)
+
+    def _pop(self, task: str) -> tuple[bytes, ...]:
+        peers = self._peers.pop(task, ())
+        self._count -= len(peers)
+        return peers
+
+    def _tell(self, peer: bytes, ends: list[TaskEnd], round_: int) -> None:
+        batch: list[TaskEnd] = []
+        size = 0
+        for end in ends:
+            end_size = len(end.value) + len(end.error_message) + END_BYTES
+            if batch and (size + end_size > MESSAGE_BYTES or len(batch) >= BATCH_LIMIT):
+                self._outbox.send(peer, TasksEnded(tuple(batch), round_))
+                batch, size = [], 0
+            batch.append(end)
+            size += end_size
+        if batch:
+            self._outbox.send(peer, TasksEnded(tuple(batch), round_))
+
+    def check(self) -> None:
+        """Assert that the count is right."""
+        assert self._count == sum(map(len, self._peers.values())), (
+            "followed-until-told: followers are counted wrong"
+        )
+
+
+def end_of(settled: Settled) -> TaskEnd:
+    """Return a task's end as other peers are told of it."""
+    end = TaskEnd(*msgspec.structs.astuple(settled))
+    # No bytes at all would break the message that it is put into.
+    return end if len(end.value) else msgspec.structs.replace(end, value=NIL)

@@ -1,0 +1,815 @@
+"""What becomes of a task when an attempt at it ends: done, tried again, or over.
+
+A valid result ends the task: out of wherever it is, onto the disk, and told. A failure of
+the handler uses up a retry and waits its backoff; a loss of the peer uses none, goes to the
+front, and is bounded on its own; a refusal costs nothing until it is the third. A workflow
+that is put away, or begins anew, has lost nothing. What all that means for the steps of the
+task, and for whoever called it, is done by `workflows/consequences.py`, from `changed`.
+
+A task that ends whoever runs it is stopped. A *suspicion* is one attempt that may have ended
+its host. Two at different peers make a task poison. What could as well have been somebody
+else's doing is no suspicion, or does not convict; the rule, and what it cannot tell, is on
+docs/protocols/tasks.md, "Poison".
+"""
+
+import random
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from mesh.limits import DURATION_LIMIT_MS
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.events import (
+    AttemptsFailed,
+    CacheHit,
+    Settled,
+    TasksSettled,
+    TasksTimed,
+    Timing,
+)
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.messages import (
+    ANEW,
+    AWAY,
+    LEASE_OVER,
+    NIL,
+    RETURNED,
+    SPENT,
+    SUSPECT,
+    UNDO,
+    WARNINGS_LIMIT,
+    Outcome,
+)
+from protocols.tasks.parameters import HISTORY_LIMIT, INPUT_KEPT_BYTES, UNDO_RETRIES, TaskParameters
+from protocols.tasks.placement.breakers import Breakers
+from protocols.tasks.placement.exclusive import Exclusion
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.records import (
+    AttemptsEnded,
+    End,
+    Ending,
+    EndsRecorded,
+    KeptStep,
+    StepsRecorded,
+)
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.people import PEOPLE, PLACE
+from protocols.tasks.state.steps import Steps, steps_of
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import (
+    ACCEPTED,
+    CRASHED,
+    DEAD,
+    DONE,
+    FAILED,
+    LOST,
+    OWN_STATUSES,
+    REFUSED,
+    RETRIED_STATUSES,
+    WAITING,
+    Attempt,
+    Task,
+    own_message,
+)
+from protocols.tasks.state.timers import Timers
+
+MESSAGE_LIMIT = 4096
+"""Characters of an error's message that are kept."""
+POISON_PEERS = 2
+"""A task that ended its host at so many different peers is tried at no other."""
+DEATHS_LIMIT = 64
+UNREST_NS = 60 * SECOND_NS
+"""Where another process ended within this time without the task, something else ends processes."""
+POISON = "PoisonTask"
+"""The kind of error of a task that ends whoever runs it."""
+REFUSALS_FREE = 3
+"""Refusals after which a task waits a little before it is offered again."""
+AVOID_MOST = 16
+GROWTHS_MOST = 64
+"""A backoff grows so many times at most."""
+SILENCES_MOST = 8
+"""A peer that fell silent is avoided for a beat, then for two, four, and so on: so many times."""
+
+
+OVER, REDRIVEN, PUT, LATE, UNDO_DUE = "over", "redriven", "put", "late", "undo-due"
+CANNOT_REPLAY = ("WorkflowChanged", "InvalidInput", "PeerGone")
+"""Kinds of errors after which a workflow's undo steps cannot be found, so they are not tried."""
+
+
+class Change(NamedTuple):
+    """The end of an attempt that concerns its task's steps, by status; or more, as `what` says.
+
+    `OVER`: the task has ended. `REDRIVEN`: it goes on. `PUT`: people are to answer it. `LATE`: an
+    earlier attempt gave the result, so nobody awaits what the newest one began. `UNDO_DUE`: a
+    workflow is to run its undo steps. `state` is what a workflow goes on with.
+    """
+
+    task: Task
+    what: str
+    steps: Steps | None
+    state: msgspec.Raw = NIL
+
+
+class _Ended:
+    """What ended in this step: of local tasks, or of replicated ones."""
+
+    __slots__ = ("ended_wall", "endings", "ends", "failed", "settled", "settled_wall", "timed")
+
+    def __init__(self) -> None:
+        self.ends: list[End] = []
+        self.settled: list[Settled] = []
+        self.timed: list[Timing] = []
+        self.settled_wall = 0
+        self.endings: list[Ending] = []
+        self.ended_wall = 0
+        self.failed: dict[bytes, list[tuple[str, int, str, str, bool]]] = {}
+
+
+class Outcomes:
+    """Ends attempts and tasks. `flush` closes the step."""
+
+    def __init__(
+        self,
+        parameters: TaskParameters,
+        store: TaskStore,
+        exclusion: Exclusion,
+        gate: Gate,
+        catalogue: Catalogue,
+        breakers: Breakers,
+        timers: Timers,
+        outbox: CustodianOutbox,
+        rng: random.Random,
+    ) -> None:
+        self._parameters = parameters
+        self._store = store
+        self._exclusion = exclusion
+        self._gate = gate
+        self._catalogue = catalogue
+        self._breakers = breakers
+        self._timers = timers
+        self._outbox = outbox
+        self._rng = rng
+        self._suspicions = Suspicions(parameters)
+        self._crashed: dict[Task, tuple[str, str]] = {}
+        self._local = _Ended()
+        self._replicated = _Ended()
+        self.stand_ins: list[Task] = []
+        """Those that have begun to wait for the tasks that they stand for."""
+        self.has_ended = False
+        """Whether there is anything to `flush`."""
+        self.changed: list[Change] = []
+        """What concerns steps, in its order."""
+
+    def _ended_as(self, task: Task) -> _Ended:
+        self.has_ended = True
+        if task.partition == LOCAL:
+            return self._local
+        self._outbox.touch(task)
+        return self._replicated
+
+    # The task is over.
+
+    def done(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
+        """A valid result."""
+        self.leave(task)
+        task.move(DONE)
+        attempt.status = outcome.status
+        attempt.ended_wall = now.wall_ns
+        # The outcome's value points into the whole message that it came in.
+        task.value = value = outcome.value.copy()
+        task.elapsed_us = outcome.elapsed_us
+        task.producer = attempt.peer
+        task.decided = attempt.number
+        if outcome.incomplete:
+            task.incomplete = True
+            task.error_kind = outcome.error_kind
+            task.error_message = outcome.error_message
+        task.confidence = outcome.confidence
+        end = End(
+            task.id, DONE, attempt.number, outcome.status, value, task.error_kind,
+            task.error_message, outcome.incomplete, outcome.confidence, outcome.elapsed_us,
+        )  # fmt: skip
+        self._close(task, end, now)
+
+    def end(
+        self,
+        task: Task,
+        state: str,
+        kind: str,
+        message: str,
+        now: Now,
+        attempt: Attempt | None,
+        is_unasked: bool = False,
+        by: str = "",
+        signature: bytes = b"",
+    ) -> None:
+        """An end without result. `attempt` is the one that decided it, its status set.
+
+        `by` and `signature` say who had it cancelled, as `records.End` has them. A workflow that
+        may have undo steps runs them first, and ends like this afterwards.
+        """
+        end = End(
+            task.id, state, 0 if attempt is None else attempt.number, "", NIL, kind,
+            message[:MESSAGE_LIMIT], False, -1, 0, "", is_unasked, by, signature,
+        )  # fmt: skip
+        if task.ending is not None:
+            first_line = message.partition("\n")[0]
+            self.compensated(task, f"its undo steps did not finish: {first_line}", now, attempt)
+        elif must_compensate(task) and kind not in CANNOT_REPLAY:
+            self._compensate(task, end, attempt, now)
+        else:
+            self.settle(task, end, now, attempt)
+
+    def _compensate(self, task: Task, end: End, attempt: Attempt | None, now: Now) -> None:
+        """A workflow is to end, and runs its undo steps first. `attempt` has just failed."""
+        self.update(task, now, ending=end)
+        if attempt is not None:
+            self._record(task, attempt)
+            self.release(task)
+            task.move(ACCEPTED)
+            self._gate.enter(task, True)
+        self.changed.append(Change(task, UNDO_DUE, task.steps))
+
+    def compensated(self, task: Task, trouble: str, now: Now, attempt: Attempt | None) -> None:
+        """A workflow ends as it was to before its undo steps; `trouble` says what is not undone."""
+        end = task.ending
+        assert end is not None, "only a workflow that is ending is compensated"
+        message = end.error_message
+        if trouble:
+            self.warn(task, (trouble,), now)
+            first, newline, rest = message.partition("\n")
+            message = (
+                f"{first[: MESSAGE_LIMIT // 4]} ({trouble[: MESSAGE_LIMIT // 4]}){newline}{rest}"
+            )
+        # Meanwhile somebody may have asked for it again, and has to hear of this end.
+        is_unasked = end.is_unasked and task.id not in self._store.askers
+        end = msgspec.structs.replace(
+            end, error_message=message[:MESSAGE_LIMIT], is_unasked=is_unasked
+        )
+        self.settle(task, end, now, attempt)
+
+    def update(self, task: Task, now: Now, **changes: Any) -> None:
+        """Change fields of a workflow's status, and record that."""
+        steps = steps_of(task)
+        status = msgspec.structs.replace(steps.status, **changes)
+        if status != steps.status:
+            task.steps, steps.status = steps, status
+            record = StepsRecorded(now.wall_ns, task.id, (), status=status)
+            self._outbox.record(task, record)
+
+    def warn(self, task: Task, warnings: Iterable[str], now: Now) -> None:
+        """Add to the warnings of a workflow; the newest are kept."""
+        every = dict.fromkeys((*steps_of(task).status.warnings, *warnings))
+        self.update(task, now, warnings=tuple(every)[-WARNINGS_LIMIT:])
+
+    def settle(self, task: Task, end: End, now: Now, attempt: Attempt | None) -> None:
+        """A task ends without a result, now."""
+        task.is_unasked = end.is_unasked
+        task.by, task.signature = end.by, end.signature
+        self.leave(task)
+        task.move(end.state)
+        task.error_kind = end.error_kind
+        task.error_message = end.error_message
+        number, status = 0, ""
+        if attempt is not None:
+            attempt.ended_wall = now.wall_ns
+            number, status = attempt.number, attempt.status
+            attempt.message = attempt.message or task.error_message
+            task.producer = attempt.peer
+            task.decided = number
+        own = own_message(task, attempt)
+        end = msgspec.structs.replace(end, attempt=number, status=status, attempt_message=own)
+        self._close(task, end, now)
+
+    def put_to_people(self, task: Task) -> None:
+        """A new task waits for people (`state/people.py`), and joins no queue."""
+        task.move(WAITING)
+        task.pool.delayed += 1
+        self.changed.append(Change(task, PUT, None))
+
+    def wait_for_shared(self, task: Task) -> None:
+        """A stand-in waits for the task that it stands for, and joins no queue."""
+        task.move(WAITING)
+        task.pool.delayed += 1
+        self.stand_ins.append(task)
+
+    def end_like(self, task: Task, end: Settled, now: Now) -> None:
+        """A stand-in ends as the task that it stands for has."""
+        if end.state != DONE:
+            self.end(task, end.state, end.error_kind, end.error_message, now, None)
+            return
+        task.incomplete = end.incomplete
+        task.error_kind, task.error_message = end.error_kind, end.error_message
+        self._done_without_attempt(task, end.value.copy(), end.confidence, now)
+
+    def answered(self, task: Task, step: KeptStep, now: Now) -> None:
+        """People have answered a task, or did not in time."""
+        if step.state != DONE:
+            self.end(task, FAILED, step.error_kind, step.error_message, now, None)
+            return
+        self._done_without_attempt(task, step.value, -1, now)
+
+    def cached(self, task: Task, value: msgspec.Raw, confidence: int, now: Now) -> None:
+        """An equal task has computed its result."""
+        self._outbox.emit(CacheHit(task.id, task.envelope.skill))
+        self._done_without_attempt(task, value, confidence, now)
+
+    def _done_without_attempt(
+        self, task: Task, value: msgspec.Raw, confidence: int, now: Now
+    ) -> None:
+        self.leave(task)
+        task.move(DONE)
+        task.value, task.confidence = value, confidence
+        self._close(task, End(task.id, DONE, 0, "", value, "", "", False, confidence, 0), now)
+
+    def _close(self, task: Task, end: End, now: Now) -> None:
+        ended = self._ended_as(task)
+        ended.ends.append(end)
+        ended.settled_wall = task.settled_wall = now.wall_ns
+        ended.settled.append(told_of(task))
+        known = task.pool.known or self._catalogue.remembered(task.pool.skill, task.pool.version)
+        target_ms = 0 if known is None else known.target_ms
+        if target_ms or task.bounds.not_before_wall_ns:
+            ended.timed.append(_timing(task, target_ms))
+        # Its input points into all that it came with.
+        task.input = task.input.copy() if _keeps_input(task) else NIL
+        store = self._store
+        if (
+            task.steps is not None
+            or task.id in store.askers
+            or task.id in store.children
+            or task.state == DEAD
+        ):
+            self.changed.append(Change(task, OVER, task.steps))
+        store.settle(task, now.monotonic_ns)
+
+    def leave(self, task: Task) -> None:
+        """The task leaves where it waits or runs."""
+        if task.current is not None:
+            self.release(task)
+            return
+        self._gate.touch(task)
+        if task.state == ACCEPTED:
+            if not self._exclusion.leave(task):
+                task.pool.queue.forget(task)
+        elif task.state == WAITING:
+            task.pool.delayed -= 1
+            self._exclusion.leave(task)
+
+    def release(self, task: Task) -> None:
+        """The attempt that is out is out no more; its slot is free."""
+        attempt = task.current
+        assert attempt is not None, "one-attempt-out: nothing is out"
+        pool = task.pool
+        if attempt.is_parked:
+            pool.parked -= 1
+        else:
+            pool.running -= 1
+            slots = attempt.slots
+            if slots is not None:
+                del slots.running[task]
+                pool.free[slots] = None
+        attempt.slots = None
+        task.current = None
+        self._store.land(attempt.peer, task)
+        self._exclusion.ended(task, attempt)
+        self._gate.touch(task)
+
+    def tell_again(self, task: Task) -> None:
+        """Somebody asks how a task ended."""
+        self._ended_as(task).settled.append(told_of(task))
+
+    # Only the attempt is.
+
+    def failed(
+        self, task: Task, status: str, kind: str, message: str, now: Now, after_ms: int = 0
+    ) -> None:
+        """The attempt that is out ended with `status`, which is not ``ok``.
+
+        `after_ms` is when its handler says that the next one makes sense, 0 where it does not.
+        """
+        attempt = self._ended(task, status, message, now)
+        if status == "cancelled":
+            # Nobody here asked for it, so its worker let go of it.
+            self._lose(task, attempt, message or "its worker stopped it", now)
+            return
+        breaker = task.pool.breaker_of(attempt.peer)
+        if status == SPENT:
+            self._breakers.succeeded(breaker, 1, now.monotonic_ns)
+            self._tell_failed(task, attempt, False)
+            state = DEAD if task.envelope.retries else FAILED
+            self.end(task, state, kind, message, now, attempt)
+            return
+        self._breakers.failed(breaker, status == CRASHED, attempt.started, now.monotonic_ns)
+        if status in RETRIED_STATUSES:
+            task.failures += 1
+            if task.failures <= task.envelope.retries + UNDO_RETRIES * (task.ending is not None):
+                self._tell_failed(task, attempt, True)
+                due = self._wait(task, self._backoff(task, after_ms), now)
+                self._record(task, attempt)
+                self._avoid(task, attempt.peer, due)
+                if status in OWN_STATUSES and task.steps is not None:
+                    self.changed.append(Change(task, status, task.steps))
+                return
+            if task.envelope.retries:
+                text = f"{task.failures} attempts failed; the last: {message}"
+                self._tell_failed(task, attempt, False)
+                self.end(task, DEAD, kind, text, now, attempt)
+                return
+        self._tell_failed(task, attempt, False)
+        self.end(task, FAILED, kind, message, now, attempt)
+
+    def lost(self, task: Task, why: str, now: Now) -> None:
+        """The attempt that is out was lost with its peer."""
+        attempt = self._ended(task, LOST, why, now)
+        self._lose(task, attempt, why, now)
+
+    def silent(self, task: Task, now: Now) -> None:
+        """Its peer is there, and no longer speaks of the attempt: better ask another."""
+        attempt = task.current
+        assert attempt is not None, "one-attempt-out: nothing is out"
+        pause = self._parameters.beat_ns << min(task.losses, SILENCES_MOST)
+        self._avoid(task, attempt.peer, now.monotonic_ns + pause)
+        self.lost(task, "its peer no longer speaks of it", now)
+
+    def _lose(self, task: Task, attempt: Attempt, why: str, now: Now) -> None:
+        attempt.status = LOST
+        task.losses += 1
+        if task.losses >= self._parameters.losses:
+            self._tell_failed(task, attempt, False)
+            text = f"{task.losses} peers were lost while they ran it; the last: {why}"
+            self.end(task, DEAD, POISON, text, now, attempt)
+            return
+        self._tell_failed(task, attempt, True)
+        self._record(task, attempt)
+        self.release(task)
+        task.move(ACCEPTED)
+        self._gate.enter(task, True)
+
+    def refused(self, task: Task, reason: str, now: Now) -> None:
+        """The worker's peer would not run it."""
+        attempt = self._ended(task, REFUSED, reason, now)
+        is_returned = reason == RETURNED
+        if is_returned:
+            task.attempts_before += 1
+        else:
+            task.refusals += 1
+        attempt.is_over = not attempt.is_resent
+        if task.pool.placing or reason in (SUSPECT, LEASE_OVER):
+            # A peer that takes nothing has little to do, and would be asked again and again.
+            self._avoid(task, attempt.peer, now.monotonic_ns)
+        if task.refusals >= REFUSALS_FREE and not is_returned:
+            self._wait(task, self._pause(min(task.refusals - REFUSALS_FREE + 1, 4)), now)
+            self._record(task, attempt)
+            return
+        self._record(task, attempt)
+        self.release(task)
+        task.move(ACCEPTED)
+        self._gate.enter(task, True)
+
+    def put_away(self, task: Task, awaited: tuple[str, ...], now: Now) -> None:
+        """A workflow waits for these steps, and holds no slot meanwhile."""
+        attempt = self._paused(task, AWAY, awaited, now)
+        task.attempts_before += 1
+        task.move(WAITING)
+        task.pool.delayed += 1
+        assert task.steps is not None, "one-place: it waits for steps, and has none"
+        task.steps.awaited = awaited
+        self.changed.append(Change(task, AWAY, task.steps))
+        self._shorten(task, attempt)
+
+    def begin_anew(
+        self, task: Task, state: msgspec.Raw, now: Now, move: Callable[[], None]
+    ) -> None:
+        """A workflow begins again with a state, and otherwise as if it had just been accepted.
+
+        `move` is called while it is in no queue, and may give it another version.
+        """
+        attempt = self._paused(task, ANEW, (), now)
+        move()
+        task.attempts_before = task.attempts
+        task.failures = task.losses = task.refusals = 0
+        task.move(ACCEPTED)
+        self._gate.enter(task)
+        self.changed.append(Change(task, ANEW, task.steps, state))
+        self._shorten(task, attempt)
+
+    def _paused(self, task: Task, status: str, awaited: tuple[str, ...], now: Now) -> Attempt:
+        attempt = self._ended(task, status, "", now)
+        attempt.is_over = True
+        self._breakers.succeeded(task.pool.breaker_of(attempt.peer), 1, now.monotonic_ns)
+        ending = Ending(task.id, attempt.number, status, "", False, 0, awaited)
+        self._ended_as(task).endings.append(ending)
+        self.release(task)
+        return attempt
+
+    def _shorten(self, task: Task, newest: Attempt) -> None:
+        """Of attempts that ended as they should, only the newest are remembered."""
+        if len(task.history) <= HISTORY_LIMIT:
+            return
+        for attempt in task.history:
+            if attempt.status in (AWAY, ANEW) and attempt is not newest:
+                task.history.remove(attempt)
+                # Of an attempt that is not remembered, nobody is blamed for a result.
+                task.is_fresh = False
+                return
+
+    def due(self, task: Task) -> None:
+        """The backoff is over, or a step has ended that it waits for."""
+        assert task.state == WAITING, "one-place: only a task that waits is due"
+        task.due_wall = 0
+        self._outbox.touch(task)
+        task.pool.delayed -= 1
+        task.move(ACCEPTED)
+        self._gate.enter(task, True)
+
+    def _ended(self, task: Task, status: str, message: str, now: Now) -> Attempt:
+        attempt = task.current
+        assert attempt is not None, "one-attempt-out: nothing is out"
+        attempt.status = status
+        attempt.message = message[:MESSAGE_LIMIT]
+        attempt.ended_wall = self._ended_as(task).ended_wall = now.wall_ns
+        return attempt
+
+    def _wait(self, task: Task, pause: int, now: Now) -> int:
+        self.release(task)
+        task.move(WAITING)
+        task.pool.delayed += 1
+        task.due_wall = now.wall_ns + pause
+        due = now.monotonic_ns + pause
+        self._timers.retry(due, task)
+        return due
+
+    def _backoff(self, task: Task, after_ms: int) -> int:
+        """How long a task waits after a failure."""
+        if after_ms:
+            return min(after_ms, DURATION_LIMIT_MS) * MILLISECOND_NS
+        if not task.envelope.backoff:
+            return self._pause(task.failures)
+        first, growth, most = task.envelope.backoff
+        times = min(task.failures - 1, GROWTHS_MOST)
+        pause = min(first * (growth / 1000) ** times, most) * MILLISECOND_NS
+        # Never less than was asked for, and not all at once.
+        return int(pause * (1 + self._rng.random() / 10))
+
+    def _pause(self, times: int) -> int:
+        first, most = self._parameters.retry_first_ns, self._parameters.retry_most_ns
+        pause = min(first << min(times - 1, 32), most)
+        return int(pause * (0.5 + self._rng.random()))
+
+    def _avoid(self, task: Task, peer: bytes, due: int) -> None:
+        """Another peer next time, if there is one."""
+        avoid = (*(each for each in task.avoid if each != peer), peer)[-AVOID_MOST:]
+        envelope = task.envelope
+        hosts = self._catalogue.hosts(envelope.skill, envelope.version, envelope.requires)
+        if task.envelope.to or all(host in avoid for host in hosts):
+            avoid = (peer,) if len(hosts) > 1 and not task.envelope.to else ()
+        task.avoid = avoid
+        task.avoid_until = due + self._parameters.avoid_ns
+
+    def _record(self, task: Task, attempt: Attempt) -> None:
+        is_suspect = bool(task.suspicions) and attempt.peer in task.suspicions
+        self._ended_as(task).endings.append(
+            Ending(
+                task.id, attempt.number, attempt.status, attempt.message, is_suspect, task.due_wall
+            )
+        )
+
+    def _tell_failed(self, task: Task, attempt: Attempt, retried: bool) -> None:
+        entry = (task.id, attempt.number, attempt.status, attempt.message, retried)
+        self._ended_as(task).failed.setdefault(attempt.peer, []).append(entry)
+
+    # Whoever ran it ended, too.
+
+    def crashed(self, task: Task, kind: str, message: str) -> None:
+        """A worker process ended while it ran the task; `judge` follows when all are known."""
+        self._crashed[task] = (kind, message)
+
+    def judge(self, peer: bytes, now: Now) -> None:
+        """All that a worker process took with it at a peer is known."""
+        if not self._crashed:
+            return
+        crashed, self._crashed = self._crashed, {}
+        fallen = [task for task in crashed if task.current is not None]
+        poison = self._suspicions.worker_ended(fallen, peer)
+        for task in fallen:
+            kind, message = crashed[task]
+            if task is poison:
+                self._stop(task, CRASHED, message, now)
+            else:
+                self.failed(task, CRASHED, kind, message, now)
+
+    def peer_lost(
+        self, tasks: tuple[Task, ...], peer: bytes, why: str, has_ended: bool, now: Now
+    ) -> None:
+        """A peer is gone with these tasks; `has_ended` where its process is, for certain."""
+        poison = self._suspicions.peer_ended(tasks, peer, now) if has_ended else None
+        for task in tasks:
+            if task is poison:
+                self._stop(task, LOST, why, now)
+            else:
+                self.lost(task, why, now)
+
+    def _stop(self, task: Task, status: str, message: str, now: Now) -> None:
+        """A task that is poison is tried at no other peer."""
+        attempt = self._ended(task, status, message, now)
+        self._tell_failed(task, attempt, False)
+        for peer in task.suspicions:
+            if peer != attempt.peer:
+                self._breakers.excused(task.pool.breaker_of(peer), now.monotonic_ns)
+        where = " and ".join(map(self._catalogue.name_of, task.suspicions))
+        text = f"whoever ran it ended: at {where}; the last: {message}"
+        self.end(task, DEAD, POISON, text, now, attempt)
+
+    # Steps, and restarts.
+
+    def flush(self, is_local: bool) -> tuple[Settled, ...]:
+        """Records and tells all that ended since the last call, of one kind, and returns it."""
+        ended, outbox = self._local if is_local else self._replicated, self._outbox
+        if ended.ends and is_local:
+            outbox.persist(EndsRecorded(ended.settled_wall, tuple(ended.ends)))
+        ended.ends.clear()
+        if ended.timed:
+            outbox.emit(TasksTimed(tuple(ended.timed)))
+            ended.timed.clear()
+        settled = tuple(ended.settled)
+        if settled:
+            outbox.emit(TasksSettled(settled))
+            ended.settled.clear()
+        if ended.endings and is_local:
+            outbox.persist(AttemptsEnded(ended.ended_wall, tuple(ended.endings)))
+        ended.endings.clear()
+        if ended.failed:
+            for peer, told in ended.failed.items():
+                outbox.emit(AttemptsFailed(peer, tuple(told)))
+            ended.failed.clear()
+        return settled
+
+    def wait_on(self, task: Task, now: Now) -> bool:
+        """Whether a task that is restored waits: for steps, or for its next attempt to be due."""
+        steps = task.steps
+        if task.envelope.stands_for:
+            self.wait_for_shared(task)
+            return True
+        if task.envelope.skill == PEOPLE:
+            if steps is None:
+                self.put_to_people(task)
+                return True
+            steps.awaited = (PLACE,)
+        if steps is not None and steps.awaited:
+            if all(place in steps.open for place in steps.awaited):
+                task.state = WAITING
+                task.pool.delayed += 1
+                return True
+            steps.awaited = ()
+        due = task.due_wall
+        left = due - now.wall_ns
+        task.due_wall = 0
+        if left <= 0 or not task.history:
+            return False
+        task.state = WAITING
+        task.pool.delayed += 1
+        # A clock that was set back meanwhile makes nobody wait for longer.
+        left = min(left, max(0, due - task.history[-1].ended_wall))
+        task.due_wall = now.wall_ns + left
+        self._timers.retry(now.monotonic_ns + left, task)
+        return True
+
+    def restore_end(self, task: Task, end: End, wall: int, now: Now) -> None:
+        """A task's end, read from disk, while no task is in a queue yet."""
+        current = task.current
+        if current is not None:
+            self.release(task)
+            if current.number != end.attempt:
+                current.status, current.ended_wall = "cancelled", wall
+        elif task.lease is not None:
+            self._exclusion.left(task)
+        task.state = end.state
+        task.settled_wall = wall
+        task.value = msgspec.Raw(end.value).copy()
+        task.error_kind = end.error_kind
+        task.error_message = end.error_message
+        task.incomplete = end.incomplete
+        task.confidence = end.confidence
+        task.elapsed_us = end.elapsed_us
+        task.is_unasked = end.is_unasked
+        task.by, task.signature = end.by, end.signature
+        attempt = task.attempt(end.attempt) if end.attempt else None
+        if attempt is not None:
+            attempt.status = end.status
+            attempt.ended_wall = wall
+            if end.state != DONE:
+                attempt.message = end.attempt_message or end.error_message
+            task.producer = attempt.peer
+            task.decided = attempt.number
+        if not _keeps_input(task):
+            task.input = NIL
+        self._store.settle(task, now.monotonic_ns)
+
+    def restore_ending(self, task: Task, ending: Ending, wall: int) -> None:
+        """An attempt's end without result, read from disk, while no task is in a queue yet.
+
+        A task that waited for its next attempt is due at once.
+        """
+        attempt = task.current
+        if attempt is None or attempt.number != ending.attempt:
+            return
+        attempt.status, attempt.message, attempt.ended_wall = ending.status, ending.message, wall
+        if ending.is_suspect and attempt.peer not in task.suspicions:
+            task.suspicions = (*task.suspicions, attempt.peer)
+        if ending.status == LOST:
+            task.losses += 1
+        elif ending.status == AWAY or (ending.status == REFUSED and ending.message == RETURNED):
+            task.attempts_before += 1
+        elif ending.status == ANEW:
+            task.attempts_before = task.attempts
+            task.failures = task.losses = task.refusals = 0
+        elif ending.status == REFUSED:
+            task.refusals += 1
+        else:
+            task.failures += 1
+        if ending.status == AWAY and task.steps is not None:
+            task.steps.awaited = ending.awaited
+            self._shorten(task, attempt)
+        task.due_wall = ending.due_wall_ns
+        self.release(task)
+        task.state = ACCEPTED
+
+
+class Suspicions:
+    """What this custodian has seen of processes that ended."""
+
+    def __init__(self, parameters: TaskParameters) -> None:
+        self._parameters = parameters
+        self._deaths: deque[tuple[int, bytes]] = deque(maxlen=DEATHS_LIMIT)
+
+    def worker_ended(self, tasks: Sequence[Task], peer: bytes) -> Task | None:
+        """A worker process ended while it ran these tasks; the one that is poison, or None.
+
+        All are suspects from now on. Only one that was a suspect elsewhere before is
+        convicted, and only where no other of them was.
+        """
+        before = [task for task in tasks if _elsewhere(task, peer)]
+        for task in tasks:
+            _suspect(task, peer)
+        return before[0] if len(before) == 1 else None
+
+    def peer_ended(self, tasks: Sequence[Task], peer: bytes, now: Now) -> Task | None:
+        """A peer's process ended with these tasks; the one that is poison, or None.
+
+        A process may be ended by anyone, so only a task that was alone there, and
+        not for long, in a time when no others end, is a suspect.
+        """
+        mono = now.monotonic_ns
+        recent = [other for when, other in self._deaths if mono - when <= UNREST_NS]
+        self._deaths.append((mono, peer))
+        if len(tasks) != 1:
+            return None
+        (task,) = tasks
+        attempt = task.current
+        assert attempt is not None, "one-attempt-out: in flight without an attempt"
+        if not 0 <= now.wall_ns - attempt.started_wall <= self._parameters.poison_ns:
+            return None
+        if any(other not in (*task.suspicions, peer) for other in recent):
+            return None
+        is_convicted = _elsewhere(task, peer)
+        _suspect(task, peer)
+        return task if is_convicted else None
+
+
+def _keeps_input(task: Task) -> bool:
+    """Dead letters and workflows may be redriven or replayed; of others it is there to be read."""
+    return task.state == DEAD or task.envelope.is_workflow or len(task.input) <= INPUT_KEPT_BYTES
+
+
+def must_compensate(task: Task) -> bool:
+    """Whether a workflow may have undo steps that have not been called for yet."""
+    return task.steps is not None and UNDO in task.steps.open and task.envelope.is_workflow
+
+
+def _timing(task: Task, target_ms: int) -> Timing:
+    not_before = task.bounds.not_before_wall_ns
+    took_ns = task.settled_wall - max(task.accepted_wall, task.redriven_wall, not_before)
+    skill = f"{task.pool.skill}@{task.pool.version}"
+    return Timing(task.id, skill, target_ms, max(0, took_ns) // 1000, not_before)
+
+
+def _elsewhere(task: Task, peer: bytes) -> bool:
+    return len({*task.suspicions, peer}) >= POISON_PEERS
+
+
+def _suspect(task: Task, peer: bytes) -> None:
+    if peer not in task.suspicions:
+        task.suspicions = (*task.suspicions, peer)
+
+
+def told_of(task: Task) -> Settled:
+    """What is told of a task that has ended."""
+    return Settled(
+        task.id, task.state, task.value, task.error_kind, task.error_message,
+        task.tries, task.incomplete, task.producer, task.confidence,
+        task.elapsed_us,
+    )  # fmt: skip

@@ -1,0 +1,321 @@
+"""What is asked of a custodian about its tasks; nothing is changed by it.
+
+Clients reach the custodian that has a task through `requests/`.
+"""
+
+import heapq
+from collections.abc import Mapping, Sequence
+from itertools import islice
+from operator import attrgetter
+
+import msgspec
+
+from protocols.machine import Now
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.events import (
+    AttemptView,
+    BreakerView,
+    ClaimsDecided,
+    ScheduleView,
+    StepView,
+    TaskView,
+)
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.redrive_plan import has_undo_left
+from protocols.tasks.messages import (
+    ASK,
+    BEGIN,
+    CALL,
+    INPUT_LIMIT,
+    NIL,
+    RECEIVE,
+    SLEEP,
+    UNDO,
+    Selection,
+    TasksTold,
+    TasksWanted,
+)
+from protocols.tasks.parameters import (
+    CHILDREN_LIMIT,
+    HISTORY_LIMIT,
+    LISTED_EVERYWHERE_LIMIT,
+    LISTED_LIMIT,
+    STEPS_SHOWN,
+)
+from protocols.tasks.placement.breakers import CLOSED, FAULTS_LEAST, OPEN, Breakers
+from protocols.tasks.placement.exclusive import waits_for
+from protocols.tasks.records import KeptStep
+from protocols.tasks.state.people import PEOPLE
+from protocols.tasks.state.schedule import current_schedule, is_schedule, state_of
+from protocols.tasks.state.selection import run_of, selected
+from protocols.tasks.state.steps import is_undo, size_of
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import ACCEPTED, DONE, UNDECIDED, Attempt, Task
+
+AWAITED = {
+    CALL: "the call of",
+    BEGIN: "the step",
+    SLEEP: "the end of a",
+    ASK: "an answer to:",
+    RECEIVE: "a message",
+}
+"""How what an open step waits for is said, before its label."""
+CALLS_CHECKED = 64
+"""How many of the calls that a task waits for are checked for a missing host."""
+VIEW_LIMIT = INPUT_LIMIT + 64 * 1024
+INPUT_SHOWN_BYTES = 64 * 1024
+TOLD_BYTES = 8 * 1024 * 1024
+"""Of the tasks in one `TasksTold`."""
+
+
+class Queries:
+    """Answers what is asked of one custodian."""
+
+    def __init__(
+        self,
+        me: bytes,
+        store: TaskStore,
+        leaders: Leaders,
+        breakers: Breakers,
+        catalogue: Catalogue,
+        decisions: Mapping[str, ClaimsDecided],
+    ) -> None:
+        """Takes, beside the usual, what was decided of claims from the blackboard, by lot."""
+        self._me = me
+        self._store = store
+        self._leaders = leaders
+        self._breakers = breakers
+        self._catalogue = catalogue
+        self._decisions = decisions
+
+    def listed(self, message: TasksWanted) -> TasksTold:
+        """A page of this custodian's tasks, newest first."""
+        views: list[msgspec.Raw] = []
+        size = 0
+        skip = min(message.skip, LISTED_EVERYWHERE_LIMIT)
+        limit = skip + min(message.limit, LISTED_LIMIT)
+        first, count = self._first(limit, message)
+        for task in first[skip:]:
+            view = self._listed(task, message.only)
+            history = view.history if message.histories else view.history[-1:]
+            short = msgspec.structs.replace(view, history=history, children=())
+            views.append(msgspec.Raw(msgspec.msgpack.encode(short)))
+            size += len(views[-1])
+            if size > TOLD_BYTES:
+                break
+        left = count - skip - len(views)
+        return TasksTold(message.request, tuple(views), skip, max(0, left))
+
+    def _first(self, limit: int, wanted: TasksWanted) -> tuple[Sequence[Task], int]:
+        """So many of the tasks that are wanted, and how many those are in all."""
+        only, states = wanted.only, wanted.states
+        if only is not None and only.run:
+            tasks = run_of(self._store, only.run)
+            return tasks[:limit], len(tasks)
+        tasks = [
+            task for task in reversed(self._store.tasks.values()) if not task.envelope.stands_for
+        ]
+        if "scheduling" in states:
+            tasks = [task for task in tasks if is_schedule(task)]
+        elif states:
+            tasks = [task for task in tasks if task.state in states]
+        if wanted.only_workflows and "scheduling" not in states:
+            tasks = [t for t in tasks if t.envelope.is_workflow and t.envelope.skill != PEOPLE]
+        if only is None:
+            return heapq.nlargest(limit, tasks, key=attrgetter("accepted_wall")), len(tasks)
+        tasks = selected(tasks, only)
+        return heapq.nlargest(limit, tasks, key=attrgetter("accepted_wall", "id")), len(tasks)
+
+    def _listed(self, task: Task, only: Selection | None) -> TaskView:
+        view = self._view(task, with_value=False)
+        has_steps = only is not None and only.run and task.steps is not None
+        return msgspec.structs.replace(view, steps=_steps_of(task)) if has_steps else view
+
+    def shown(self, task: Task, now: Now) -> bytes:
+        """A task as another peer is shown it."""
+        shown = self.whole(task, now)
+        view = msgspec.msgpack.encode(shown)
+        if len(view) > VIEW_LIMIT:
+            short = msgspec.structs.replace(shown, history=(), steps=(), input=b"")
+            view = msgspec.msgpack.encode(short)
+        return view
+
+    def whole(self, task: Task, now: Now) -> TaskView:
+        """With what only its custodian can say of how it was placed."""
+        view = self._view(task)
+        lots = dict.fromkeys(attempt.lot for attempt in view.history)
+        has_input = task.input != NIL and len(task.input) <= INPUT_SHOWN_BYTES
+        return msgspec.structs.replace(
+            view,
+            input=bytes(task.input) if has_input else b"",
+            requires=task.envelope.requires,
+            breakers=tuple(views_of(self._breakers, view.skill, now.monotonic_ns)),
+            claims=tuple([self._decisions[lot] for lot in lots if lot in self._decisions]),
+        )
+
+    def _view(self, task: Task, with_value: bool = True) -> TaskView:
+        view = view_of(task, self._me, self._store, self._leaders, with_value)
+        if missing := self._missing_host(task):
+            view = msgspec.structs.replace(view, waits_for=missing)
+        return view
+
+    def _missing_host(self, task: Task) -> str:
+        """That a task, or one of its calls, waits for a skill that nobody hosts; else empty."""
+        children = [self._store.tasks.get(step.child) for step in _awaited(task)[:CALLS_CHECKED]]
+        for each in filter(None, (task, *children)):
+            envelope = each.envelope
+            if each.state != ACCEPTED or each.is_aside:
+                continue
+            if not self._catalogue.hosts(envelope.skill, envelope.version, envelope.requires):
+                labels = f" and has the label {' and '.join(envelope.requires)}"
+                host = f"a peer that hosts {envelope.skill}@{envelope.version}"
+                host += labels if envelope.requires else ""
+                call = f"{AWAITED[CALL]} {envelope.skill}, which waits for "
+                return host if each is task else call + host
+        return ""
+
+
+def view_of(
+    task: Task, me: bytes, store: TaskStore, leaders: Leaders, with_value: bool = True
+) -> TaskView:
+    """All that its custodian knows of a task."""
+    envelope = task.envelope
+    children = tuple(store.children.get(task.id, ()))[:CHILDREN_LIMIT]
+    held_by = task.waits_for if task.state in UNDECIDED else ""
+    schedule = _schedule_of(task)
+    return TaskView(
+        task=task.id,
+        state=task.state,
+        skill=envelope.skill,
+        version=envelope.version,
+        space=envelope.space,
+        principal=envelope.principal,
+        key=task.key,
+        strategy=envelope.strategy,
+        parent=envelope.parent,
+        traceparent=envelope.traceparent,
+        custodian=me,
+        accepted_wall_ns=task.accepted_wall,
+        settled_wall_ns=task.settled_wall,
+        value=task.value if with_value else NIL,
+        error_kind=task.error_kind,
+        error_message=task.error_message,
+        attempts=task.tries,
+        incomplete=task.incomplete,
+        producer=task.producer,
+        history=tuple(_attempt_view(attempt) for attempt in task.history[-HISTORY_LIMIT:]),
+        children=children,
+        progress=task.progress,
+        confidence=task.confidence,
+        redriven_wall_ns=task.redriven_wall,
+        exclusive=envelope.exclusive,
+        waits_for=held_by or waits_for(task) or awaits(task),
+        is_workflow=envelope.is_workflow,
+        step_count=0 if task.steps is None else len(task.steps),
+        step_bytes=0 if task.steps is None else task.steps.size,
+        steps=_steps_of(task) if with_value else (),
+        copies=leaders.copies(task.partition),
+        partition=task.partition,
+        accepted_by=task.accepted_by,
+        cancelled_by=task.by,
+        signature=task.signature,
+        result_bytes=len(task.value) if task.state == DONE else 0,
+        elapsed_us=task.elapsed_us,
+        budget=task.bounds.limits,
+        spent_by=dict(task.account.spent_by),
+        limited_ms=task.account.limited_ms,
+        not_before_wall_ns=task.bounds.not_before_wall_ns if schedule is None else task.due_wall,
+        is_held=bool(held_by),
+        is_cached=task.account.is_cached,
+        schedule=schedule,
+        warnings=() if task.steps is None else task.steps.status.warnings,
+        ends_as=task.ending.state if task.ending is not None and task.state in UNDECIDED else "",
+        holds_key=task.lease is not None and task.lease.is_suspended,
+        has_undo_left=has_undo_left(task),
+    )
+
+
+def _schedule_of(task: Task) -> ScheduleView | None:
+    if not is_schedule(task):
+        return None
+    try:
+        it = current_schedule(task)
+    except ValueError:
+        return None  # another peer took it for one
+    state = state_of(task)
+    return ScheduleView(
+        it.name, it.cron, it.zone, it.skill, it.missed, task.account.fired, it.version, it.overlap,
+        state.is_paused, len(state.queue), state.skipped, state.last_task,
+    )  # fmt: skip
+
+
+def awaits(task: Task) -> str:
+    """Which of its steps an undecided task waits for, in words; "" for none."""
+    if task.envelope.stands_for and task.state in UNDECIDED:
+        return f"the task {task.envelope.stands_for}, which has its key"
+    awaited = _awaited(task)
+    if not awaited:
+        return "its undo steps" if task.ending is not None and task.state in UNDECIDED else ""
+    first = awaited[0]
+    more = f", and {len(awaited) - 1} more" if len(awaited) > 1 else ""
+    words = AWAITED.get(first.kind, first.kind)
+    if first.kind == SLEEP and first.label.startswith("retry of "):
+        words = "the next"
+    elif first.kind == BEGIN and is_undo(first.place):
+        words = "the undo step"
+    return f"{words} {first.label}".rstrip() + more
+
+
+def _awaited(task: Task) -> list[KeptStep]:
+    steps = task.steps
+    if steps is None or task.state not in UNDECIDED:
+        return []
+    places = [place for place in steps.awaited if place in steps.open] or list(steps.open)
+    return [steps.by_place[place] for place in places if place != UNDO]
+
+
+def _steps_of(task: Task) -> tuple[StepView, ...]:
+    if task.steps is None:
+        return ()
+    newest = list(islice(reversed(task.steps.by_place.values()), STEPS_SHOWN))
+    newest = [step for step in newest if step.place != UNDO]
+    return tuple(
+        StepView(
+            step.place, step.kind, step.label, step.state, step.begun_wall_ns, step.ended_wall_ns,
+            step.due_wall_ns, size_of(step), step.child, step.attempts, step.error_kind, step.by,
+            step.is_withdrawn,
+        )
+        for step in reversed(newest)
+    )  # fmt: skip
+
+
+def _attempt_view(attempt: Attempt) -> AttemptView:
+    status = attempt.status or ("parked" if attempt.is_parked else "running")
+    return AttemptView(
+        attempt.number,
+        attempt.lot,
+        attempt.peer,
+        attempt.started_wall,
+        attempt.ended_wall,
+        status,
+        attempt.message,
+        attempt.token,
+    )
+
+
+def views_of(breakers: Breakers, skill: str, now: int) -> list[BreakerView]:
+    """The breakers of a skill (of all where ""), those with nothing to show left out."""
+    views = []
+    for breaker, faults, outcomes in breakers.all_faults(now):
+        name, version, peer = breaker.key
+        if skill and name != skill:
+            continue
+        if breaker.state == CLOSED and not outcomes:
+            continue
+        budget = max(FAULTS_LEAST - 1, (outcomes - 1) // 2)
+        left = max(0, budget - faults) if breaker.state == CLOSED else 0
+        retry_ns = max(0, breaker.until - now) if breaker.state == OPEN else 0
+        views.append(
+            BreakerView(peer, name, version, breaker.state, faults, outcomes, left, retry_ns)
+        )
+    return views

@@ -1,0 +1,136 @@
+"""Redrive: dead letters, and workflows that failed, are accepted once more.
+
+A redriven task keeps its id, so whoever has its idempotency key finds the task and not its
+tombstone. Its attempts are counted anew, while their numbers go on, because they fence effects.
+`redrive_plan.py` decides what becomes of a workflow's steps and children.
+"""
+
+from collections.abc import Iterable
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.events import TasksResumed
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.lifecycle.outcomes import REDRIVEN, Change, Outcomes
+from protocols.tasks.lifecycle.redrive_plan import Objection, Plan
+from protocols.tasks.lifecycle.submission import Submissions
+from protocols.tasks.messages import REDRIVEN_LIMIT, RedriveTold, RedriveWanted
+from protocols.tasks.parameters import LOOKUPS_LIMIT
+from protocols.tasks.placement.exclusive import Exclusion
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.records import Redriven, TasksRedrivenRecorded
+from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import Task
+
+BUSY_RETRY_NS = 100 * MILLISECOND_NS
+REMEMBERED_NS = 10 * SECOND_NS
+"""How long a request that was carried out may still arrive a second time."""
+UNKNOWN_HERE = "not known here"
+"""What a custodian says of a task that it does not keep."""
+REASON_LIMIT = 4096
+
+Answer = tuple[tuple[str, ...], tuple[tuple[str, str], ...]]
+"""The tasks that go on, and (task, why not) of those that do not."""
+
+
+class Redrives:
+    """Redrives the tasks of one custodian."""
+
+    def __init__(
+        self,
+        store: TaskStore,
+        pools: Pools,
+        gate: Gate,
+        exclusion: Exclusion,
+        outcomes: Outcomes,
+        submissions: Submissions,
+        promotion: Promotion,
+        catalogue: Catalogue,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._store = store
+        self._pools = pools
+        self._gate = gate
+        self._exclusion = exclusion
+        self._outcomes = outcomes
+        self._submissions = submissions
+        self._promotion = promotion
+        self._catalogue = catalogue
+        self._outbox = outbox
+        self._done: dict[tuple[bytes, int, int], int] = {}
+        """Requests that were carried out, by peer, boot and number: until when they may come."""
+
+    def redrive(self, link: bytes, message: RedriveWanted, now: Now) -> RedriveTold | None:
+        """A peer wants tasks redriven. Asked twice, it is done and answered once."""
+        member, mono = self._catalogue.members.get(link), now.monotonic_ns
+        asked = (link, 0 if member is None else member.boot, message.request)
+        if mono < self._done.pop(asked, 0):
+            self._done[asked] = mono + REMEMBERED_NS
+            return None
+        wanted = self._wanted(message)[:REDRIVEN_LIMIT]
+        try:
+            redriven, refused = self._redrive(wanted, message.raise_budget, now)
+        except Refused as error:
+            redriven, refused = (), tuple([(task, error.message) for task in wanted])
+        if redriven:
+            self._done[asked] = mono + REMEMBERED_NS
+            if len(self._done) > LOOKUPS_LIMIT:
+                del self._done[next(iter(self._done))]
+        return RedriveTold(message.request, redriven, refused)
+
+    def _wanted(self, request: RedriveWanted) -> list[str]:
+        if request.tasks:
+            return list(request.tasks)
+        failed = self._store.failed_workflows(request.skill) if request.with_failed else []
+        dead = map(self._store.tasks.__getitem__, self._store.dead_letters(request.skill))
+        return [task.id for task in dead if not task.envelope.stands_for] + failed
+
+    def _redrive(self, wanted: Iterable[str], raise_budget: bool, now: Now) -> Answer:
+        plan = Plan(self._store, self._catalogue, now.wall_ns)
+        chosen: list[Task] = []
+        refused: list[tuple[str, str]] = []
+        for task_id in dict.fromkeys(wanted):
+            task = self._store.tasks.get(task_id)
+            if task is None:
+                refused.append((task_id, UNKNOWN_HERE))
+                continue
+            try:
+                plan.add(task)
+            except Objection as objection:
+                refused.append((task_id, str(objection)[:REASON_LIMIT]))
+            else:
+                chosen.append(task)
+        entries = plan.entries
+        if not self._store.has_room(len(entries), sum(len(task.input) for task in entries)):
+            raise Refused("Busy", "not so many fit into what waits here already", BUSY_RETRY_NS)
+        self._reopen(entries, now)
+        for task in chosen if raise_budget else ():
+            self._gate.note(task, raised=task.account.raised + 1)
+        if children := tuple([task.id for task, entry in entries.items() if entry.is_child]):
+            self._outbox.emit(TasksResumed(children))
+        return tuple(task.id for task in chosen), tuple(refused)
+
+    def _reopen(self, entries: dict[Task, Redriven], now: Now) -> None:
+        for task in entries:
+            # Queues forget an ended task only when they come across it.
+            task.pool.queue.purge()
+            self._exclusion.purge(task)
+        for task, entry in entries.items():
+            self._store.reopen(task, entry, now)
+            if task.steps is not None:
+                self._outcomes.changed.append(Change(task, REDRIVEN, task.steps))
+            task.pool = self._pools.like(task)
+            if task.envelope.stands_for:
+                self._outcomes.wait_for_shared(task)
+            else:
+                self._gate.enter(task)
+        local = tuple([entry for task, entry in entries.items() if task.partition == LOCAL])
+        if local:
+            self._outbox.persist(TasksRedrivenRecorded(now.wall_ns, local))
+        for task in entries:
+            self._promotion.want(task)
+            self._submissions.resume(task, now)

@@ -1,0 +1,238 @@
+"""What a redrive does to the steps and children of a workflow, or why it must not be done.
+
+Only the failure that ended the run is tried again, with whatever that failure stopped. The handler
+names those steps in its last report. A child that is a workflow itself goes on where it was, so
+that its finished steps do not run again. Nothing is changed here.
+
+Invariants:
+    caught-stays: a redrive keeps every step that the handler has acted on.
+"""
+
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.lifecycle.workflow_outcomes import RAISED
+from protocols.tasks.messages import BEGIN, CALL, DONE, NIL, OPEN, RECEIVE, UNDO
+from protocols.tasks.records import KeptStep, Redriven
+from protocols.tasks.state.people import PEOPLE
+from protocols.tasks.state.steps import Steps, is_fresh, is_undo
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNDECIDED, Task
+
+STEP_ERRORS = ("StepFailed", "TaskFailed", "Unanswered")
+"""Kinds of errors that only a failed step raises."""
+ADVICE = "submit it anew"
+
+
+class Objection(Exception):
+    """A task cannot be redriven; the message says why."""
+
+
+class Plan:
+    """The tasks that one request reopens.
+
+    Attributes:
+        entries: what is done to each, children before the workflows that call them.
+    """
+
+    def __init__(self, store: TaskStore, catalogue: Catalogue, wall_ns: int) -> None:
+        self._store = store
+        self._catalogue = catalogue
+        self._wall_ns = wall_ns
+        self.entries: dict[Task, Redriven] = {}
+
+    def add(self, task: Task) -> None:
+        """Add a task that somebody wants redriven, with the children that go on with it.
+
+        Raises:
+            Objection: nothing was added.
+        """
+        if task in self.entries:
+            return
+        is_workflow = task.envelope.is_workflow and task.envelope.skill != PEOPLE
+        retries_undo = has_undo_left(task)
+        if not (task.state == DEAD or (task.state == FAILED and is_workflow) or retries_undo):
+            raise Objection(
+                f"{task.state}, and no dead letter: only those, failed workflows and "
+                "unfinished undo steps are redriven"
+            )
+        envelope = task.envelope
+        hosts = self._catalogue.hosts(envelope.skill, envelope.version)
+        if not hosts or (envelope.to and envelope.to not in hosts):
+            where = "its peer does not host" if envelope.to else "no live peer hosts"
+            raise Objection(f"{where} {envelope.skill}@{envelope.version}")
+        added: dict[Task, Redriven] = {}
+        if retries_undo:
+            added = self._retry_undo(task)
+        else:
+            self._go_on(task, added, (task,))
+        self.entries |= added
+
+    def _retry_undo(self, task: Task) -> dict[Task, Redriven]:
+        assert task.steps is not None, "it has undo steps"
+        _check_input(task)
+        steps = task.steps
+        stopped = [
+            each for each in steps.open if is_undo(each) and steps.by_place[each].kind != BEGIN
+        ]
+        dropped: list[str] = []
+        resumed: list[str] = []
+        added: dict[Task, Redriven] = {}
+        for place in _with_retries(steps, (*(steps.status.undo_failures or ()), *stopped)):
+            is_resumed = self._is_resumed(steps.by_place[place], added, (task,))
+            (resumed if is_resumed else dropped).append(place)
+        entry = Redriven(task.id, 0, tuple(dropped), tuple(resumed), is_compensating=True)
+        return added | {task: entry}
+
+    def _go_on(self, task: Task, added: dict[Task, Redriven], path: tuple[Task, ...]) -> None:
+        """Plan for the last task of `path`, each of which called the next."""
+        _check_input(task)
+        dropped: list[str] = []
+        resumed: list[str] = []
+        if task.envelope.is_workflow and task.steps is not None:
+            for step in _steps_to_retry(task, task.steps):
+                is_resumed = self._is_resumed(step, added, path)
+                (resumed if is_resumed else dropped).append(step.place)
+        deadline = task.envelope.deadline_wall_ns
+        if deadline:  # It gets as much time as it was given at first.
+            deadline = self._wall_ns + max(1, deadline - (task.redriven_wall or task.accepted_wall))
+        added[task] = Redriven(task.id, deadline, tuple(dropped), tuple(resumed), len(path) > 1)
+
+    def _is_resumed(
+        self, step: KeptStep, added: dict[Task, Redriven], path: tuple[Task, ...]
+    ) -> bool:
+        """Whether a step goes on from where it was; otherwise it is made anew."""
+        if step.kind == BEGIN:
+            return step.place != UNDO  # Nobody knows how it ended, and it must not run again.
+        if step.kind != CALL:
+            return step.is_withdrawn and step.state == DONE and step.kind != RECEIVE
+        child_id = step.child or step.source
+        child = self._store.tasks.get(child_id)
+        if is_fresh(step.place) or not child_id or child in path:
+            return False
+        name = f"its call of {step.label} (task {child_id})"
+        if child is None:
+            known = self._catalogue.remembered(
+                step.label, self._catalogue.last_version(step.label) or ""
+            )
+            if known is not None and known.is_workflow:
+                raise Objection(f"{name} is no longer kept, and would repeat its steps: {ADVICE}")
+            return False
+        if child.state in UNDECIDED and child.ending is not None:
+            raise Objection(f"{name} is still running its undo steps: try again when it has ended")
+        if child.state in (*UNDECIDED, DONE) or child in added or child in self.entries:
+            return True
+        # Asking for a key again would find the same failure.
+        must_go_on = child.envelope.is_workflow or (child.key and not child.is_unasked)
+        if not (must_go_on or self._can_keep_its_id(child)):
+            return False
+        try:
+            self._go_on(child, added, (*path, child))
+        except Objection as objection:
+            raise Objection(f"{name} cannot go on: {objection}") from None
+        return True
+
+    def _can_keep_its_id(self, child: Task) -> bool:
+        """Whether a child was only stopped. One that failed is made anew, with today's inputs."""
+        hosts = self._catalogue.hosts(child.envelope.skill, child.envelope.version)
+        return child.state == CANCELLED and child.input != NIL and bool(hosts)
+
+
+def _check_input(task: Task) -> None:
+    if task.input == NIL:
+        raise Objection("its input was not kept by the release that it died under")
+
+
+def has_undo_left(task: Task) -> bool:
+    """Whether a workflow has ended without finishing the undo steps that it began."""
+    steps, ending = task.steps, None if task.state in UNDECIDED else task.ending
+    if steps is None or ending is None or steps.status.undo_failures == ():
+        return False
+    return ending.state not in (DEAD, FAILED) or any(map(is_undo, steps.by_place))
+
+
+def _steps_to_retry(task: Task, steps: Steps) -> list[KeptStep]:
+    """The steps whose failure ended a run, and those that its end stopped.
+
+    Raises:
+        Objection: the handler has acted on that failure.
+    """
+    undone = [step.label for step in steps.by_place.values() if is_undo(step.place)]
+    if undone:
+        raise Objection(
+            f"its undo steps have run ({', '.join(dict.fromkeys(undone))}), so going on would "
+            f"count undone work as done: {ADVICE}"
+        )
+    status, ending = steps.status, steps.status.ending
+    attempt = task.attempt(task.decided if ending is None else ending.attempt)
+    causes: tuple[str, ...] = ()
+    if attempt is not None and attempt.number == status.failed_attempt:
+        if status.objection:
+            raise Objection(status.objection)
+        causes = status.causes
+    elif attempt is not None and attempt.status in RAISED:
+        causes = _unreported_causes(task, steps)
+    places = _with_retries(steps, causes)
+    # The event loop's time limits begin anew, as the run's own deadline does.
+    places |= {
+        place: None
+        for place in steps.open
+        if steps.by_place[place].kind == CALL or place.rpartition("#")[2].startswith("limit")
+    }
+    if ending is not None and UNDO in steps.ended:
+        for place in steps.ended[steps.ended.index(UNDO) :]:
+            step = steps.by_place[place]
+            if step.is_withdrawn or (step.kind == CALL and step.state != DONE):
+                places[place] = None
+    return [steps.by_place[place] for place in places]
+
+
+def _with_retries(steps: Steps, places: tuple[str, ...]) -> dict[str, None]:
+    """Those of the places that are on record, with the waits between the tries of their steps."""
+    wanted = frozenset(places)
+    return {
+        place: None
+        for place in steps.by_place
+        if place in wanted or place.rpartition("#")[0] in wanted
+    }
+
+
+def _unreported_causes(task: Task, steps: Steps) -> tuple[str, ...]:
+    """The failed steps after which the handler did nothing, for a worker that sent no report.
+
+    Raises:
+        Objection: a failed step ended the run, and the handler went on after every one.
+    """
+    order = {step.place: index for index, step in enumerate(steps.history(0))}
+    failed = [place for place in steps.ended if steps.by_place[place].state not in (DONE, OPEN)]
+    newest: dict[str, int] = {}  # By branch: the highest number among its steps.
+    last_loose = max((index for place, index in order.items() if not _path(place)), default=-1)
+    # A keyed step has no branch, so anything that came after it may have followed from it.
+    last_ended = len(steps.ended) - 1
+    for place in order:
+        for branch, number in _path(place):
+            newest[branch] = max(number, newest.get(branch, 0))
+    causes = tuple(
+        place
+        for place in failed
+        if all(number == newest[branch] for branch, number in _path(place))
+        and (last_loose if _path(place) else last_ended) <= order[place]
+    )
+    if failed and not causes and task.error_kind in STEP_ERRORS:
+        raise Objection(
+            "its handler went on after the failure that ended the run, and may have undone its "
+            f"work: {ADVICE}"
+        )
+    return causes
+
+
+def _path(place: str) -> list[tuple[str, int]]:
+    """The branches that lead to a counted place, each with the number of the step in it.
+
+    The path of a framework's step ends at the framework's run. A keyed place has none.
+    """
+    parts = place.partition("!")[0].split(".")
+    path: list[tuple[str, int]] = []
+    for index in range(0, len(parts), 2):
+        if not parts[index].isdecimal() or (index and not parts[index - 1].isdecimal()):
+            break
+        path.append((".".join(parts[:index]), int(parts[index])))
+    return path

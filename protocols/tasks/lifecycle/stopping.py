@@ -1,0 +1,159 @@
+"""Stops what is below a task, once nobody asks for it any more.
+
+A child has as many askers as there are steps and clients that name it; see docs/protocols/runs.md.
+
+Invariants:
+    nothing-below: nothing that is below a task goes on when it was cancelled, expired or failed,
+        but for what somebody else asks for, too, and for undo steps.
+"""
+
+from collections import deque
+from collections.abc import Iterable
+
+from protocols.machine import Now
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.followers import Followers
+from protocols.tasks.messages import DONE
+from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.state.steps import is_fresh
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import CANCELLED, DEAD, EXPIRED, FAILED, SETTLED, UNDECIDED, Task
+
+WHY = {
+    CANCELLED: "its parent was cancelled",
+    EXPIRED: "its parent's deadline passed",
+    FAILED: "its parent failed",
+    DEAD: "its parent failed",
+}
+UNCLAIMED = "the next attempt of its parent did not ask for it"
+
+
+class Stopping:
+    """Tasks of one custodian that nobody asks for any more."""
+
+    def __init__(
+        self,
+        parameters: TaskParameters,
+        store: TaskStore,
+        attempts: Attempts,
+        followers: Followers,
+    ) -> None:
+        self._parameters = parameters
+        self._store = store
+        self._attempts = attempts
+        self._followers = followers
+        self.queue: deque[tuple[str, str]] = deque()
+        """Tasks to be stopped, and why."""
+        self._looked_at = 0
+
+    def stop_below(self, top: str, why: str) -> None:
+        """Whatever a task called is to stop, at any depth, but for what others ask for."""
+        seen = {top: None}
+        above = [top]
+        while above:
+            parent = above.pop()
+            for child_id in tuple(self._store.children.get(parent, ())):
+                child = self._store.tasks.get(child_id)
+                if child is None or child_id in seen:
+                    continue
+                seen[child_id] = None
+                if child.state in UNDECIDED:
+                    self.leave(parent, child, why)
+                elif all(asker == parent for asker, _ in self._store.askers.get(child_id, ())):
+                    above.append(child_id)
+
+    def stop_unnamed(self, parent: str, why: str) -> None:
+        """What was submitted in the name of a task, and is no step of it, is to stop."""
+        for child_id in tuple(self._store.children.get(parent, ())):
+            child = self._store.tasks.get(child_id)
+            if (
+                child is not None
+                and child.state in UNDECIDED
+                and child_id not in self._store.askers
+            ):
+                self.leave(parent, child, why)
+
+    def leave(self, parent: str, child: Task, why: str) -> None:
+        """A task asks for a child no more; what it has on record goes on naming it."""
+        above = self._store.tasks.get(parent)
+        is_over = above is not None and above.state in SETTLED
+        for asker in tuple(self._store.askers.get(child.id, ())):
+            if asker[0] == parent and not (is_over and asker[1]):
+                self._store.unask(child.id, asker)
+        if child.id not in self._store.askers:
+            self.queue.append((child.id, why))
+
+    def stop_next(self, now: Now) -> None:
+        """Stops the first of the queue, unless somebody asks for it again."""
+        self._looked_at = now.monotonic_ns
+        child_id, why = self.queue.popleft()
+        child = self._store.tasks.get(child_id)
+        if child is None or child.state not in UNDECIDED or child_id in self._store.askers:
+            return
+        self._attempts.stop(child, CANCELLED, "Cancelled", why, now, is_unasked=True)
+
+    def claimed(self, task: Task, now: Now) -> None:
+        """An attempt has had its time to ask for what earlier ones began: the rest is stopped.
+
+        The children of a workflow belong to its history, not to an attempt, unless they are fresh.
+        """
+        attempt, steps = task.current, task.steps
+        if attempt is None or now.monotonic_ns - attempt.started < self._parameters.claim_ns:
+            return
+        asked = steps.asked if steps is not None else None
+        if task.envelope.is_workflow and asked is None and not attempt.is_restored:
+            # It has not begun: a workflow asks for its history first.
+            self._attempts.await_claims(task, now)
+            return
+        for child_id in tuple(self._store.children.get(task.id, ())):
+            child = self._store.tasks.get(child_id)
+            if child is None or child.state in SETTLED:
+                continue
+            askers = self._store.askers.get(child_id, ())
+            known = () if steps is None else steps.by_place
+            places = [place for asker, place in askers if asker == task.id and place in known]
+            if task.envelope.is_workflow and not any(map(is_fresh, places)):
+                continue
+            if steps is None or not places:
+                if child.accepted_wall < attempt.started_wall:
+                    self.leave(task.id, child, UNCLAIMED)
+                continue
+            kept = [steps.by_place[place] for place in places]
+            is_claimed = any(
+                step.begun_wall_ns >= attempt.started_wall or step.place in (asked or ())
+                for step in kept
+            )
+            # What was asked before a restart is forgotten; who awaits a child has said so since.
+            if attempt.is_restored and self._followers.has(attempt.peer, child_id):
+                is_claimed = True
+            if not is_claimed:
+                before = steps.size
+                steps.drop(places)
+                self._store.touch(task)
+                self._store.steps_bytes += steps.size - before
+                self.leave(task.id, child, UNCLAIMED)
+
+    def deadline(self) -> int:
+        """When more are to be stopped: at once, where one step of the machine was not enough."""
+        return self._looked_at if self.queue else NEVER
+
+    def restored(self, tasks: Iterable[Task], now: Now) -> None:
+        """All records are read: what nobody asks for stops."""
+        self._looked_at = now.monotonic_ns
+        for task in tasks:
+            if task.current is not None and task.current.number > 1:
+                self._attempts.await_claims(task, now)
+            if task.state not in (*UNDECIDED, DONE) and task.id in self._store.children:
+                self.stop_below(task.id, WHY[task.state])
+
+    def check(self) -> None:
+        """Asserts what is said on top."""
+        if self.queue:
+            return
+        for task in self._store.tasks.values():
+            if task.steps is not None and task.state not in (*UNDECIDED, DONE):
+                for child_id in self._store.children.get(task.id, ()):
+                    child = self._store.tasks.get(child_id)
+                    if child is not None and child.state in UNDECIDED and child.ending is None:
+                        others = self._store.askers.get(child_id, ())
+                        assert any(asker != task.id for asker, _ in others), "nothing-below"

@@ -1,0 +1,624 @@
+"""From what a client submits to tasks in their queues: checked, written down, told.
+
+A submission is accepted whole or refused whole: `Checks` change nothing. A workflow's call of a
+skill that the mesh has known is accepted although nobody hosts it just now, and waits in its queue.
+"""
+
+from collections.abc import Callable
+
+import msgspec
+
+from mesh.limits import DURATION_LIMIT_MS
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.bounds import NO_SKILL_TERMS, NO_TERMS, UNBOUND, Bounds, Budget
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.commands import SubmitTasks, TaskSpec
+from protocols.tasks.events import SubmissionRefused, TasksAccepted
+from protocols.tasks.fingerprints import fingerprint, matches_unsorted
+from protocols.tasks.ids import LOCAL, Ids, hint_for, hint_of, keyed_id, with_hint
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.messages import (
+    INPUT_LIMIT,
+    Question,
+)
+from protocols.tasks.parameters import (
+    EXCLUSIVE_LIMIT,
+    TaskParameters,
+)
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.records import (
+    Accepted,
+    Envelope,
+    TasksRecorded,
+)
+from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.skills import (
+    LABEL_LIMIT,
+    REQUIRES_LIMIT,
+    KnownSkill,
+    fault_of,
+    fault_of_backoff,
+)
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.people import KNOWN, PEOPLE, VERSION, question_of
+from protocols.tasks.state.schedule import SCHEDULE, SCHEDULING, schedule_of
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import SETTLED, Task
+from protocols.tasks.state.timers import Timers
+from protocols.trace_context import TRACESTATE_LIMIT, is_sampled
+
+STRATEGIES = ("auction", "board", "direct", "least_loaded")
+BUSY_RETRY_NS = 100 * MILLISECOND_NS
+NAME_LIMIT = 128
+HINTS = 8
+"""How many names a refusal offers at most."""
+TRACE_LIMIT = 64
+KEY_LIMIT = 256
+NUMBER_LIMIT = DURATION_LIMIT_MS
+"""Milliseconds, priorities, microseconds of weight: far below what arithmetic here minds."""
+
+
+class InputRefused(Refused):
+    """A submission was refused because of one of its tasks, which `index` names."""
+
+    def __init__(self, index: int, kind: str, message: str) -> None:
+        super().__init__(kind, message)
+        self.index = index
+
+
+def refusal_of(request: int, refused: Refused) -> SubmissionRefused:
+    """What is told of a submission that is refused after a while."""
+    index = refused.index if isinstance(refused, InputRefused) else -1
+    retry_ns = refused.retry_after_ns or 0
+    return SubmissionRefused(request, refused.kind, refused.message, retry_ns, index)
+
+
+class Planned(msgspec.Struct):
+    """One task to be: its id, or "" where that is drawn when it is accepted."""
+
+    task: str
+    spec: TaskSpec
+    fingerprint: bytes
+
+
+class Group(msgspec.Struct):
+    """Tasks in a row that were submitted alike."""
+
+    envelope: Envelope
+    known: KnownSkill | None
+    """None for tasks that exist, and were not checked again."""
+    tasks: list[Planned]
+
+
+def _likeness(spec: TaskSpec) -> tuple[object, ...]:
+    return (
+        spec.skill, spec.version, spec.strategy, spec.to, spec.timeout_ms, spec.deadline_ms,
+        spec.retries, spec.priority, spec.budget, spec.traceparent, spec.parent, spec.depth,
+        spec.space, spec.principal, spec.requires, spec.submitter, spec.exclusive, spec.tracestate,
+        spec.backoff, spec.terms, spec.stands_for,
+    )  # fmt: skip
+
+
+class Submissions:
+    """Accepts the tasks of one submission, all or none."""
+
+    def __init__(
+        self,
+        me: bytes,
+        parameters: TaskParameters,
+        ids: Ids,
+        leaders: Leaders,
+        store: TaskStore,
+        pools: Pools,
+        gate: Gate,
+        outcomes: Outcomes,
+        promotion: Promotion,
+        timers: Timers,
+        catalogue: Catalogue,
+        outbox: CustodianOutbox,
+        may_submit: Callable[[str], bool],
+    ) -> None:
+        self._me = me
+        self.ids = ids
+        self._leaders = leaders
+        self._store = store
+        self._pools = pools
+        self._gate = gate
+        self._outcomes = outcomes
+        self._promotion = promotion
+        self._timers = timers
+        self._catalogue = catalogue
+        self._outbox = outbox
+        self.checks = Checks(parameters, store, catalogue, may_submit)
+
+    def accept_locally(
+        self, command: SubmitTasks, groups: list[Group], hint: str, now: Now
+    ) -> None:
+        """Accepts a client's submission in the local store, with ids that end with the hint."""
+        for task in map(
+            self._store.tasks.get, self.accept(command, groups, LOCAL, self._me, now, hint)
+        ):
+            if task is not None:
+                task.is_watched = True
+
+    def call(self, parent: Task, specs: tuple[TaskSpec, ...], now: Now) -> list[str] | None:
+        """Accepts, in a task's own partition, what its handler calls or what a schedule fires.
+
+        Returns:
+            The children: new ones are asked for by the places that `specs` name, others are not
+            yet. None where a skill's spec is not here: it has been asked for.
+
+        Raises:
+            Refused: nothing has changed.
+        """
+        placed = [
+            msgspec.structs.replace(spec, id=self.id_below(parent, spec.space, spec.key))
+            if spec.key and not spec.place
+            else spec
+            for spec in specs
+        ]
+        command = SubmitTasks(0, tuple(placed))
+        planned = self.checks.plan(command, now)
+        if isinstance(planned, bytes):
+            self._catalogue.want(planned, now.monotonic_ns)
+            return None
+        return self.accept(
+            command, planned, parent.partition, parent.accepted_by, now, self.hint_below(parent)
+        )
+
+    def id_below(self, parent: Task, space: str, key: str) -> str:
+        """The id of a key that counts in one partition only, such as that of a schedule's run."""
+        return with_hint(keyed_id(space, key), self.hint_below(parent))
+
+    def hint_below(self, parent: Task) -> str:
+        """The hint that puts new ids where a task is, or where it will be once it is imported."""
+        if parent.partition != LOCAL:
+            return hint_for(parent.partition)
+        return "" if self._leaders.is_standalone else hint_of(parent.id)
+
+    def accept(
+        self,
+        command: SubmitTasks,
+        groups: list[Group],
+        partition: int,
+        by: bytes,
+        now: Now,
+        hint: str = "",
+    ) -> list[str]:
+        """Accepts what is checked in a partition that is led here, or locally; returns the ids.
+
+        `by` is the peer at which their run was submitted.
+
+        Raises:
+            Refused: the replicas are slow, and nothing has changed.
+        """
+        ids: list[str] = []
+        recorded: list[tuple[Envelope, tuple[Accepted, ...]]] = []
+        store, outbox = self._store, self._outbox
+        if partition != LOCAL and outbox.is_full:
+            raise Refused("Busy", "the disks of the replicas are slow", BUSY_RETRY_NS)
+        mark, is_local = outbox.mark(), partition == LOCAL
+        for group in groups:
+            envelope = group.envelope
+            parent = store.tasks.get(envelope.parent) if envelope.parent else None
+            is_awaited = command.is_awaited or (parent is not None and parent.is_awaited)
+            is_awaited = is_awaited and partition == LOCAL
+            pool = self._pools.of(envelope)
+            pool.known = group.known or pool.known
+            entries: list[Accepted] = []
+            for planned in group.tasks:
+                spec = planned.spec
+                entry: Accepted | None
+                there = store.tasks.get(planned.task) if planned.task else None
+                if there is None or there.is_unasked:
+                    task = Task(
+                        planned.task or self.ids.next(hint), envelope, pool, spec.input, spec.key,
+                        spec.weight_us, planned.fingerprint, now.wall_ns, by,
+                    )  # fmt: skip
+                    # An id that a peer drew has run nowhere else, except on the fast path.
+                    task.is_fresh = not planned.task or not (planned.spec.key or is_awaited)
+                    task.is_awaited = is_awaited
+                    task.partition = partition if there is None else there.partition
+                    self._add(task, spec, there is not None, now)
+                    entry = Accepted(
+                        task.id, spec.input, spec.key, spec.weight_us, spec.place, is_awaited,
+                        spec.fingerprint,
+                    )  # fmt: skip
+                else:
+                    task, entry = there, self._joined(there, spec)
+                ids.append(task.id)
+                if task.partition != LOCAL:
+                    is_local = False
+                    continue
+                if entry is not None:
+                    entries.append(entry)
+                if not is_awaited or envelope.is_workflow:
+                    self._promotion.want(task)
+            if entries:
+                recorded.append((envelope, tuple(entries)))
+            self._pools.touch(pool)
+        if recorded:
+            outbox.persist(TasksRecorded(now.wall_ns, tuple(recorded)))
+        outbox.emit(_accepted(command.request, ids, groups, self._leaders.copies(partition)))
+        if is_local:
+            outbox.local_since(mark)
+        return ids
+
+    def _add(self, task: Task, spec: TaskSpec, is_anew: bool, now: Now) -> None:
+        if is_anew:
+            replace(self._store, task)
+        else:
+            self._store.add(task)
+        if spec.place:
+            self._store.ask(task.id, (spec.parent, spec.place))
+        if task.envelope.stands_for:
+            self._outcomes.wait_for_shared(task)
+        elif task.envelope.skill == PEOPLE:
+            self._outcomes.put_to_people(task)
+        else:
+            self._gate.enter(task)
+        if task.envelope.deadline_wall_ns:
+            self._set_deadline(task, now)
+
+    def _joined(self, task: Task, spec: TaskSpec) -> Accepted | None:
+        """Somebody names a task that is there; returns what is to be recorded of that."""
+        if task.state in SETTLED:
+            self._outcomes.tell_again(task)
+            return None
+        if spec.place or (task.id not in self._store.askers and not task.envelope.parent):
+            return None
+        is_new = self._store.ask(task.id, (spec.parent, ""))
+        return Accepted(task.id, spec.input, spec.key, 0) if is_new else None
+
+    def _set_deadline(self, task: Task, now: Now) -> None:
+        remaining = task.envelope.deadline_wall_ns - now.wall_ns
+        self._timers.deadline(now.monotonic_ns + max(remaining, 0), task)
+
+    def resume(self, task: Task, now: Now) -> None:
+        """A task that was restored, or redriven, goes on."""
+        if task.envelope.deadline_wall_ns:
+            self._set_deadline(task, now)
+        self._pools.touch(task.pool)
+
+
+def _accepted(request: int, ids: list[str], groups: list[Group], copies: int) -> TasksAccepted:
+    if not groups:
+        return TasksAccepted(request, (), "", "", sampled=is_sampled(""))
+    first = groups[0].envelope
+    trace = first.traceparent
+    return TasksAccepted(
+        request, tuple(ids), first.skill, trace[3:35], first.parent, trace[36:52],
+        is_sampled(trace), first.tracestate, copies,
+    )  # fmt: skip
+
+
+class Checks:
+    """What is checked before tasks are accepted. Nothing is changed here."""
+
+    def __init__(
+        self,
+        parameters: TaskParameters,
+        store: TaskStore,
+        catalogue: Catalogue,
+        may_submit: Callable[[str], bool],
+    ) -> None:
+        """Takes what is asked; `may_submit(parent)` is False for what a draining peer refuses."""
+        self._parameters = parameters
+        self._store = store
+        self._catalogue = catalogue
+        self._may_submit = may_submit
+
+    def plan(self, command: SubmitTasks, now: Now) -> list[Group] | bytes:
+        """All tasks of a submission, checked; or the digest of a spec that is not here yet.
+
+        Raises:
+            Refused: with the reason; nothing has changed.
+        """
+        specs = command.tasks
+        if len(specs) > self._parameters.batch_tasks:
+            most = self._parameters.batch_tasks
+            raise Refused("TooLarge", f"{len(specs)} tasks at once; submit at most {most}")
+        known = [self._existing(spec) for spec in specs] if command.again else [None] * len(specs)
+        self._check_room([spec for spec, there in zip(specs, known, strict=True) if there is None])
+        groups: list[Group] = []
+        batch: dict[str, bytes] = {}
+        likeness: tuple[object, ...] = ()
+        for index, spec in enumerate(specs):
+            there = known[index]
+            if there is not None:
+                # It needs no check, and its skill may just not be up again.
+                planned = (
+                    self._keyed(index, spec, batch) if spec.key else Planned(spec.id, spec, b"")
+                )
+                envelope = msgspec.structs.replace(there.envelope, parent=spec.parent)
+                if not groups or groups[-1].known is not None or groups[-1].envelope != envelope:
+                    groups.append(Group(envelope, None, []))
+                groups[-1].tasks.append(planned)
+                likeness = ()
+                continue
+            like = _likeness(spec)
+            if like != likeness:
+                likeness = like
+                made = self._group(index, spec, now)
+                if isinstance(made, bytes):
+                    return made
+                groups.append(made)
+            group = groups[-1]
+            assert group.known is not None, "a task that is checked follows one that is not"
+            if not 0 <= spec.weight_us <= NUMBER_LIMIT:
+                raise _refused(index, "InvalidInput", "its weight is out of range")
+            if len(spec.input) > INPUT_LIMIT:
+                raise _refused(
+                    index, "TooLarge",
+                    f"an input of {len(spec.input)} bytes is over {INPUT_LIMIT}; "
+                    "pass a reference to it instead",
+                )  # fmt: skip
+            fault = fault_of(group.known.check_input, spec.input)
+            if fault is None and group.known is KNOWN:
+                self.question(index, question_of(spec.input))
+            if fault is not None:
+                raise _refused(index, "InvalidInput", f"{spec.skill}: {fault}")
+            if group.known is SCHEDULING:
+                fired = self.plan(SubmitTasks(0, (schedule_of(spec.input).spec(),)), now)
+                if isinstance(fired, bytes):
+                    return fired
+            if spec.key:
+                group.tasks.append(self._keyed(index, spec, batch))
+            else:
+                group.tasks.append(Planned(spec.id, spec, b""))
+        return groups
+
+    def _existing(self, spec: TaskSpec) -> Task | None:
+        there = self._store.tasks.get(spec.id or (spec.key and keyed_id(spec.space, spec.key)))
+        return None if there is None or there.is_unasked else there
+
+    def question(self, index: int, question: Question) -> None:
+        """Refuses what nobody could answer."""
+        fault = self._catalogue.fault_of_schema(question.schema)
+        if fault:
+            raise _refused(index, "InvalidInput", f"the schema of the answer: {fault}")
+
+    def _check_room(self, specs: list[TaskSpec]) -> None:
+        size = sum([len(spec.input) for spec in specs])
+        if not specs or self._store.has_room(len(specs), size):
+            return
+        if size > self._parameters.pending_bytes:
+            raise Refused("TooLarge", f"inputs of {size} bytes at once; submit fewer together")
+        raise Refused(
+            "Busy",
+            f"{self._store.open_tasks} tasks of {self._store.open_bytes} bytes wait here already",
+            BUSY_RETRY_NS,
+        )
+
+    def _keyed(self, index: int, spec: TaskSpec, batch: dict[str, bytes]) -> Planned:
+        task_id = spec.id or keyed_id(spec.space, spec.key)
+        print_ = fingerprint(spec.skill, spec.input)
+        there = self._store.tasks.get(task_id)
+        if there is None:
+            is_same = batch.setdefault(task_id, print_) == print_
+        else:
+            is_same = there.fingerprint == print_ or matches_unsorted(
+                there.fingerprint, there.input, spec.skill, spec.input
+            )
+        if not is_same or len(spec.key) > KEY_LIMIT:
+            raise key_conflict(index, spec.key)
+        return Planned(task_id, spec, print_)
+
+    def _group(self, index: int, spec: TaskSpec, now: Now) -> Group | bytes:
+        parent = self._store.tasks.get(spec.parent)
+        if parent is not None and parent.partition == LOCAL and not self._may_submit(parent.id):
+            raise Refused("Draining", "this peer is being stopped; submit to another one")
+        if spec.strategy not in STRATEGIES:
+            choice = ", ".join(STRATEGIES)
+            raise _refused(index, "UnknownStrategy", f"{spec.strategy[:64]!r} is none of {choice}")
+        most = _least(self._parameters.depth, 0 if parent is None else parent.bounds.deepest)
+        if spec.depth > most:
+            raise _refused(
+                index, "TooDeep", f"calls are nested {spec.depth} deep; at most {most} are"
+            )
+        self._check_fields(index, spec)
+        is_direct = spec.strategy == "direct"
+        if is_direct and not self._catalogue.is_here(spec.to):
+            raise _refused(
+                index,
+                "UnknownPeer",
+                "the peer that `to` names is not alive as this one sees it: it is paused, stopped "
+                "or cut off; wait until it is a live peer again, or leave `to` out"
+                if spec.to
+                else "strategy direct needs `to`: which live peer",
+            )
+        if spec.skill in (PEOPLE, SCHEDULE):
+            own = KNOWN if spec.skill == PEOPLE else SCHEDULING
+            return Group(self._envelope(spec, VERSION, b"", own, (), now), own, [])
+        to = spec.to if is_direct else b""
+        newest = self._catalogue.newest
+        version = spec.version or newest(spec.skill, to, spec.requires) or newest(spec.skill, to)
+        digest = self._catalogue.digest_of(spec.skill, version, to) if version else None
+        may_wait = parent is not None and parent.envelope.is_workflow and not is_direct
+        if version is None or digest is None:
+            absent = self._absent(spec, now) if may_wait else None
+            if absent is None:
+                raise self._unknown_skill(index, spec, to)
+            return absent
+        known = self._catalogue.known(digest)
+        if known is None:
+            return digest
+        if isinstance(known, str):
+            raise _refused(index, "UnknownSkill", known)
+        requires = tuple(sorted({*spec.requires, *known.spec.requires}))
+        seen = self._catalogue.labels_seen
+        if requires and not (may_wait and all(label in seen for label in spec.requires)):
+            self._check_labels(index, f"{spec.skill}@{version}", requires, version, to)
+        return Group(self._envelope(spec, version, to, known, requires, now), known, [])
+
+    def _absent(self, spec: TaskSpec, now: Now) -> Group | None:
+        """Tasks of a skill that nobody hosts just now; None where the mesh never knew it."""
+        version = spec.version or self._catalogue.last_version(spec.skill)
+        known = self._catalogue.remembered(spec.skill, version) if version else None
+        if version is None or known is None:
+            return None
+        requires = tuple(sorted({*spec.requires, *known.spec.requires}))
+        envelope = self._envelope(spec, version, b"", known, requires, now)
+        return Group(msgspec.structs.replace(envelope, is_version_open=not spec.version), known, [])
+
+    def _check_labels(
+        self, index: int, name: str, requires: tuple[str, ...], version: str, to: bytes
+    ) -> None:
+        """Refuses what no live host of a skill is fit for."""
+        hosts = [to] if to else self._catalogue.hosts(name.removesuffix(f"@{version}"), version)
+        lacking = [self._catalogue.lacks(peer, requires) for peer in hosts]
+        if not all(lacking):
+            return
+        nowhere = [label for label in requires if all(label in lacks for lacks in lacking)]
+        who = "that peer" if to else f"no live peer that hosts {name}"
+        if nowhere:
+            has = "lacks" if to else "has"
+            what = f"{who} {has} the label {' or '.join(map(repr, nowhere))}"
+        else:
+            _, lacks = min((len(lacks), lacks) for lacks in lacking)
+            nearest = " and ".join(map(repr, lacks))
+            what = f"{who} has all the labels asked for: the one with most of them lacks {nearest}"
+        raise _refused(index, "MissingLabel", f"{what}; `mesh peers` shows who has which")
+
+    def _check_fields(self, index: int, spec: TaskSpec) -> None:
+        numbers = (spec.timeout_ms, spec.deadline_ms, spec.depth, spec.budget, abs(spec.priority))
+        if (
+            max(len(spec.space), len(spec.principal), len(spec.submitter)) > NAME_LIMIT
+            or max(len(spec.parent), len(spec.traceparent)) > TRACE_LIMIT
+            or len(spec.tracestate) > TRACESTATE_LIMIT
+        ):
+            raise _refused(index, "TooLarge", "a name or trace id is too long")
+        if min(numbers) < 0 or max(numbers) > NUMBER_LIMIT:
+            raise _refused(index, "InvalidInput", "a duration or number is out of range")
+        if spec.exclusive is not None and len(spec.exclusive.encode()) > EXCLUSIVE_LIMIT:
+            text = f"the key of an exclusive task is over {EXCLUSIVE_LIMIT} bytes"
+            raise _refused(index, "TooLarge", text)
+        if spec.backoff and fault_of_backoff(spec.backoff):
+            raise _refused(index, "InvalidInput", fault_of_backoff(spec.backoff))
+        if spec.requires and (
+            len(spec.requires) > REQUIRES_LIMIT
+            or any(not 0 < len(label) <= LABEL_LIMIT for label in spec.requires)
+        ):
+            raise _refused(
+                index, "TooLarge",
+                f"at most {REQUIRES_LIMIT} labels are asked for, of 1 to {LABEL_LIMIT} characters",
+            )  # fmt: skip
+
+    def _unknown_skill(self, index: int, spec: TaskSpec, to: bytes) -> Refused:
+        where = "that peer hosts" if to else "no live peer hosts"
+        if not spec.skill:
+            return _refused(index, "UnknownSkill", f"no skill is named{self._known()}")
+        wanted = f"{spec.skill[:64]}@{spec.version[:32]}" if spec.version else spec.skill[:64]
+        near = self._catalogue.near(spec.skill)
+        if spec.skill in near:
+            versions = self._catalogue.versions(spec.skill)[:HINTS]
+            hint = f"; {'elsewhere ' if to else ''}there is {', '.join(versions)}"
+        elif near:
+            hint = f"; did you mean {' or '.join(near)}?"
+        else:
+            hint = self._known()
+        text = f"{where} {'no ' if to else ''}{wanted}{hint}"
+        return _refused(index, "UnknownSkill", text)
+
+    def _known(self) -> str:
+        names = self._catalogue.names()
+        if not names:
+            return "; no skill is hosted at all"
+        more = f" and {len(names) - HINTS} more" if len(names) > HINTS else ""
+        return f"; known: {', '.join(names[:HINTS])}{more}"
+
+    def _envelope(
+        self,
+        spec: TaskSpec,
+        version: str,
+        to: bytes,
+        known: KnownSkill,
+        requires: tuple[str, ...],
+        now: Now,
+    ) -> Envelope:
+        if spec.stands_for:
+            return Envelope(
+                spec.skill, version, STRATEGIES[0], b"", 0, 0, 0, 0, 0, spec.traceparent,
+                spec.parent, spec.depth, spec.space, spec.principal, stands_for=spec.stands_for,
+            )  # fmt: skip
+        deadline = now.wall_ns + spec.deadline_ms * MILLISECOND_NS if spec.deadline_ms else 0
+        return Envelope(
+            spec.skill,
+            version,
+            spec.strategy,
+            to,
+            spec.timeout_ms or known.spec.timeout_ms,
+            deadline,
+            spec.retries if spec.retries >= 0 else known.spec.retries,
+            spec.priority,
+            spec.budget,
+            spec.traceparent,
+            spec.parent,
+            spec.depth,
+            spec.space,
+            spec.principal,
+            requires,
+            spec.principal or spec.submitter,
+            spec.exclusive,
+            spec.tracestate,
+            spec.backoff or known.backoff,
+            known.is_workflow,
+            self._bounds(spec, known, now),
+        )
+
+    def _bounds(self, spec: TaskSpec, known: KnownSkill, now: Now) -> Bounds | None:
+        """What a task is held to; None for nothing, and then the gatekeeper never hears of it."""
+        if spec.skill in (PEOPLE, SCHEDULE):
+            return UNBOUND
+        parent = self._store.tasks.get(spec.parent)
+        above = UNBOUND
+        if parent is not None and parent.envelope.bounds is not None:
+            above = parent.bounds.below(parent.id)
+        if spec.terms is None and known.terms == NO_SKILL_TERMS and above == UNBOUND:
+            return None
+        terms, skill, budgets = spec.terms or NO_TERMS, known.terms, above.budgets
+        if spec.to:
+            # That very peer's answer is wanted: a voter's, for one.
+            skill = msgspec.structs.replace(skill, cache_ms=0)
+        if terms.budget is not None:
+            budgets += (Budget(terms.budget, terms.ask, "" if spec.parent else spec.principal),)
+        delayed = now.wall_ns + terms.delay_ms * MILLISECOND_NS if terms.delay_ms else 0
+        return Bounds(
+            skill,
+            max(delayed, terms.at_ms * MILLISECOND_NS),
+            budgets,
+            _least(above.repeats, terms.repeats or skill.repeats),
+            above.run,
+            _least(above.deepest, terms.depth and spec.depth + terms.depth),
+        )
+
+
+def _least(one: int, other: int) -> int:
+    """The tighter of two limits; 0 is none."""
+    return min(one, other) or one or other
+
+
+def replace(store: TaskStore, task: Task) -> None:
+    """A task that was stopped, since nobody asked for it, is accepted anew under its id.
+
+    Its attempts go on counting: workers know those that there were.
+    """
+    before = store.tasks[task.id]
+    task.attempts = task.attempts_before = before.attempts
+    store.replace(before)
+    store.add(task)
+
+
+def key_conflict(index: int, key: str) -> InputRefused:
+    """The refusal of a key that is too long, or belongs to a task with another skill or input."""
+    what = "is too long" if len(key) > KEY_LIMIT else "belongs to another task"
+    text = f"the key {key[:64]!r} {what}; use one key for one skill and input"
+    return _refused(index, "KeyConflict", text)
+
+
+def _refused(index: int, kind: str, message: str) -> InputRefused:
+    # Which input it is, is said by the index alone: only the caller knows how it counts them.
+    return InputRefused(index, kind, message)

@@ -1,0 +1,131 @@
+"""The outcomes that only workflows have: suspension, continue-as-new, and compensation.
+
+An attempt at a workflow also sends a report with its outcome. This module stores what the report
+says, so that people see its warnings and a redrive knows which steps to make anew.
+"""
+
+from functools import partial
+
+import msgspec
+
+from protocols.errors import Refused
+from protocols.machine import Now
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.messages import (
+    ANEW,
+    AWAY,
+    COMPENSATED,
+    INPUT_LIMIT,
+    NIL,
+    SPENT,
+    UNDO,
+    Outcome,
+    PlaceField,
+    WorkflowReport,
+)
+from protocols.tasks.placement.versions import Versions
+from protocols.tasks.records import StepsRecorded
+from protocols.tasks.skills import fault_of
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.steps import steps_of
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import OK, Attempt, Task
+
+RAISED = ("failed", "rejected", SPENT)
+"""How an attempt ends whose handler raised an error."""
+_places = msgspec.msgpack.Decoder(tuple[PlaceField, ...])
+_parts = msgspec.msgpack.Decoder(tuple[msgspec.Raw, ...])
+
+
+class WorkflowOutcomes:
+    """Takes the outcomes of attempts at one custodian's workflows."""
+
+    def __init__(
+        self, store: TaskStore, outcomes: Outcomes, versions: Versions, outbox: CustodianOutbox
+    ) -> None:
+        self._store = store
+        self._outcomes = outcomes
+        self._versions = versions
+        self._outbox = outbox
+
+    def decide(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> bool:
+        """Store an outcome's report, and return whether that has dealt with the outcome.
+
+        Once the undo steps are due, how the handler itself ended no longer matters.
+        """
+        report = outcome.workflow
+        if report is not None and report.warnings:
+            self._outcomes.warn(task, report.warnings, now)
+        if task.ending is None:
+            if report is not None and outcome.status in RAISED:
+                self._outcomes.update(
+                    task, now, failed_attempt=attempt.number, causes=report.causes,
+                    objection=report.objection,
+                )  # fmt: skip
+            return False
+        if report is not None and outcome.status == COMPENSATED:
+            attempt.status, attempt.is_over = COMPENSATED, True
+            attempt.message = outcome.error_message or "its undo steps ran"
+            self._outcomes.update(task, now, undo_failures=report.causes)
+            self._outcomes.compensated(task, outcome.error_message, now, attempt)
+            return True
+        is_forward = report is not None and not report.is_compensating
+        if outcome.status in (OK, ANEW) or (is_forward and outcome.status in RAISED):
+            self._outcomes.put_away(task, (UNDO,), now)
+            return True
+        return False
+
+    def pause(self, task: Task, outcome: Outcome, now: Now) -> None:
+        """A workflow is suspended, or continues as new.
+
+        Raises:
+            Refused: it cannot; the message continues a sentence that begins with its name.
+        """
+        if not task.envelope.is_workflow:
+            raise Refused("InvalidOutput", f"ended as {outcome.status!r}, and is no workflow")
+        if (fault := fault_of(None, outcome.value)) is not None:
+            raise Refused("InvalidOutput", f"left {fault}")
+        report = outcome.workflow or WorkflowReport()
+        if outcome.status == AWAY:
+            self._suspend(task, outcome.value, report, now)
+            return
+        envelope = self._versions.envelope_for(task, report.version or task.envelope.version)
+        task.steps = steps_of(task)
+        move = partial(self._versions.move, task, envelope, now)
+        self._outcomes.begin_anew(task, outcome.value.copy(), now, move)
+
+    def _suspend(self, task: Task, places: msgspec.Raw, report: WorkflowReport, now: Now) -> None:
+        try:
+            awaited = _places.decode(places)
+        except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
+            awaited = ()
+        if not awaited:
+            raise Refused("InvalidOutput", "was put away, and waits for no step")
+        # The request to record its first step may have been lost; then it goes on at once.
+        steps = task.steps = steps_of(task)
+        if report.parts != NIL:
+            self._store_parts(task, report, now)
+        # What the handler waits for may have ended since, and it has not seen that.
+        unseen = frozenset(awaited).intersection(steps.by_place).difference(steps.open)
+        seen = len(steps.ended)
+        if unseen:
+            seen = next(index for index, place in enumerate(steps.ended) if place in unseen)
+        self._outcomes.update(task, now, seen=seen + 1)
+        self._outcomes.put_away(task, awaited, now)
+
+    def _store_parts(self, task: Task, report: WorkflowReport, now: Now) -> None:
+        """Keep what a workflow has yielded, for readers who come while it is suspended."""
+        steps = steps_of(task)
+        if fault_of(None, report.parts) is not None or report.first_part > len(steps.parts):
+            return
+        try:
+            parts = _parts.decode(report.parts)
+        except msgspec.MsgspecError:
+            return
+        if sum(map(len, (*steps.parts[: report.first_part], *parts))) > INPUT_LIMIT:
+            return
+        before = steps.size
+        steps.put_parts(report.first_part, parts)
+        self._store.steps_bytes += steps.size - before
+        record = StepsRecorded(now.wall_ns, task.id, (), first_part=report.first_part, parts=parts)
+        self._outbox.record(task, record)

@@ -1,0 +1,1 @@
+"""What holds tasks back: budgets, rate limits, the cache and schedules."""

@@ -1,0 +1,555 @@
+"""Budgets: what attempts reserve and spend is charged to their task and to all above it.
+
+A run lives in one partition, so its budget is an account in the same rows as its tasks. A
+principal's is drawn from first (`principals.py`). What does not fit waits while others may settle
+for less; then it is refused, or people are asked. See docs/protocols/bounds.md.
+
+Invariants:
+    within-budget: nothing is reserved unless it fits beside all that is spent and reserved.
+    tabs-close: only the attempt that is out, or the next one, has anything reserved; what an
+        attempt had reserved whose end nobody told is spent.
+"""
+
+import math
+from collections import deque
+from collections.abc import Iterator
+from contextlib import suppress
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.limits import AMOUNT_LIMIT, BUDGETS_PREFIX
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.bounds import (
+    CALLS,
+    HOLDS_LIMIT,
+    NOTHING,
+    SECONDS,
+    Account,
+    Amounts,
+    Budget,
+    Report,
+    Shortage,
+    Tab,
+    in_words,
+    minus,
+    only,
+    plus,
+    shortage_of,
+)
+from protocols.tasks.commands import TaskSpec
+from protocols.tasks.ids import LOCAL, keyed_id
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.submission import Submissions
+from protocols.tasks.limits.principals import PATIENCE_MS, Balance, Draw, Principal, Settlement
+from protocols.tasks.limits.registers import Registers
+from protocols.tasks.limits.settlements import UncommittedSettlements
+from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
+from protocols.tasks.placement.gate import Gate, Request
+from protocols.tasks.state.people import PEOPLE, Put
+from protocols.tasks.state.steps import busy
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import DONE, FAILED, LEFT, REFUSED, UNDECIDED, Task
+from protocols.wire import encode
+
+EXCEEDED = "BudgetExceeded"
+ADVICE = "give it a larger one"
+SKILLS_LIMIT = 64
+"""Skills that an account tells apart; further ones count as `OTHERS`."""
+OTHERS = "…"
+LOOK_NS = 10 * SECOND_NS
+"""How often all that waits is tried again, though nothing has changed here."""
+TICK_LEAST_NS, TICK_MOST_NS = 10 * MILLISECOND_NS, SECOND_NS
+"""How often seconds are charged while they are limited: the less is left, the more often."""
+YES = msgspec.Raw(encode("yes"))
+
+
+class _Want(msgspec.Struct, eq=False):
+    """What a task needs to begin an attempt, or what the `request` of a running one reserves.
+
+    `drawn` is what its principal's budget has granted; None before that was asked.
+    """
+
+    task: Task
+    request: Request | None
+    number: int
+    most: Amounts
+    since: int
+    drawn: Amounts | None = None
+
+
+class _Spender(msgspec.Struct):
+    """What is remembered of a running attempt that has reported, beside its tab.
+
+    Attributes:
+        open: the reservations that it has or waits for, by its newest report.
+        is_overdrawn: it has spent beyond a budget once.
+        principal: the key as it was when it spent last; others forget that when it is idle.
+    """
+
+    open: frozenset[int] = frozenset()
+    is_overdrawn: bool = False
+    principal: Principal | None = None
+
+
+class Budgets:
+    """The accounts of one custodian's tasks."""
+
+    def __init__(
+        self,
+        store: TaskStore,
+        gate: Gate,
+        registers: Registers,
+        uncommitted: UncommittedSettlements,
+        attempts: Attempts,
+        submissions: Submissions,
+    ) -> None:
+        self._store = store
+        self._gate = gate
+        self._registers = registers
+        self._uncommitted = uncommitted
+        self._attempts = attempts
+        self._submissions = submissions
+        self._wants: dict[object, _Want] = {}
+        """By task, or by the key of a request."""
+        self._waiting: dict[str, deque[_Want]] = {}
+        """By the task whose budget is short, or which asks people."""
+        self._changed: dict[str, None] = {}
+        self._moved_at: dict[str, int] = {}
+        """When one of those that wait for a budget went on last."""
+        self._questions: dict[str, str] = {}
+        """The last question about each principal's budget, which other partitions here share."""
+        self._drawing: dict[Draw, _Want] = {}
+        self._answered: list[Draw] = []
+        self._spenders: dict[Task, _Spender] = {}
+        self._running: dict[Task, int] = {}
+        """Attempts that hold a slot, and until when that is charged."""
+        self._metered_ms: dict[Task, int] = {}
+        """What the attempts that are out were charged so far."""
+        self._look_at = self._tick_at = NEVER
+
+    # What is wanted.
+
+    def admits(self, task: Task, now: Now) -> bool:
+        """Whether the next attempt at a task at the gate is paid for; it is touched when it is."""
+        floor = task.bounds.skill.reserve
+        if task.account.tab is not None or (task.account.is_charged and floor == NOTHING):
+            return True
+        if task not in self._wants:
+            want = self._wants[task] = _Want(task, None, 0, floor, now.monotonic_ns)
+            self._try(want, now)
+        return False
+
+    def reported(self, request: Request, report: Report, now: Now) -> None:
+        """A running attempt says what it has spent, and may want more reserved.
+
+        Raises:
+            Refused: too much waits; what it has spent counts all the same.
+        """
+        task = request.task
+        tab = _tab_of(task)
+        if report.number > tab.reported:
+            spender = self._spenders.setdefault(task, _Spender())
+            spender.open = frozenset(report.open)
+            holds = {number: most for number, most in tab.holds.items() if number in spender.open}
+            spent = tuple(map(max, tab.spent, report.spent))
+            # It settles no reservation, and its skill's does not cover it.
+            covered = tuple(map(max, tab.spent, tab.floor))
+            is_unreserved = holds == tab.holds and minus(spent, covered) != NOTHING
+            tab = replace(tab, reported=report.number, spent=spent, holds=holds)
+            self._put(task, tab)
+            if is_unreserved and self._has_run_away(task, now):
+                return
+        if report.most is None or report.number in tab.holds:
+            request.answer()
+        elif request.key not in self._wants:
+            if len(self._wants) >= REQUESTS_LIMIT or len(tab.holds) >= HOLDS_LIMIT:
+                raise busy("too many reservations are open, or wait")
+            want = _Want(task, request, report.number, report.most, now.monotonic_ns)
+            self._wants[request.key] = want
+            self._try(want, now)
+
+    def _has_run_away(self, task: Task, now: Now) -> bool:
+        """Stops an attempt that spends beyond a budget for the second time: it does not listen."""
+        for budget, used in self._used(task):
+            short = shortage_of(budget, used.raised, used.spent, NOTHING, NOTHING, False)
+            if short is None:
+                continue
+            if self._spenders[task].is_overdrawn:
+                self._stop(task, budget, short, now)
+                return True
+            self._spenders[task].is_overdrawn = True
+            break
+        return False
+
+    def _try(self, want: _Want, now: Now) -> None:
+        self._wait(want, self._obstacle(want, now), now)
+
+    def _wait(self, want: _Want, obstacle: str, now: Now) -> None:
+        if obstacle:
+            self._waiting.setdefault(obstacle, deque()).append(want)
+            self._look_at = min(self._look_at, now.monotonic_ns + LOOK_NS)
+
+    def _obstacle(self, want: _Want, now: Now) -> str:
+        """Grants, refuses or passes on what is wanted; else returns the task to wait for."""
+        task = want.task
+        if not self._is_live(want):
+            self._drop(want)
+            if want.request is not None and want.request.is_live:
+                want.request.answer()  # nobody listens, but its peer asks until it is answered
+            return ""
+        before = _tab_of(task)
+        is_new = want.request is None and not task.account.is_charged
+        if want.request is None:
+            tab = replace(before, floor=want.most)
+        elif want.most == NOTHING:
+            tab = before  # it asks whether there is anything left
+        else:
+            tab = replace(before, holds={**before.holds, want.number: want.most})
+        call = only(CALLS, is_new)
+        need = plus(minus(tab.held, before.held), call)
+        for budget in reversed(task.bounds.budgets):
+            if budget.principal:
+                more = minus(need, want.drawn or NOTHING)
+                if want.drawn is None or more != NOTHING:
+                    self._draw(want, Draw(task, budget, more, is_new))
+                    return ""
+            elif (obstacle := self._check(want, budget, need, is_new, now)) is not None:
+                return obstacle
+        drawn, want.drawn = want.drawn or NOTHING, None
+        self._drop(want)
+        self._put(task, tab, call, drawn)
+        if want.request is None:
+            self._gate.note(task, is_charged=True)
+            self._gate.touch(task)
+        else:
+            want.request.answer()
+        return ""
+
+    def _check(
+        self, want: _Want, budget: Budget, need: Amounts, is_new: bool, now: Now
+    ) -> str | None:
+        """None where a task's budget has room; else as `_obstacle`."""
+        payer = self._store.tasks.get(budget.payer or want.task.id)
+        if payer is None:
+            text = f"the budget of task {budget.payer} is gone: that ended long ago; submit it anew"
+            self._refuse(want, text, now)
+            return ""
+        while True:
+            has = payer.account
+            short = shortage_of(budget, has.raised, has.spent, has.held, need, is_new)
+            if short is None:
+                return None
+            if not short.is_final and not self._may_be_stuck(want, payer, now):
+                want.task.waits_for = f"others to settle {self._name(budget, want.task, short)}"
+                return payer.id
+            obstacle = self._at_end(want, budget, short, need, payer.accepted_wall, now)
+            if obstacle is not None:
+                return obstacle
+            self._gate.note(payer, raised=has.raised + 1)
+            self._changed[payer.id] = None
+
+    def _may_be_stuck(self, want: _Want, payer: Task, now: Now) -> bool:
+        """Whether nobody has gone on for long, and a reservation may be waiting for this one."""
+        since = max(want.since, self._moved_at.get(payer.id, 0))
+        if now.monotonic_ns - since < PATIENCE_MS * MILLISECOND_NS:
+            return False
+        return any(_tab_of(each).held != NOTHING for each in self._charged(want.task))
+
+    def _at_end(
+        self, want: _Want, budget: Budget, short: Shortage, need: Amounts, since: int, now: Now
+    ) -> str | None:
+        """A budget is at its end. None where people allow as much again; else as `_obstacle`."""
+        task, unit = want.task, short.unit
+        name = self._name(budget, task, short)
+        advice = ADVICE if budget.principal else f"{ADVICE}, or `mesh redrive --raise-budget`"
+        if budget.asks and budget.limits[unit]:
+            more = [in_words(*it) for it in enumerate(budget.limits) if 0 < it[1] < AMOUNT_LIMIT]
+            text = f"The{name[3:]} is at its end. Allow {' and '.join(more)} more?"
+            key = f"budget/{keyed_id(str(since), text)}"
+            asking = keyed_id(task.envelope.space, key)  # Its id if it was migrated from a shard.
+            if asking not in self._store.tasks or self._store.tasks[asking].is_unasked:
+                asking = self._submissions.id_below(task, task.envelope.space, key)
+            if budget.principal:
+                asking = self._shared_question(budget.principal, key, asking)
+            question = self._store.tasks.get(asking)
+            if question is None or question.is_unasked:
+                self._ask(task, key, text, now)
+            if question is None or question.is_unasked or question.state in UNDECIDED:
+                task.waits_for = f"an answer to: {text}"
+                return asking
+            if question.value == YES:
+                return None
+            advice = "whoever was asked allowed no more"
+        parts = ((short.spent, "spent"), (short.held, "reserved"), (need[unit], "wanted"))
+        told = ", ".join(f"{in_words(unit, amount)} {what}" for amount, what in parts if amount)
+        self._refuse(want, f"{name} is at its end ({told}): {advice}", now)
+        return ""
+
+    def _shared_question(self, principal: str, key: str, own: str) -> str:
+        """The id of the question that this peer has asked in any partition, or else `own`."""
+        tasks = self._store.tasks
+        asked = tasks.get(self._questions.get(principal, ""))
+        if asked is not None and asked.key == key and not asked.is_unasked:
+            return asked.id
+        self._questions = {name: each for name, each in self._questions.items() if each in tasks}
+        self._questions[principal] = own
+        return own
+
+    def _ask(self, task: Task, key: str, text: str, now: Now) -> None:
+        envelope = task.envelope
+        spec = TaskSpec(
+            PEOPLE, msgspec.Raw(encode(Put(text, ("yes", "no")))), key=key, parent=task.id,
+            traceparent=envelope.traceparent, space=envelope.space, principal=envelope.principal,
+        )  # fmt: skip
+        with suppress(Refused):  # no room: it is tried again
+            self._submissions.call(task, (spec,), now)
+
+    def _name(self, budget: Budget, task: Task, short: Shortage) -> str:
+        whose = f"principal {budget.principal!r}"
+        if not budget.principal:
+            payer = self._store.tasks[budget.payer or task.id]
+            whose = f"{payer.envelope.skill} (task {payer.id})"
+        limit = in_words(short.unit, budget.limit(short.unit, short.raised))
+        return f"the budget of {limit} for {whose}"
+
+    def _is_live(self, want: _Want) -> bool:
+        if want.request is None:
+            return self._gate.keeps(want.task)
+        spender = self._spenders.get(want.task)
+        is_open = spender is None or want.most == NOTHING or want.number in spender.open
+        return want.request.is_live and is_open
+
+    def _refuse(self, want: _Want, text: str, now: Now) -> None:
+        self._drop(want)
+        if want.request is None:
+            self._attempts.stop(want.task, FAILED, EXCEEDED, text, now)
+        else:
+            want.request.refuse(EXCEEDED, text)
+
+    def _drop(self, want: _Want) -> None:
+        del self._wants[want.task if want.request is None else want.request.key]
+        if want.drawn is not None and want.drawn != NOTHING:
+            # No account has it, so no other leader can give it back.
+            self._give_back(Settlement(want.task, NOTHING, want.drawn))
+
+    # Principals.
+
+    def _principal(self, name: str) -> Principal:
+        """The key of a principal, which is about to be given something to propose."""
+        found = self._registers.find(BUDGETS_PREFIX + name, Principal)
+        principal = found or Principal(name, self._answered)
+        self._registers.want(principal)
+        return principal
+
+    def _balance(self, name: str, spender: _Spender | None) -> Balance:
+        """The newest that is known here; the key is read again."""
+        known = principal = self._principal(name)
+        if spender is not None:
+            if not principal.time_ms and spender.principal is not None:
+                known = spender.principal
+            spender.principal = principal
+        return known.balance
+
+    def _draw(self, want: _Want, draw: Draw) -> None:
+        self._drawing[draw] = want
+        self._principal(draw.budget.principal).draws[draw] = None
+        want.task.waits_for = f"the budget of {draw.budget.principal!r}"
+
+    def _drawn(self, draw: Draw, now: Now) -> None:
+        want = self._drawing.pop(draw)
+        if draw.shortage is None:
+            want.drawn = plus(want.drawn or NOTHING, draw.need)
+        elif self._is_live(want):
+            principal = self._principal(draw.budget.principal)
+            since = principal.balance.since_ms
+            obstacle = self._at_end(want, draw.budget, draw.shortage, draw.need, since, now)
+            if obstacle is not None:
+                self._wait(want, obstacle, now)
+                return
+            principal.raised = draw.shortage.raised + 1
+        self._try(want, now)
+
+    def _settle(self, task: Task, spent: Amounts, released: Amounts) -> None:
+        budgets = task.bounds.budgets
+        if not (budgets and budgets[0].principal) or (spent, released) == (NOTHING, NOTHING):
+            return
+        if task.state == LEFT:
+            return  # Its next leader may settle the same.
+        if task.partition == LOCAL:
+            self._give_back(Settlement(task, spent, released))
+        else:
+            self._uncommitted.add(Settlement(task, spent, released))
+
+    def _give_back(self, settlement: Settlement) -> None:
+        self._principal(settlement.task.bounds.budgets[0].principal).settlements.append(settlement)
+
+    # Accounts.
+
+    def _put(self, task: Task, tab: Tab, more: Amounts = NOTHING, drawn: Amounts = NOTHING) -> None:
+        """An attempt's tab changes; `more` is spent beside it, and `drawn` was granted for both."""
+        before = _tab_of(task)
+        spent = plus(minus(tab.spent, before.spent), more)
+        self._gate.note(task, tab=tab)
+        self._charge(task, spent, before.held, tab.held, drawn)
+
+    def _charge(
+        self,
+        task: Task,
+        spent: Amounts,
+        released: Amounts = NOTHING,
+        held: Amounts = NOTHING,
+        drawn: Amounts = NOTHING,
+    ) -> None:
+        self._settle(task, spent, minus(plus(released, drawn), held))
+        if spent == NOTHING and released == held:
+            return
+        for each in self._charged(task):
+            by, skill = dict(each.account.spent_by), task.envelope.skill
+            if skill not in by and len(by) >= SKILLS_LIMIT:
+                skill = OTHERS
+            by[skill] = plus(by.get(skill, NOTHING), spent)
+            now_held = plus(minus(each.account.held, released), held)
+            self._gate.note(each, spent_by=tuple(by.items()), held=now_held)
+            if each.id in self._waiting:
+                self._changed[each.id] = None
+
+    def _charged(self, task: Task) -> dict[Task, None]:
+        """A task and those above it; its payers also where one in between is forgotten."""
+        payers = [self._store.tasks.get(budget.payer) for budget in task.bounds.budgets]
+        return dict.fromkeys([*self._store.lineage(task), *filter(None, payers)])
+
+    def look(self, task: Task, now: Now) -> None:
+        """An attempt may have begun, paused or ended; or people may have answered."""
+        if task.id in self._waiting:
+            self._changed[task.id] = None
+        if task.current is None:
+            self._spenders.pop(task, None)
+        if task.state == LEFT:
+            self._running.pop(task, None)
+            self._metered_ms.pop(task, None)
+            return
+        self._meter(task, now.monotonic_ns)
+        last = task.history[-1] if task.history else None
+        said = None
+        if last is not None and last is not task.current:
+            said, last.spent = last.spent, None
+        tab = task.account.tab
+        if said is None and (tab is None or _is_open(task, tab)):
+            return
+        tab = _tab_of(task)
+        has_not_run = last is None or last.number < tab.attempt
+        if last is not None and last.status == REFUSED and last.is_over:
+            has_not_run = True
+        if said is None:
+            said = tab.spent if has_not_run else plus(tab.spent, tab.held)
+        self._put(task, Tab(tab.attempt, spent=said))
+        self._gate.note(task, tab=None)
+
+    # Seconds.
+
+    def _meter(self, task: Task, now: int) -> None:
+        """Charges the time for which an attempt has held its slot."""
+        since = self._running.pop(task, now)
+        elapsed_ms = (now - since) // MILLISECOND_NS
+        before_ms = self._metered_ms.pop(task, 0)
+        if task.state == DONE:
+            # It may have waited at its peer, behind others: that is given back.
+            elapsed_ms = min(elapsed_ms, math.ceil(task.elapsed_us / 1000) - before_ms)
+        elif task.current is not None:
+            self._metered_ms[task] = before_ms + elapsed_ms
+        if elapsed_ms:
+            self._charge(task, only(SECONDS, elapsed_ms))
+        if task.bounds.budgets and task.current is not None and not task.current.is_parked:
+            self._running[task] = since + elapsed_ms * MILLISECOND_NS
+            if _is_timed(task):
+                self._tick_at = min(self._tick_at, now + TICK_LEAST_NS)
+
+    def _tick(self, now: Now) -> None:
+        """Stops attempts whose seconds are used up, unless people may allow more."""
+        timed = [task for task in self._running if _is_timed(task) and task.current is not None]
+        for task in timed:
+            self._meter(task, now.monotonic_ns)
+        pause = TICK_MOST_NS
+        for task in timed:
+            for budget, used in self._used(task):
+                left_ms = budget.limit(SECONDS, used.raised) - used.spent[SECONDS]
+                if left_ms <= 0:
+                    short = Shortage(SECONDS, True, used.spent[SECONDS], 0, used.raised)
+                    self._stop(task, budget, short, now)
+                    break
+                pause = min(pause, left_ms * MILLISECOND_NS // len(timed))
+        self._tick_at = now.monotonic_ns + max(pause, TICK_LEAST_NS) if timed else NEVER
+
+    def _used(self, task: Task) -> Iterator[tuple[Budget, Account | Balance]]:
+        """What is used of each budget that stops attempts: those that ask nobody."""
+        for budget in task.bounds.budgets:
+            if budget.asks:
+                continue
+            if budget.principal:
+                yield budget, self._balance(budget.principal, self._spenders.get(task))
+            elif (payer := self._store.tasks.get(budget.payer or task.id)) is not None:
+                yield budget, payer.account
+
+    def _stop(self, task: Task, budget: Budget, short: Shortage, now: Now) -> None:
+        spent = in_words(short.unit, short.spent)
+        text = f"{self._name(budget, task, short)} is at its end ({spent} spent): {ADVICE}"
+        self._attempts.stop(task, FAILED, EXCEEDED, text, now)
+
+    # Steps.
+
+    def follow(self, now: Now) -> None:
+        """Tries again what may fit by now, the oldest first."""
+        for settlement in self._uncommitted.ready:
+            self._give_back(settlement)
+        self._uncommitted.ready.clear()
+        if self._tick_at <= now.monotonic_ns:
+            self._tick(now)
+        if self._look_at <= now.monotonic_ns:
+            waiting, self._waiting, self._look_at = self._waiting, {}, NEVER
+            for wants in waiting.values():
+                for want in wants:
+                    self._try(want, now)
+            self._moved_at = {key: at for key, at in self._moved_at.items() if key in self._waiting}
+        for draw in self._answered:
+            self._drawn(draw, now)
+        self._answered.clear()
+        while self._changed:
+            changed, _ = self._changed.popitem()
+            wants = self._waiting.pop(changed, deque())
+            while wants and (obstacle := self._obstacle(wants[0], now)) != changed:
+                self._wait(wants.popleft(), obstacle, now)
+                self._moved_at[changed] = now.monotonic_ns
+            if wants:
+                self._waiting[changed] = wants
+
+    def deadline(self) -> int:
+        """When `follow` is wanted."""
+        return 0 if self._changed or self._answered else min(self._look_at, self._tick_at)
+
+    def check(self) -> None:
+        """Asserts that tabs close."""
+        for task in self._store.tasks.values():
+            tab = task.account.tab
+            if tab is not None and task not in self._gate.touched:
+                assert _is_open(task, tab), "tabs-close: one has outlived its attempt"
+
+
+def _tab_of(task: Task) -> Tab:
+    """That of the attempt that is out, or of the next."""
+    if task.account.tab is not None:
+        return task.account.tab
+    return Tab(task.attempts + 1 if task.current is None else task.current.number)
+
+
+def _is_open(task: Task, tab: Tab) -> bool:
+    if task.current is not None:
+        return task.current.number == tab.attempt
+    return task.state in UNDECIDED and task.attempts < tab.attempt
+
+
+def _is_timed(task: Task) -> bool:
+    """Whether an attempt is stopped when its seconds are used up; undo steps never are."""
+    budgets = task.bounds.budgets if task.ending is None else ()
+    return any(budget.limits[SECONDS] < AMOUNT_LIMIT for budget in budgets)

@@ -1,0 +1,238 @@
+"""The cache: equal calls of a skill share one execution, across the mesh, also while it runs.
+
+A peer that has no result asks all members. One that has it says so; one that computes it has the
+asker wait; of two that ask at the same time the one with the higher id gives way (after Ricart and
+Agrawala, 1981). Who is silent is not waited for long: a cache never stops work.
+
+States of a key: asking, waiting (for another peer), leading (a task here computes it).
+
+Invariants:
+    one-leader: of peers that hear each other, one at most leads a key.
+    bounded-cache: results take at most `CACHE_BYTES`.
+"""
+
+from collections import OrderedDict
+from typing import NamedTuple
+
+import msgspec
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.messages import INPUT_LIMIT, CacheTold, CacheWanted
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.skills import fault_of
+from protocols.tasks.state.task import Task
+
+CACHE_BYTES = 64 * 1024 * 1024
+"""Results that a peer remembers; the one that was used longest ago makes room."""
+ENTRY_BYTES = 256
+AGAIN_NS = SECOND_NS // 2
+TRIES = 4
+"""A member is asked so often; then it is not waited for until it speaks again."""
+LOOK_NS = 2 * SECOND_NS
+"""How often a peer that waits asks whether the other still computes it."""
+ASKING, WAITING, LEADING = "asking", "waiting", "leading"
+
+
+class Cached(NamedTuple):
+    """A result, and until when it may be used, by the monotonic clock."""
+
+    value: msgspec.Raw
+    confidence: int
+    until: int
+
+
+class _Flight:
+    """A key without a result that tasks here want; the first of them is the one to compute it."""
+
+    def __init__(self) -> None:
+        self.state = WAITING
+        self.tasks: dict[Task, Gate] = {}
+        self.round = self.tries = self.due = 0
+        self.unanswered: dict[bytes, None] = {}
+        self.followers: dict[bytes, int] = {}
+        """Peers that wait for this one, and their rounds."""
+
+
+class Cache:
+    """The results that one peer remembers, for all its custodians.
+
+    Attributes:
+        has_touched: tasks at their gates are to be looked at.
+    """
+
+    def __init__(self, me: bytes, boot: int, catalogue: Catalogue, outbox: TaskOutbox) -> None:
+        self._me = me
+        self._rounds = boot << 32
+        self._catalogue = catalogue
+        self._outbox = outbox
+        self._results: OrderedDict[bytes, Cached] = OrderedDict()
+        self._bytes = 0
+        self._flights: dict[bytes, _Flight] = {}
+        self._silent: dict[bytes, None] = {}
+        self._due = NEVER
+        self.has_touched = False
+
+    # For custodians.
+
+    def get(self, key: bytes, now: int) -> Cached | None:
+        """A result that may still be used."""
+        found = self._results.get(key)
+        if found is None or found.until <= now:
+            return None
+        self._results.move_to_end(key)
+        return found
+
+    def put(self, key: bytes, cached: Cached, now: int) -> None:
+        """There is a result: whoever waits for it has it."""
+        self._forget(key)
+        self._results[key] = cached
+        self._bytes += len(cached.value) + ENTRY_BYTES
+        while self._bytes > CACHE_BYTES:
+            self._forget(next(iter(self._results)))
+        if key in self._flights:
+            self._land(key, now)
+
+    def leader(self, key: bytes, task: Task, gate: Gate, now: int) -> Task | None:
+        """The task here that computes what this one wants; it is touched when that changes."""
+        flight = self._flights.get(key)
+        if flight is None:
+            flight = self._flights[key] = _Flight()
+        flight.tasks[task] = gate
+        if task.current is not None and flight.state != LEADING:
+            # It was restored, and runs already.
+            flight.tasks, flight.state = {task: gate, **flight.tasks}, LEADING
+            self._look_in(flight, now + LOOK_NS)
+        elif not flight.due:
+            self._ask(key, flight, now)
+        return next(iter(flight.tasks)) if flight.state == LEADING else None
+
+    def leave(self, key: bytes, task: Task, now: int) -> None:
+        """A task wants nothing any more: the next one computes it."""
+        flight = self._flights.get(key)
+        if flight is None or flight.tasks.pop(task, None) is None:
+            return
+        if flight.tasks:
+            self._touch(*next(iter(flight.tasks.items())))
+        else:
+            self._land(key, now)
+
+    # Between peers.
+
+    def wanted(self, link: bytes, message: CacheWanted, now: int) -> None:
+        """Another peer is about to compute a key."""
+        self._silent.pop(link, None)
+        flight = self._flights.get(message.key)
+        if flight is not None and flight.state == ASKING and link < self._me:
+            flight.state = WAITING
+            self._look_in(flight, now + AGAIN_NS // 10)
+        if flight is None or flight.state == WAITING:
+            self._tell(link, message.key, message.round, now)
+        else:
+            flight.followers[link] = message.round
+            self._outbox.send(link, CacheTold(message.key, message.round, True))
+
+    def told(self, link: bytes, message: CacheTold, now: int) -> None:
+        """A member's answer; or the one that was waited for has ended."""
+        self._silent.pop(link, None)
+        flight = self._flights.get(message.key)
+        if flight is None or flight.round != message.round or flight.state == LEADING:
+            return
+        task = next(iter(flight.tasks))
+        if message.left_ms and self._fits(task, message.value):
+            left_ns = min(message.left_ms, task.bounds.skill.cache_ms) * MILLISECOND_NS
+            cached = Cached(message.value.copy(), message.confidence, now + left_ns)
+            self.put(message.key, cached, now)
+        elif message.is_busy:
+            flight.state = WAITING
+            self._look_in(flight, now + LOOK_NS)
+        else:
+            flight.unanswered.pop(link, None)
+            self._lead_if_free(flight, now)
+
+    def _fits(self, task: Task, value: msgspec.Raw) -> bool:
+        known = task.pool.known or self._catalogue.remembered(task.pool.skill, task.pool.version)
+        check = None if known is None else known.check_output
+        return len(value) <= INPUT_LIMIT and fault_of(check, value) is None
+
+    def _tell(self, peer: bytes, key: bytes, number: int, now: int) -> None:
+        found = self.get(key, now)
+        told = CacheTold(key, number)
+        if found is not None:
+            left_ms = (found.until - now) // MILLISECOND_NS
+            told = CacheTold(key, number, False, left_ms, found.value, found.confidence)
+        self._outbox.send(peer, told)
+
+    def _ask(self, key: bytes, flight: _Flight, now: int) -> None:
+        self._rounds += 1
+        flight.state, flight.round, flight.tries = ASKING, self._rounds, 0
+        flight.unanswered = {peer: None for peer in self._catalogue.members if peer != self._me}
+        self._send(key, flight, now)
+
+    def _send(self, key: bytes, flight: _Flight, now: int) -> None:
+        flight.tries += 1
+        if flight.tries > TRIES:
+            self._silent |= flight.unanswered
+        for peer in flight.unanswered:
+            self._outbox.send(peer, CacheWanted(key, flight.round), prompt=True)
+        self._look_in(flight, now + AGAIN_NS)
+        self._lead_if_free(flight, now)
+
+    def _lead_if_free(self, flight: _Flight, now: int) -> None:
+        members = self._catalogue.members
+        awaited = (peer in members and peer not in self._silent for peer in flight.unanswered)
+        if flight.state == ASKING and not any(awaited):
+            flight.state = LEADING
+            self._look_in(flight, now + LOOK_NS)
+            self._touch(*next(iter(flight.tasks.items())))
+
+    def _land(self, key: bytes, now: int) -> None:
+        flight = self._flights.pop(key)
+        for task, gate in flight.tasks.items():
+            self._touch(task, gate)
+        for peer, number in flight.followers.items():
+            self._tell(peer, key, number, now)
+
+    def _touch(self, task: Task, gate: Gate) -> None:
+        if task in gate.held:
+            gate.touch(task)
+            self.has_touched = True
+
+    def _forget(self, key: bytes) -> None:
+        if key in self._results:
+            self._bytes -= len(self._results.pop(key).value) + ENTRY_BYTES
+
+    def member_changed(self, peer: bytes) -> None:
+        """A member has come or gone: that it was silent says nothing any more."""
+        self._silent.pop(peer, None)
+
+    # Time.
+
+    def _look_in(self, flight: _Flight, at: int) -> None:
+        # Many are looked at together.
+        flight.due = at + -at % (AGAIN_NS // 10)
+        self._due = min(self._due, flight.due)
+
+    def wake(self, now: int) -> None:
+        """Asks again, and forgets tasks that another peer leads now."""
+        if self._due > now:
+            return
+        for key, flight in [each for each in self._flights.items() if each[1].due <= now]:
+            for task in [task for task, gate in flight.tasks.items() if not gate.keeps(task)]:
+                self.leave(key, task, now)
+            if flight.state == LEADING or not flight.tasks:
+                self._look_in(flight, now + LOOK_NS)
+            else:
+                (self._send if flight.state == ASKING else self._ask)(key, flight, now)
+        self._due = min((flight.due for flight in self._flights.values()), default=NEVER)
+
+    def deadline(self) -> int:
+        """When a step is wanted."""
+        return 0 if self.has_touched else self._due
+
+    def check(self) -> None:
+        """Asserts that the cache is bounded."""
+        size = sum([len(each.value) + ENTRY_BYTES for each in self._results.values()])
+        assert size == self._bytes <= CACHE_BYTES, "bounded-cache"

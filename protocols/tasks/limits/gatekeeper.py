@@ -1,0 +1,219 @@
+"""Lets tasks through the gate. See docs/protocols/bounds.md.
+
+In this order: a task's time has come, it is no loop, no equal task has or computes its result, it
+fits into its budgets, and it is its turn. A task that has to wait is touched when that may be
+over, and is asked all of it again.
+"""
+
+import heapq
+from collections import OrderedDict
+
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.bounds import Report, call_digest
+from protocols.tasks.commands import SwapRegister
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.limits.budgets import Budgets
+from protocols.tasks.limits.cache import Cache, Cached
+from protocols.tasks.limits.rates import Rates
+from protocols.tasks.limits.registers import Registers
+from protocols.tasks.limits.schedule_firing import Firing
+from protocols.tasks.messages import DONE, SwapAnswer
+from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
+from protocols.tasks.placement.exclusive import is_between_steps
+from protocols.tasks.placement.gate import Gate, Request
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.state.schedule import SCHEDULE
+from protocols.tasks.state.steps import request_of
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import ACCEPTED, FAILED, WAITING, Task
+from protocols.tasks.state.timers import STALE_LIMIT
+
+LOOP = "LoopDetected"
+COUNTS_LIMIT = 65_536
+"""Different calls that are counted; the one that was made longest ago is forgotten."""
+
+
+class Gatekeeper:
+    """Holds the tasks of one custodian to their bounds.
+
+    Attributes:
+        due: when `follow` is wanted, though nothing was touched.
+    """
+
+    def __init__(
+        self,
+        store: TaskStore,
+        pools: Pools,
+        gate: Gate,
+        outcomes: Outcomes,
+        registers: Registers,
+        budgets: Budgets,
+        firing: Firing,
+        cache: Cache,
+    ) -> None:
+        self._store = store
+        self._pools = pools
+        self._gate = gate
+        self._outcomes = outcomes
+        self._registers = registers
+        self._budgets = budgets
+        self._firing = firing
+        self._cache = cache
+        self._rates = Rates(gate, registers)
+        self._counts: OrderedDict[tuple[str, bytes], int] = OrderedDict()
+        """Equal calls, by run and digest."""
+        self._later: list[tuple[int, int, Task]] = []
+        """Tasks that wait for the wall clock: a heap with lazy deletion."""
+        self._order = 0
+        self.due = NEVER
+
+    def wanted(self, request: Request, now: Now) -> None:
+        """A running attempt spends, reserves, or waits for a turn.
+
+        Raises:
+            Refused: not now, or never.
+            ValueError: no peer sends that.
+        """
+        body = request_of(request.step)
+        self.due = 0
+        if isinstance(body, Report):
+            self._budgets.reported(request, body, now)
+        else:
+            self._rates.wanted(request, body, now.monotonic_ns)
+
+    def swap(self, command: SwapRegister, now: Now) -> None:
+        """A client reads or changes a register."""
+        self.due = 0
+        self._registers.swap(command, now.monotonic_ns)
+
+    def swapped(self, answer: SwapAnswer, now: Now) -> None:
+        """The leader of a register's partition says what came of a swap."""
+        self.due = 0
+        self._registers.answered(answer, now.monotonic_ns)
+
+    def follow(self, now: Now) -> None:
+        """Looks at what was touched or is due. Tasks may end by it, and others be touched."""
+        gate, mono = self._gate, now.monotonic_ns
+        while self._later and self._later[0][0] <= now.wall_ns:
+            task = heapq.heappop(self._later)[2]
+            if task.state == WAITING:
+                self._outcomes.due(task)
+        self._rates.follow(mono)
+        touched, gate.touched = gate.touched, {}
+        # First what has ended or runs already: it decides about those that wait.
+        for task in touched:
+            self._look(task, now)
+        self._budgets.follow(now)
+        for task in touched:
+            if task in gate.held and task.state == ACCEPTED and self._admits(task, now):
+                gate.open(task)
+
+    def end_step(self, now: Now) -> None:
+        """Writes accounts, and has registers changed."""
+        mono = now.monotonic_ns
+        self._gate.write()
+        self._registers.follow(mono)
+        self.due = min(self._registers.due, self._budgets.deadline(), self._rates.deadline())
+        if len(self._later) > 2 * self._store.open_tasks + STALE_LIMIT:
+            self._later = sorted(each for each in self._later if each[2].state == WAITING)
+        while self._later and self._later[0][2].state != WAITING:
+            heapq.heappop(self._later)
+        if self._later:
+            self.due = min(self.due, mono + min(self._later[0][0] - now.wall_ns, CLOCK_LOOK_NS))
+
+    def _look(self, task: Task, now: Now) -> None:
+        if task.state != ACCEPTED:
+            self._gate.held.pop(task, None)
+        if task.current is None and task.attempts and task not in self._gate.held:
+            task.waits_for = ""
+        self._budgets.look(task, now)
+        self._rates.look(task, now.monotonic_ns)
+        if task.account.nth:
+            self._count(task, task.account.nth)
+        if task.bounds.skill.cache_ms and task.account.digest:
+            self._share(task, now)
+
+    def _admits(self, task: Task, now: Now) -> bool:
+        bounds, envelope = task.bounds, task.envelope
+        if envelope.skill == SCHEDULE:
+            if until := self._firing.fire(task, now):
+                self._put_off(task, until)
+            return False
+        if not task.attempts and now.wall_ns < bounds.not_before_wall_ns:
+            task.waits_for = "its time"
+            self._put_off(task, bounds.not_before_wall_ns)
+            return False
+        if (bounds.run or bounds.skill.cache_ms) and not task.account.digest:
+            digest = call_digest(envelope.space, envelope.skill, envelope.version, task.input)
+            self._gate.note(task, digest=digest)
+        # A workflow that was suspended has had its turn.
+        rate = None if is_between_steps(task) else bounds.skill.rate
+        return (
+            (not bounds.run or self._is_no_loop(task, now))
+            and (not bounds.skill.cache_ms or self._is_to_compute(task, now))
+            and (not bounds.budgets or self._budgets.admits(task, now))
+            and (rate is None or self._rates.admits(task, rate, now.monotonic_ns))
+        )
+
+    def _put_off(self, task: Task, until: int) -> None:
+        self._gate.put_off(task)
+        self._order += 1
+        heapq.heappush(self._later, (until, self._order, task))
+
+    # Loops.
+
+    def _is_no_loop(self, task: Task, now: Now) -> bool:
+        bounds = task.bounds
+        if not task.account.nth:
+            self._gate.note(task, nth=self._counts.get((bounds.run, task.account.digest), 0) + 1)
+            self._count(task, task.account.nth)
+        if task.account.nth <= bounds.repeats:
+            return True
+        text = (
+            f"{task.envelope.skill} was called with the same inputs more than {bounds.repeats} "
+            f"times below task {bounds.run}: if that is no loop, allow more with repeats="
+        )
+        self._outcomes.end(task, FAILED, LOOP, text, now, None)
+        self._pools.touch(task.pool)
+        return False
+
+    def _count(self, task: Task, nth: int) -> None:
+        key = (task.bounds.run, task.account.digest)
+        self._counts[key] = max(nth, self._counts.pop(key, 0))
+        if len(self._counts) > COUNTS_LIMIT:
+            self._counts.popitem(last=False)
+
+    # The cache.
+
+    def _is_to_compute(self, task: Task, now: Now) -> bool:
+        key, mono = task.account.digest, now.monotonic_ns
+        found = self._cache.get(key, mono)
+        if found is not None and not task.attempts:
+            self._gate.note(task, is_cached=True)
+            self._outcomes.cached(task, found.value, found.confidence, now)
+            self._pools.touch(task.pool)
+            return False
+        if found is not None:
+            return True
+        leader = self._cache.leader(key, task, self._gate, mono)
+        # One that is below the leader would wait for itself.
+        if task.attempts or leader in self._store.lineage(task):
+            return True
+        task.waits_for = f"the result of an equal task{'' if leader is None else f', {leader.id}'}"
+        return False
+
+    def _share(self, task: Task, now: Now) -> None:
+        key, mono = task.account.digest, now.monotonic_ns
+        left = task.bounds.skill.cache_ms * MILLISECOND_NS - abs(now.wall_ns - task.settled_wall)
+        if task.state == DONE and left > 0 and not (task.account.is_cached or task.incomplete):
+            self._cache.put(key, Cached(task.value, task.confidence, mono + left), mono)
+        elif not self._gate.keeps(task):
+            self._cache.leave(key, task, mono)
+        elif task.current is not None and self._cache.get(key, mono) is None:
+            self._cache.leader(key, task, self._gate, mono)
+
+    def check(self) -> None:
+        """Asserts what its parts promise."""
+        self._gate.check()
+        self._registers.check()
+        self._budgets.check()

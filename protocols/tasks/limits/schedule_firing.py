@@ -1,0 +1,187 @@
+"""Fires schedules: the new task and the schedule's new time are rows of one commit.
+
+The next leader has both or neither. Before its first firing a schedule claims the register of its
+name, so of two schedules with one name only one goes on.
+
+The overlap policy decides about a time that comes while the previous run has not ended: the run
+starts anyway, is skipped, or joins a queue in the schedule's account. Triggered runs pass through
+the same queue, and are the only ones that start while the schedule is paused.
+
+Invariants:
+    fired-once: a schedule fires for times after the last that it fired for, and for no others.
+"""
+
+from typing import Any
+
+import msgspec
+
+from mesh.cron import next_after
+from mesh.limits import SCHEDULES_PREFIX
+from protocols.errors import Refused
+from protocols.machine import SECOND_NS, Now
+from protocols.tasks.bounds import SCHEDULE_QUEUE_LIMIT, QueuedRun, ScheduleState
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.lifecycle.submission import Submissions
+from protocols.tasks.limits.registers import Register, Registers, decoded
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.state.schedule import Schedule, current_schedule, state_of
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import FAILED, UNDECIDED, Task
+from protocols.wire import encode
+
+GRACE_NS = 60 * SECOND_NS
+"""A time is missed when it has been over for so long."""
+CLAIM_NS = 30 * SECOND_NS
+"""A schedule that has not got its name so long after it was accepted never will."""
+LOOK_NS = SECOND_NS // 50
+AGAIN_NS = SECOND_NS
+PAUSED_NS = 86_400 * SECOND_NS
+BURST = 100
+"""Missed times that are made up in a second."""
+
+
+class _Name(Register):
+    """The register that says which task is the schedule of a name."""
+
+    def __init__(self, key: str) -> None:
+        super().__init__(key)
+        self.claims: dict[str, str | None] = {}
+        """Who wants the name, and in whose place."""
+        self.verdicts: dict[str, bool] = {}
+        self.why = "its name"
+        self._proposed: list[str] = []
+
+    def propose(self, time_ms: int) -> bytes | None:
+        self._proposed = list(self.claims)
+        owner = decoded(self.value, str, "") or None
+        heir = next((who for who, former in self.claims.items() if former == owner), None)
+        return self.value if heir is None else encode(heir)
+
+    def agreed(self, now: int) -> None:
+        # The id decides: a submission whose commit was lost is accepted again at a later time.
+        owner = decoded(self.value, str, "").partition(" ")[0]
+        for who in self._proposed:
+            self.claims.pop(who, None)
+            self.verdicts[who] = owner == who.partition(" ")[0]
+
+    def doubted(self) -> None:
+        """Nothing follows, because a claim can be repeated."""
+
+    def stalled(self, why: str) -> None:
+        self.why = why
+
+
+class Firing:
+    """The schedules of one custodian."""
+
+    def __init__(
+        self,
+        store: TaskStore,
+        gate: Gate,
+        registers: Registers,
+        submissions: Submissions,
+        outcomes: Outcomes,
+    ) -> None:
+        self._store = store
+        self._gate = gate
+        self._registers = registers
+        self._submissions = submissions
+        self._outcomes = outcomes
+
+    def fire(self, task: Task, now: Now) -> int:
+        """Submits what is due; returns the wall time to look again, 0 where it has ended."""
+        try:
+            schedule = current_schedule(task)
+            if not task.account.fired_wall_ns and not self._has_name(task, schedule, now):
+                return now.wall_ns + LOOK_NS
+        except (ValueError, Refused) as error:
+            why = error if isinstance(error, Refused) else Refused("InvalidInput", str(error))
+            self._outcomes.end(task, FAILED, why.kind, why.message, now, None)
+            return 0
+        try:
+            return self._fire(task, schedule, now)
+        except (ValueError, Refused) as error:
+            task.waits_for = f"its task to be accepted: {error}"
+            if schedule.version and getattr(error, "kind", "") == "UnknownSkill":
+                task.waits_for += "; `mesh schedule edit NAME --skill SKILL` drops the version"
+            return _next_multiple(AGAIN_NS, now)
+
+    def is_running(self, state: ScheduleState) -> bool:
+        """Whether the task that a schedule submitted last has not ended."""
+        last = self._store.tasks.get(state.last_task)
+        return last is not None and last.state in UNDECIDED
+
+    def _has_name(self, task: Task, schedule: Schedule, now: Now) -> bool:
+        key, who = SCHEDULES_PREFIX + schedule.name, f"{task.id} {task.accepted_wall}"
+        name = self._registers.find(key, _Name) or _Name(key)
+        if name.verdicts.get(who):
+            self._gate.note(task, fired_wall_ns=task.accepted_wall)
+            return True
+        if who in name.verdicts:
+            raise Refused("NameTaken", f"another schedule was just named {schedule.name!r}")
+        if now.wall_ns - task.accepted_wall > CLAIM_NS:
+            name.claims.pop(who, None)
+            raise Refused("NoQuorum", f"it waited in vain for {name.why}; add it again")
+        if who not in name.claims:
+            name.claims[who] = schedule.replaces
+            self._registers.want(name)
+        task.waits_for = name.why
+        return False
+
+    def _fire(self, task: Task, schedule: Schedule, now: Now) -> int:
+        for _ in range(BURST):
+            state = state_of(task)
+            task.due_wall = due = 0 if state.is_paused else _next_due(task, schedule, now)
+            self._store.touch(task)
+            task.waits_for = "somebody to resume it" if state.is_paused else "its time"
+            is_blocked = schedule.overlap != "allow" and self.is_running(state)
+            queued = next((run for run in state.queue if run.trigger or not state.is_paused), None)
+            if queued is not None and not is_blocked:
+                if not self._start(task, schedule, queued, now):
+                    break
+                self._change(task, queue=tuple([run for run in state.queue if run != queued]))
+                continue
+            if queued is not None:
+                task.waits_for = f"its previous run, task {state.last_task}"
+            if state.is_paused or due > now.wall_ns:
+                if queued is not None:
+                    break
+                return due or _next_multiple(PAUSED_NS, now)
+            run = QueuedRun(due // SECOND_NS)
+            if not is_blocked:
+                if not self._start(task, schedule, run, now):
+                    break
+            elif schedule.overlap == "skip":
+                self._change(task, skipped=state.skipped + 1)
+            elif len(state.queue) < SCHEDULE_QUEUE_LIMIT:
+                self._change(task, queue=(*state.queue, run))
+            else:
+                break  # the time counts as missed until there is room
+            self._gate.note(task, fired_wall_ns=due if schedule.missed == "all" else now.wall_ns)
+        return _next_multiple(AGAIN_NS, now)
+
+    def _start(self, task: Task, schedule: Schedule, run: QueuedRun, now: Now) -> bool:
+        """Submits the task of a run; returns False while the skill's spec is being fetched."""
+        started = self._submissions.call(task, (schedule.run_spec(task, run),), now)
+        if started is not None:
+            self._gate.note(task, fired=task.account.fired + 1)
+            self._change(task, last_task=started[0])
+        return started is not None
+
+    def _change(self, task: Task, **changes: Any) -> None:
+        self._gate.note(task, schedule=msgspec.structs.replace(state_of(task), **changes))
+
+
+def _next_due(task: Task, schedule: Schedule, now: Now) -> int:
+    """The first time that a schedule has not dealt with yet."""
+    after = task.account.fired_wall_ns
+    if schedule.missed == "skip":
+        after = max(after, now.wall_ns - GRACE_NS)
+    due = next_after(schedule.cron, schedule.zone, after // SECOND_NS) * SECOND_NS
+    assert due > task.account.fired_wall_ns, "fired-once: its time goes back"
+    return due
+
+
+def _next_multiple(period_ns: int, now: Now) -> int:
+    """When to look again. A request leaves an extra timer behind; at round times they merge."""
+    return now.wall_ns - now.wall_ns % period_ns + period_ns

@@ -1,0 +1,54 @@
+"""Holds back what is given back to a principal's budget until the task's account is committed.
+
+If a settlement reached the principal's register and the commit was then lost, the next leader would
+find the reservation still open, and give it back a second time.
+
+Invariants:
+    given-back-once: a settlement leaves only after the commit that closes its reservation.
+"""
+
+from collections import deque
+
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.limits.principals import Settlement
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+
+
+class UncommittedSettlements:
+    """The settlements of one peer that wait for commits.
+
+    Attributes:
+        ready: The settlements whose commits have been reported. Whoever takes them clears it.
+    """
+
+    def __init__(self, outbox: CustodianOutbox) -> None:
+        self._outbox = outbox
+        self.ready: list[Settlement] = []
+        self._new: list[tuple[int, Settlement]] = []
+        """Those of this step, with their partitions."""
+        self._waiting: dict[int, deque[tuple[int, Settlement]]] = {}
+        """By partition, with the numbers of their commits."""
+
+    def add(self, settlement: Settlement) -> None:
+        """Take a settlement of a replicated task whose account this step changes."""
+        assert settlement.task.partition != LOCAL, "given-back-once: no commit will follow"
+        self._new.append((settlement.task.partition, settlement))
+
+    def written(self) -> None:
+        """Take note that this step's commits have been made."""
+        for partition, settlement in self._new:
+            waiting = self._waiting.setdefault(partition, deque())
+            waiting.append((self._outbox.last(partition), settlement))
+            self.committed(partition)
+        self._new.clear()
+
+    def committed(self, partition: int) -> None:
+        """Release the settlements whose commits a partition has reported."""
+        waiting = self._waiting.get(partition)
+        while waiting and self._outbox.is_committed(partition, waiting[0][0]):
+            self.ready.append(waiting.popleft()[1])
+
+    def leadership_ended(self, partition: int) -> None:
+        """Forget the settlements whose commits may be lost. Their amounts may stay reserved."""
+        self._new = [each for each in self._new if each[0] != partition]
+        self._waiting.pop(partition, None)

@@ -1,0 +1,153 @@
+"""Where tasks with bounds wait before they join their queue, so that waiting takes no slot.
+
+The gate only notes which tasks came, went or changed. `limits/gatekeeper.py` looks at these when
+the step ends, and lets them through. Tasks without bounds, nearly all, pass at once.
+
+Invariants:
+    held-aside: a task at the gate is accepted, and in no queue.
+"""
+
+from typing import Any
+
+import msgspec
+
+from protocols.machine import Now
+from protocols.tasks.bounds import UNUSED
+from protocols.tasks.events import TaskLimited
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.messages import DONE, StepsTold, StepsWanted, StepTold
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.placement.exclusive import Exclusion
+from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.records import AccountsRecorded
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.task import ACCEPTED, UNDECIDED, WAITING, Task
+from protocols.wire import encode
+
+
+class Gate:
+    """The tasks of one custodian that have bounds or accounts.
+
+    Attributes:
+        held: those that wait here.
+        touched: those to be looked at.
+        turn_ends: until when a task may use its turn under a rate limit.
+    """
+
+    def __init__(
+        self, exclusion: Exclusion, dirty: dict[Pool, None], outbox: CustodianOutbox
+    ) -> None:
+        self._exclusion = exclusion
+        self._dirty = dirty
+        self._outbox = outbox
+        self._unwritten: dict[Task, None] = {}
+        self.held: dict[Task, None] = {}
+        self.touched: dict[Task, None] = {}
+        self.turn_ends: dict[Task, int] = {}
+
+    def enter(self, task: Task, is_first: bool = False) -> None:
+        """A task is to be run."""
+        if task.envelope.bounds is None:
+            self._exclusion.enter(task, is_first)
+            return
+        task.is_aside = True
+        task.pool.aside += 1
+        self.held[task] = self.touched[task] = None
+
+    def touch(self, task: Task) -> None:
+        """A task, or the attempt at it, has begun, paused or ended."""
+        if task.envelope.bounds is not None or task.account != UNUSED:
+            self.touched[task] = None
+
+    def open(self, task: Task) -> None:
+        """A task may join its queue."""
+        self._let_go(task)
+        task.waits_for = ""
+        self._exclusion.enter(task, task.attempts > 0)
+        self._dirty[task.pool] = None
+
+    def put_off(self, task: Task) -> None:
+        """A task waits for a time, as one does for its next attempt."""
+        self._let_go(task)
+        task.move(WAITING)
+        task.pool.delayed += 1
+
+    def _let_go(self, task: Task) -> None:
+        del self.held[task]
+        task.is_aside = False
+        task.pool.aside -= 1
+
+    def may_run(self, task: Task, now: Now) -> bool:
+        """Whether a task may be given to a slot now; one whose turn has passed waits anew."""
+        if task.envelope.bounds is not None:
+            self.touched[task] = None
+            if self.turn_ends.get(task, NEVER) < now.monotonic_ns:
+                self._exclusion.leave(task)
+                self.enter(task)
+                return False
+        return task.envelope.exclusive is None or self._exclusion.may_run(task, now)
+
+    def keeps(self, task: Task) -> bool:
+        """Whether a task goes on, and does so here."""
+        return task.state in UNDECIDED
+
+    def note(self, task: Task, **changes: Any) -> None:
+        """Changes a task's account; that is written with this step."""
+        task.account = msgspec.structs.replace(task.account, **changes)
+        self._unwritten[task] = None
+
+    def note_limited(self, task: Task, waited_ms: int) -> None:
+        """A task has waited so long for a rate limit, until now."""
+        self.note(task, limited_ms=task.account.limited_ms + waited_ms)
+        self._outbox.emit(TaskLimited(task.id, waited_ms))
+
+    def write(self) -> None:
+        """Records the accounts that have changed."""
+        if not self._unwritten:
+            return
+        accounts = [(t.id, t.account) for t in self._unwritten if t.partition == LOCAL]
+        if accounts:
+            self._outbox.persist(AccountsRecorded(tuple(accounts)))
+        for task in self._unwritten:
+            self._outbox.touch(task)
+        self._unwritten.clear()
+
+    def check(self) -> None:
+        """Asserts what is said on top."""
+        for task in self.held:
+            if task not in self.touched:
+                assert task.state == ACCEPTED, f"held-aside: it is {task.state}"
+                assert task.is_aside, "held-aside: it is in a queue"
+
+
+class Request:
+    """What a running attempt waits for. It is sent again until it is answered, and is no step."""
+
+    def __init__(
+        self, task: Task, link: bytes, message: StepsWanted, outbox: CustodianOutbox
+    ) -> None:
+        self.task = task
+        self.key = (task, message.attempt, message.number)
+        (self.step,) = message.steps
+        self._attempt = task.current
+        self._link = link
+        self._outbox = outbox
+
+    @property
+    def is_live(self) -> bool:
+        """Whether its attempt is still the one that is out."""
+        return self.task.current is self._attempt
+
+    def answer(self, value: object = None) -> None:
+        """It has what it wanted."""
+        step = self.step
+        told = StepTold(step.place, step.kind, step.label, DONE, msgspec.Raw(encode(value)))
+        self._tell(StepsTold(self.task.id, *self.key[1:], (told,)))
+
+    def refuse(self, kind: str, message: str) -> None:
+        """It never will."""
+        self._tell(StepsTold(self.task.id, *self.key[1:], (), kind, message))
+
+    def _tell(self, told: StepsTold) -> None:
+        self.task.waits_for = ""
+        self._outbox.send(self._link, told)

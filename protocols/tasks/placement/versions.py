@@ -1,0 +1,103 @@
+"""Gives a task another version of its skill.
+
+That happens when a workflow continues as a new version, and when a call that was accepted while
+nobody hosted its skill finds that another version has come up instead.
+"""
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from protocols.errors import Refused
+from protocols.machine import Now
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.records import Envelope, StepsRecorded
+from protocols.tasks.skills import fault_of
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.task import WAITING, Task
+
+LATEST = "latest"
+
+
+class Versions:
+    """Moves one custodian's tasks between the versions of their skills."""
+
+    def __init__(self, catalogue: Catalogue, pools: Pools, outbox: CustodianOutbox) -> None:
+        self._catalogue = catalogue
+        self._pools = pools
+        self._outbox = outbox
+
+    def envelope_for(self, task: Task, version: str) -> Envelope:
+        """The envelope that a task would have in a version, or in the `LATEST` one.
+
+        Options that its caller left to the skill are those of the new version.
+
+        Raises:
+            Refused: the mesh does not know that version, or it cannot run this task.
+        """
+        old, catalogue = task.envelope, self._catalogue
+        if version == LATEST:
+            version = catalogue.newest(old.skill, old.to) or old.version
+        if version == old.version:
+            return old
+        name = f"{old.skill}@{version}"
+        new = catalogue.skill(old.skill, version) or catalogue.remembered(old.skill, version)
+        if new is None:
+            raise Refused("UnknownSkill", f"cannot move to {name}: no peer has hosted that")
+        if old.is_workflow and task.attempts and not new.is_workflow:
+            raise Refused("InvalidInput", f"cannot move to {name}: that is no workflow")
+        if (fault := fault_of(new.check_input, task.input)) is not None:
+            raise Refused(
+                "InvalidInput", f"cannot move to {name}, which refuses its input: {fault}"
+            )
+        was = catalogue.remembered(old.skill, old.version) or new
+        asked = set(old.requires).difference(was.spec.requires)
+        return replace(
+            old,
+            version=version,
+            timeout_ms=_follow(old.timeout_ms, was.spec.timeout_ms, new.spec.timeout_ms),
+            retries=_follow(old.retries, was.spec.retries, new.spec.retries),
+            backoff=new.backoff if old.backoff == was.backoff else old.backoff,
+            requires=tuple(sorted({*asked, *new.spec.requires})),
+            is_workflow=new.is_workflow,
+            is_version_open=False,
+        )
+
+    def move(self, task: Task, envelope: Envelope, now: Now) -> None:
+        """Give a task that is in no queue another envelope, and record that."""
+        if envelope != task.envelope:
+            self.assign(task, envelope)
+            record = StepsRecorded(now.wall_ns, task.id, (), envelope=envelope)
+            self._outbox.record(task, record)
+
+    def assign(self, task: Task, envelope: Envelope) -> None:
+        """Give a task that is in no queue another envelope, and count it in that one's pool."""
+        old, new = task.pool, self._pools.of(envelope)
+        task.envelope, task.pool = envelope, new
+        for pool, change in ((old, -1), (new, 1)):
+            pool.running += change * (task.current is not None)
+            pool.delayed += change * (task.state == WAITING)
+            pool.aside += change * task.is_aside
+            self._pools.touch(pool)
+
+    def follow_hosts(self, now: Now) -> None:
+        """Move calls that named no version, and wait for one that nobody hosts, to the latest."""
+        for pool in self._pools.all():
+            if not len(pool.queue) or self._catalogue.hosts(pool.skill, pool.version):
+                continue
+            if self._catalogue.newest(pool.skill) is None:
+                continue
+            moves: dict[Task, Envelope] = {}
+            for task in pool.queue.upcoming():
+                if task.envelope.is_version_open and not task.attempts:
+                    with suppress(Refused):  # It goes on waiting for the version that it has.
+                        moves[task] = self.envelope_for(task, LATEST)
+            pool.queue.purge(moves)
+            for task, envelope in moves.items():
+                self.move(task, envelope, now)
+                task.pool.queue.push(task)
+
+
+def _follow(value: int, old_default: int, new_default: int) -> int:
+    return new_default if value == old_default else value

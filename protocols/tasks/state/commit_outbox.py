@@ -1,0 +1,248 @@
+"""The outbox of a custodian, in which effects wait for the commits before them.
+
+Whatever a step sends or reports is held until every commit of that step and of all earlier steps
+has been reported. So nothing that rests on a change, or on a read, leaves before a majority has
+confirmed it. The exceptions are marked: prompt messages, signals between the machines of this peer,
+and what is said of tasks in the local store.
+
+Invariants:
+    nothing-early: held effects leave in order, and only after the commits that they wait for.
+"""
+
+from collections import deque
+from collections.abc import Container
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from protocols.effects import Broadcast, Effect, Emit, Persist, Send
+from protocols.signals import (
+    CapacityChanged,
+    CompletionObserved,
+    LoadChanged,
+    PeerBarred,
+    RowChanges,
+    RowsChanged,
+    SlotsRecalled,
+    SlotsReturned,
+    SlotsWanted,
+    WorkObserved,
+)
+from protocols.tasks import events, messages
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.state.task import Task
+
+HELD_LIMIT = 65_536
+HELD_BYTES = 64 * 1024 * 1024
+"""Above this many held effects, or bytes of uncommitted rows, nothing more is accepted."""
+
+SIGNALS = frozenset(
+    (
+        SlotsWanted, SlotsReturned, SlotsRecalled, WorkObserved, PeerBarred, CapacityChanged,
+        CompletionObserved, LoadChanged, events.LoadObserved, events.OfferPosted,
+        events.PlacesClaimed, events.ClaimsDecided, events.LeaseAsked,
+    )
+)  # fmt: skip
+"""Events that rest on no commit. Most are signals between machines."""
+
+
+class _Held(NamedTuple):
+    """One step: the last commit that it made in each partition, their bytes, and its effects."""
+
+    commits: dict[int, int]
+    size: int
+    effects: list[Effect]
+
+
+class CustodianOutbox(TaskOutbox):
+    """Collects the effects of a step, and holds back what rests on uncommitted rows.
+
+    Attributes:
+        changed: The replicated tasks whose rows this step has to write, with their partitions.
+    """
+
+    __slots__ = (
+        "_commits", "_committed", "_held", "_held_bytes", "_held_count", "_leaving", "_local",
+        "_numbers", "_size", "changed",
+    )  # fmt: skip
+
+    def __init__(self, boot: int, forsaken: dict[bytes, None]) -> None:
+        """Take the peers to which nothing is said, which another outbox keeps up to date."""
+        super().__init__(boot)
+        self.forsaken = forsaken
+        self.changed: dict[str, int] = {}
+        self._numbers: dict[int, int] = {}
+        """The last commit that was made in each partition. Numbers never start again."""
+        self._committed: dict[int, int] = {}
+        self._commits: dict[int, int] = {}
+        """The commits of this step."""
+        self._size = 0
+        self._local: list[tuple[int, int]] = []
+        """The ranges of this step's effects that concern the local store alone."""
+        self._held: deque[_Held] = deque()
+        self._held_count = self._held_bytes = 0
+        self._leaving: list[Effect] = []
+
+    # A step.
+
+    def touch(self, task: Task) -> None:
+        """Have the rows of a task written with this step, if it is replicated."""
+        if task.partition != LOCAL:
+            self.changed[task.id] = task.partition
+
+    def record(self, task: Task, record: msgspec.Struct) -> None:
+        """Store a change of a task: as a journal record if it is local, and otherwise as rows."""
+        if task.partition == LOCAL:
+            self._effects.append(Persist(record, False))
+        else:
+            self.changed[task.id] = task.partition
+
+    def commit(self, partition: int, changes: RowChanges) -> None:
+        """Change rows atomically. Without changes, confirm that this peer still leads."""
+        number = self._commits[partition] = self._numbers[partition] = self.last(partition) + 1
+        self._size += sum([len(key) + len(value or b"") for key, value in changes])
+        self._leaving.append(Emit(RowsChanged(partition, number, changes)))
+
+    def mark(self) -> int:
+        """Return where `local_since` begins."""
+        return len(self._effects)
+
+    def local_since(self, mark: int) -> None:
+        """Let what was said since a mark leave at once, because it is about local tasks."""
+        self._local.append((mark, len(self._effects)))
+
+    def take(self) -> tuple[Effect, ...]:
+        """Close the step, and return what may leave now."""
+        if not (self._held or self._leaving):
+            self._local.clear()
+            return super().take()
+        leaving, self._leaving = self._leaving, []
+        if self._held or self._commits:
+            is_local = bytearray(len(self._effects))
+            for since, until in self._local:
+                is_local[since:until] = b"\x01" * (until - since)
+            waiting: list[Effect] = []
+            for effect, is_free in zip(self._effects, is_local, strict=True):
+                (waiting if not is_free and _waits(effect) else leaving).append(effect)
+            if waiting or self._commits:
+                self._held.append(_Held(self._commits, self._size, waiting))
+                self._held_count += len(waiting)
+                self._held_bytes += self._size
+                self._commits, self._size = {}, 0
+        else:
+            leaving += self._effects
+        self._effects.clear()
+        self._local.clear()
+        return tuple(leaving)
+
+    # What becomes of commits.
+
+    def last(self, partition: int) -> int:
+        """Return the number of the last commit that was made in a partition."""
+        return self._numbers.get(partition, 0)
+
+    def is_committed(self, partition: int, number: int) -> bool:
+        """Return whether a commit has been reported."""
+        return number <= self._committed.get(partition, 0)
+
+    def committed(self, partition: int, number: int) -> None:
+        """Take the report of all commits up to a number. What waited leaves with this step."""
+        self._committed[partition] = max(number, self._committed.get(partition, 0))
+        while self._held and all(self.is_committed(*one) for one in self._held[0].commits.items()):
+            step = self._held.popleft()
+            self._held_count -= len(step.effects)
+            self._held_bytes -= step.size
+            self._leaving += [
+                effect
+                for effect in step.effects
+                if not (type(effect) is Send and effect.to in self.forsaken)
+            ]
+
+    def lose(self, partition: int, remaining: Container[str]) -> list[str]:
+        """Give up a partition's open commits, and what was to be said of tasks that are gone.
+
+        Answers that name no task are given up too, and those who asked will ask again.
+
+        Returns:
+            The tasks whose ends were to be reported, and now are not.
+        """
+        untold: list[str] = []
+        is_affected = False
+        for step in self._held:
+            is_affected |= not self.is_committed(partition, step.commits.get(partition, 0))
+            if not is_affected:
+                continue
+            for effect in step.effects:
+                if type(effect) is Emit and type(effect.event) is events.TasksSettled:
+                    untold += [e.task for e in effect.event.settled if e.task not in remaining]
+            kept = [
+                part for each in step.effects if (part := _without(each, remaining)) is not None
+            ]
+            self._held_count -= len(step.effects) - len(kept)
+            step.effects[:] = kept
+        self.committed(partition, self.last(partition))
+        return untold
+
+    @property
+    def is_full(self) -> bool:
+        """Whether so much waits for the replicas that nothing more should be accepted."""
+        return self._held_count >= HELD_LIMIT or self._held_bytes >= HELD_BYTES
+
+    def check(self) -> None:
+        """Assert the invariant in the module's docstring, and that the sums are right."""
+        if self._held:
+            first = self._held[0].commits.items()
+            assert not all(self.is_committed(*one) for one in first), "nothing-early: held in vain"
+        count = sum(len(step.effects) for step in self._held)
+        assert self._held_count == count, "nothing-early: effects are counted wrong"
+        assert self._held_bytes == sum(step.size for step in self._held), "nothing-early: bytes"
+
+
+def _waits(effect: Effect) -> bool:
+    """Return whether an effect may say something that rests on a commit."""
+    match effect:
+        case Send() | Broadcast():
+            return not effect.prompt
+        case Emit(events.LeaseAsked(verb="release")):
+            return True  # A lease is given back once the end of its attempt is committed.
+        case Emit(event):
+            return type(event) not in SIGNALS
+    return False
+
+
+def _without(effect: Effect, remaining: Container[str]) -> Effect | None:
+    """Return the part of a held effect that is about the tasks that remain."""
+    if isinstance(effect, Send):
+        message = _part_without(effect.message, remaining)
+        return None if message is None else replace(effect, message=message)
+    assert isinstance(effect, Emit), "nothing-early: a custodian holds messages and events only"
+    event = _part_without(effect.event, remaining)
+    return None if event is None else Emit(event)
+
+
+def _part_without(said: msgspec.Struct, remaining: Container[str]) -> msgspec.Struct | None:
+    match said:
+        case messages.Assign() | messages.CancelJobs() | messages.ReclaimJobs():
+            jobs = tuple([job for job in said.jobs if job.task in remaining])
+            return replace(said, jobs=jobs) if jobs else None
+        case messages.TasksEnded():
+            ends = tuple([end for end in said.ends if end.state and end.task in remaining])
+            return replace(said, ends=ends, moved=()) if ends else None
+        case events.TasksSettled():
+            settled = tuple([end for end in said.settled if end.task in remaining])
+            return replace(said, settled=settled) if settled else None
+        case events.AttemptsStarted():
+            started = tuple([key for key in said.attempts if key.task in remaining])
+            return replace(said, attempts=started) if started else None
+        case events.AttemptsFailed():
+            failed = tuple([each for each in said.attempts if each[0] in remaining])
+            return replace(said, attempts=failed) if failed else None
+        case events.TasksAccepted():
+            return said if all(task in remaining for task in said.tasks) else None
+        case messages.StepsTold() | events.QuestionOpened() | events.StepEnded():
+            return said if said.task in remaining else None
+        case events.BreakerChanged():
+            return said
+    return None

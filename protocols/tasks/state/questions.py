@@ -1,0 +1,263 @@
+"""The questions of one custodian: what its tasks ask people, by ids short enough to type.
+
+A question is a step of kind `ASK` (`steps.py`): open until somebody answers (see `workflows/`),
+its time is up, or its task ends. This module finds it, shows it, and remembers of which questions
+people have been notified.
+
+Invariants:
+    open-questions: every open question of an undecided task here is known by its id, and none
+        but these is open.
+"""
+
+import hashlib
+from collections.abc import Container, Iterable
+from itertools import islice
+
+import msgspec
+
+from protocols.tasks.events import QuestionOpened
+from protocols.tasks.messages import (
+    ASK,
+    NIL,
+    OPEN,
+    QUESTIONS_LIMIT,
+    KeeperFound,
+    KeeperWanted,
+    Question,
+    QuestionsFound,
+    QuestionsWanted,
+    QuestionView,
+)
+from protocols.tasks.records import KeptStep, QuestionsToldRecorded
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.wire import NAME_LIMIT, encode
+
+ID_LENGTH = 10
+LIST_BYTES = 1024 * 1024
+"""Of the questions in one list."""
+ABOUT_LIMIT = 4 * 1024
+"""Bytes of what a question is about, above which a list says only how many they are."""
+CLOSED_LIMIT = 10_000
+"""Questions that have ended and are found by their ids; the oldest make room."""
+ABOVE_LIMIT = 64
+"""Tasks above one that are followed: clients may name parents that go round in a circle."""
+_BASE32 = bytes(b"abcdefghijklmnopqrstuvwxyz234567"[index & 31] for index in range(256))
+_decoder = msgspec.msgpack.Decoder(Question)
+
+
+def question_id(task: Task, step: KeptStep) -> str:
+    """The short id of a question: the same at each custodian that keeps a workflow.
+
+    What a workflow asks at that place once it has begun anew has another id, and so has
+    what the next attempt at a plain task asks: no answer is taken for another question's.
+    """
+    digest = hashlib.blake2b(
+        f"{task.id} {step.place} {step.label}".encode(),
+        digest_size=ID_LENGTH,
+        person=b"mesh question",
+    )
+    if not task.envelope.is_workflow:
+        digest.update(step.begun_wall_ns.to_bytes(8, "big"))
+    elif task.steps is not None and task.steps.state != NIL:
+        digest.update(task.steps.state)
+    return digest.digest().translate(_BASE32).decode()
+
+
+class Questions:
+    """The questions of one custodian."""
+
+    def __init__(self, store: TaskStore, outbox: CustodianOutbox) -> None:
+        self._store = store
+        self._outbox = outbox
+        self._open: dict[str, tuple[str, str]] = {}
+        """Task and place of each open question, the oldest first."""
+        self._closed: dict[str, tuple[str, str]] = {}
+        self._untold: dict[str, None] = {}
+        """Open ones of which whoever is to be told has not been told."""
+        self._told: dict[str, dict[str, None]] = {}
+        """The other open ones, by task."""
+        self._told_before: dict[str, None] = {}
+        """Until `restored`: those that an earlier leader, or an earlier process, told of."""
+
+    # From whoever keeps the steps.
+
+    def opened(self, task: Task, step: KeptStep) -> None:
+        """A task asks somebody outside."""
+        question = question_id(task, step)
+        self._closed.pop(question, None)
+        self._open[question] = (task.id, step.place)
+        self._untold[question] = None
+        self._announce(question, task, step)
+
+    def imported(self, tasks: Container[str]) -> None:
+        """Announce the questions of imported tasks of which nobody has been told yet."""
+        for question in self._untold:
+            task_id, place = self._open[question]
+            if task_id in tasks:
+                task = self._store.tasks[task_id]
+                assert task.steps is not None, "a question is a step"
+                self._announce(question, task, task.steps.by_place[place])
+
+    def _announce(self, question: str, task: Task, step: KeptStep) -> None:
+        self._outbox.emit(
+            QuestionOpened(
+                question, task.id, step.place, task.envelope.skill, self._run_of(task), step.body,
+                step.begun_wall_ns, step.due_wall_ns,
+            )
+        )  # fmt: skip
+
+    def closed(self, task: Task, step: KeptStep) -> None:
+        """A question was answered, its time is up, or its task has ended."""
+        question = question_id(task, step)
+        if self._open.pop(question, None) is not None:
+            self._untold.pop(question, None)
+            told = self._told.get(task.id, {})
+            told.pop(question, None)
+            if not told:
+                self._told.pop(task.id, None)
+            self._remember(question, task.id, step.place)
+
+    def _remember(self, question: str, task: str, place: str) -> None:
+        self._closed[question] = (task, place)
+        if len(self._closed) > CLOSED_LIMIT:
+            del self._closed[next(iter(self._closed))]
+
+    def _run_of(self, task: Task) -> str:
+        """The topmost task above it that is known here."""
+        for _ in range(ABOVE_LIMIT):
+            parent = self._store.tasks.get(task.envelope.parent)
+            if parent is None:
+                break
+            task = parent
+        return task.id
+
+    # Restarts.
+
+    def restore(self, questions: Iterable[str]) -> None:
+        """An earlier leader, or an earlier process, told of these."""
+        self._told_before.update(dict.fromkeys(questions))
+
+    def restored(self, tasks: Iterable[Task]) -> None:
+        """These tasks have been restored: their questions are among their steps."""
+        told, self._told_before = self._told_before, {}
+        for task in tasks:
+            for step in () if task.steps is None else task.steps.by_place.values():
+                if step.kind != ASK:
+                    continue
+                question = question_id(task, step)
+                if step.state != OPEN or task.state not in UNDECIDED:
+                    self._remember(question, task.id, step.place)
+                    continue
+                self._open[question] = (task.id, step.place)
+                if question in told:
+                    self._told.setdefault(task.id, {})[question] = None
+                else:
+                    self._untold[question] = None
+
+    def told_at(self, task: Task) -> tuple[str, ...]:
+        """Of which open questions of a task somebody was told: what `restore` takes."""
+        return tuple(self._told.get(task.id, ()))
+
+    def told_before(self, task: Task) -> tuple[str, ...]:
+        """The same of a task that is being restored."""
+        steps = () if task.steps is None else task.steps.by_place.values()
+        asked = [question_id(task, step) for step in steps if step.kind == ASK]
+        return tuple([question for question in asked if question in self._told_before])
+
+    # Telling of new ones.
+
+    @property
+    def untold(self) -> tuple[str, ...]:
+        """The ids of open questions of which nobody was told, the oldest first."""
+        return tuple(self._untold)
+
+    def told(self, questions: tuple[str, ...]) -> None:
+        """Somebody was told of these."""
+        for question in [each for each in dict.fromkeys(questions) if each in self._untold]:
+            del self._untold[question]
+            task = self._store.tasks[self._open[question][0]]
+            self._told.setdefault(task.id, {})[question] = None
+            self._outbox.record(task, QuestionsToldRecorded((question,)))
+
+    # What peers ask, this one included.
+
+    def wanted(self, message: QuestionsWanted) -> QuestionsFound:
+        """What is open here, or one question."""
+        if message.question:
+            found = self.find(message.question)
+            views = () if found is None else (self._view(*found, is_whole=True),)
+            return QuestionsFound(message.request, views)
+        listed: list[QuestionView] = []
+        size = 0
+        for question in islice(self._open, min(message.limit, QUESTIONS_LIMIT)):
+            found = self.find(question)
+            assert found is not None, "open-questions: an open one is not here"
+            view = self._view(*found)
+            size += len(encode(view))
+            if size > LIST_BYTES:
+                break
+            listed.append(view)
+        left = len(self._open) - len(listed)
+        return QuestionsFound(message.request, tuple(listed), left)
+
+    def keeper(self, message: KeeperWanted) -> KeeperFound:
+        """Where a question stands, if its task is here."""
+        task, place = self._at(message.question)
+        is_here = task in self._store.tasks
+        return (
+            KeeperFound(message.request, task, place)
+            if is_here
+            else KeeperFound(message.request, "")
+        )
+
+    def find(self, question: str) -> tuple[Task, KeptStep] | None:
+        """The task and the step behind an id, also of one that has ended; None where not here."""
+        task_id, place = self._at(question)
+        task = self._store.tasks.get(task_id)
+        step = None if task is None or task.steps is None else task.steps.by_place.get(place)
+        if task is None or step is None or question_id(task, step) != question:
+            return None
+        return task, step
+
+    def _at(self, question: str) -> tuple[str, str]:
+        """Task and place of a question that is, or was, open here; two empty texts for others."""
+        return self._open.get(question) or self._closed.get(question, ("", ""))
+
+    def view(self, question: str) -> QuestionView | None:
+        """A question, as short as lists have it; None where it is not here."""
+        found = self.find(question)
+        return None if found is None else self._view(*found)
+
+    def _view(self, task: Task, step: KeptStep, is_whole: bool = False) -> QuestionView:
+        # What has ended says how it begins, and no more.
+        question = Question(step.label) if step.body == NIL else _decoder.decode(step.body)
+        size = len(question.about)
+        if size > ABOUT_LIMIT and not is_whole:
+            question = msgspec.structs.replace(question, about=NIL)
+        state = "cancelled" if step.state == OPEN and task.state not in UNDECIDED else step.state
+        return QuestionView(
+            question_id(task, step), task.id, step.place, question,
+            f"{task.envelope.skill}@{task.envelope.version}"[:NAME_LIMIT],
+            self._run_of(task), step.begun_wall_ns, step.due_wall_ns, size, state, step.value,
+            step.by, step.signature,
+        )  # fmt: skip
+
+    def check(self) -> None:
+        """Asserts what is said on top."""
+        for question, (task_id, place) in self._open.items():
+            task = self._store.tasks.get(task_id)
+            assert task is not None and task.steps is not None, "open-questions: its task is gone"
+            is_open = place in task.steps.open and task.state in UNDECIDED
+            assert is_open, f"open-questions: {question} has ended"
+        asked = sum(
+            task.steps.by_place[place].kind == ASK
+            for task in self._store.tasks.values()
+            if task.steps is not None and task.state in UNDECIDED
+            for place in task.steps.open
+        )
+        assert asked == len(self._open), "open-questions: one has no id"
+        assert sum(map(len, self._told.values())) + len(self._untold) == asked, (
+            "open-questions: told or not"
+        )

@@ -1,0 +1,158 @@
+"""What a schedule is: a task of the skill `SCHEDULE`, which every custodian knows and nobody hosts.
+
+So it is replicated, listed and cancelled as any task is. `limits/schedule_firing.py` fires it,
+and `limits/schedule_control.py` pauses, resumes, triggers and edits it.
+"""
+
+import hashlib
+import re
+from typing import Annotated, Literal
+
+import msgspec
+
+from mesh.cron import next_after
+from protocols.machine import SECOND_NS
+from protocols.tasks.bounds import Amount, Duration, QueuedRun, ScheduleState, Terms
+from protocols.tasks.commands import TaskSpec
+from protocols.tasks.messages import NIL, VersionField
+from protocols.tasks.skills import KnownSkill, SkillSpec
+from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.wire import NameField, encode
+
+SCHEDULE = "mesh.schedule"
+KEY_PREFIX = "schedule/"
+_fields_decoder = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
+
+
+class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The input of such a task.
+
+    Attributes:
+        missed: what is made up of times at which it could not fire.
+        replaces: what the key of its name holds, where a schedule that is gone has left that.
+        skill: with all that follows, what it submits: as `TaskSpec` has it.
+        overlap: what happens when a run is due and the previous one has not ended.
+    """
+
+    name: Annotated[str, msgspec.Meta(min_length=1, max_length=128)]
+    cron: Annotated[str, msgspec.Meta(max_length=256)]
+    skill: NameField
+    input: msgspec.Raw
+    zone: NameField = "UTC"
+    missed: Literal["once", "all", "skip"] = "once"
+    replaces: NameField | None = None
+    version: VersionField = ""
+    timeout_ms: Duration = 0
+    deadline_ms: Duration = 0
+    retries: Amount | None = None
+    priority: int = 0
+    requires: tuple[str, ...] = ()
+    exclusive: str | None = None
+    backoff: tuple[int, ...] = ()
+    principal: NameField = ""
+    terms: Terms | None = None
+    overlap: Literal["allow", "skip", "queue"] = "allow"
+
+    def spec(self, key: str = "", traceparent: str = "") -> TaskSpec:
+        """The task of one firing."""
+        return TaskSpec(
+            self.skill, self.input.copy(), self.version, key, timeout_ms=self.timeout_ms,
+            deadline_ms=self.deadline_ms, retries=-1 if self.retries is None else self.retries,
+            priority=self.priority, traceparent=traceparent, principal=self.principal,
+            requires=self.requires, exclusive=self.exclusive, submitter=self.name,
+            backoff=self.backoff, terms=self.terms,
+        )  # fmt: skip
+
+    def run_spec(self, task: Task, run: QueuedRun) -> TaskSpec:
+        """The task of one run of the schedule `task`. The same run always has the same key."""
+        key = f"{KEY_PREFIX}{self.name}/{run.second}/{task.id}"
+        key += f"-{run.trigger}" if run.trigger else ""
+        return self.spec(key, _traceparent(key))
+
+
+def _traceparent(key: str) -> str:
+    trace = hashlib.blake2b(key.encode(), digest_size=16).hexdigest()
+    return f"00-{trace}-{trace[:16]}-01"
+
+
+def scheduled_wall_ns(task: Task) -> int:
+    """The time for which a schedule fired a task, or at which it was triggered; 0 for other tasks.
+
+    The time is part of the task's key. A caller's key may look alike, but only a schedule derives
+    the task's trace from it.
+    """
+    key = task.key
+    if not key.startswith(KEY_PREFIX) or task.envelope.traceparent != _traceparent(key):
+        return 0
+    second = key.split("/")[-2]
+    return int(second) * SECOND_NS if re.fullmatch("[0-3]?[0-9]{1,9}", second) else 0
+
+
+def is_schedule(task: Task) -> bool:
+    """Whether a task is a schedule that has not ended."""
+    return task.envelope.skill == SCHEDULE and task.state in UNDECIDED
+
+
+def state_of(task: Task) -> ScheduleState:
+    """The state of a schedule."""
+    return task.account.schedule or ScheduleState()
+
+
+def current_schedule(task: Task) -> Schedule:
+    """The schedule that a task is, with its edits.
+
+    Raises:
+        ValueError: it is none.
+    """
+    edits = state_of(task).edits
+    return schedule_of(msgspec.Raw(edited(bytes(task.input), edits)) if edits else task.input)
+
+
+def edited(fields: bytes, changes: bytes) -> bytes:
+    """An encoded map of a schedule's fields, with some replaced; ``terms`` are replaced one by one.
+
+    Raises:
+        ValueError: one of the two is not a map.
+    """
+    try:
+        old, new = _fields_decoder.decode(fields), _fields_decoder.decode(changes)
+        if old.get("terms", NIL) != NIL and new.get("terms", NIL) != NIL:
+            terms = _fields_decoder.decode(old["terms"]) | _fields_decoder.decode(new["terms"])
+            new["terms"] = msgspec.Raw(encode(terms))
+    except (msgspec.MsgspecError, RecursionError) as error:
+        raise ValueError(f"the changes are not fields of a schedule: {error}") from None
+    return encode(old | new)
+
+
+def schedule_of(task_input: msgspec.Raw) -> Schedule:
+    """The schedule that such a task is.
+
+    Raises:
+        ValueError: it is none.
+    """
+    try:
+        schedule = msgspec.msgpack.decode(task_input, type=Schedule)
+    except (msgspec.MsgspecError, RecursionError) as error:
+        raise ValueError(str(error)) from None
+    if schedule.skill == SCHEDULE:
+        raise ValueError("a schedule submits no schedules")
+    return schedule
+
+
+class CheckSchedule:
+    """Says what is wrong with an input; an object, so that a core's image may hold it."""
+
+    def __call__(self, value: object) -> str | None:
+        """None where nothing is."""
+        try:
+            schedule = schedule_of(msgspec.Raw(encode(value)))
+            next_after(schedule.cron, schedule.zone, 0)
+        except ValueError as error:
+            return str(error)
+        return None
+
+
+SCHEDULING = KnownSkill(
+    SkillSpec(SCHEDULE, "1", b'{"type": "object"}', b"{}", retries=0), lambda _: CheckSchedule()
+)
+"""The skill as every custodian knows it."""

@@ -1,0 +1,41 @@
+"""Which of a custodian's tasks fit a `Selection`."""
+
+from protocols.tasks.messages import Selection
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import Task
+
+
+def selected(tasks: list[Task], only: Selection) -> list[Task]:
+    """Those that fit. One pass for each condition, the cheap ones first: there may be 100,000."""
+    if since := only.since_ns:
+        tasks = [task for task in tasks if task.accepted_wall >= since]
+    if only.roots:
+        tasks = [task for task in tasks if not task.envelope.parent]
+    if only.warned:
+        tasks = [task for task in tasks if task.steps is not None and task.steps.status.warnings]
+    if skill := only.skill:
+        tasks = [task for task in tasks if task.envelope.skill == skill]
+    if principal := only.principal:
+        tasks = [task for task in tasks if task.envelope.principal == principal]
+    if before := only.before:
+        tasks = [task for task in tasks if (task.accepted_wall, task.id) < before]
+    if text := only.text.casefold():
+        tasks = [task for task in tasks if text in _words(task).casefold()]
+    return tasks
+
+
+def _words(task: Task) -> str:
+    return (
+        f"{task.id}\n{task.key}\n{task.envelope.skill}\n{task.progress}\n"
+        f"{task.error_kind}: {task.error_message}"
+    )
+
+
+def run_of(store: TaskStore, top: str) -> list[Task]:
+    """A task and all below it, as far as they are here; a parent comes before its children."""
+    ids, seen = [top], {top}
+    for each in ids:
+        below = [child for child in store.children.get(each, ()) if child not in seen]
+        seen.update(below)
+        ids.extend(below)
+    return [store.tasks[each] for each in ids if each in store.tasks]

@@ -1,0 +1,618 @@
+"""All tasks of one custodian, who asks for them, how long their ends are kept, and the sums.
+
+A task that has ended is kept for a while, on one of three shelves: dead letters, workflows, and
+all others. What an undecided task had its custodian keep is no candidate, and what is below a
+workflow stays with it.
+
+Invariants:
+    one-place: an accepted task waits in a queue or for its key, runs, waits for a retry or for
+        steps, or is settled.
+    one-attempt-out: a task has at most one attempt out, at one peer.
+    tasks-add-up: the counts and bytes of undecided and settled tasks are sums.
+    kept-below: a child is there as long as a step names it.
+"""
+
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from itertools import chain
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from protocols.machine import SECOND_NS, Now
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.messages import CALL, DONE, OPEN
+from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
+from protocols.tasks.state.steps import Steps, ended_call
+from protocols.tasks.state.task import (
+    ACCEPTED,
+    DEAD,
+    FAILED,
+    LEFT,
+    RUNNING,
+    SETTLED,
+    UNDECIDED,
+    Task,
+)
+
+if TYPE_CHECKING:
+    from protocols.tasks.placement.scheduler import Pool
+
+CLIENT = ("", "")
+"""Asks for a task, and goes on asking."""
+Asker = tuple[str, str]
+"""(task, place): of a step that names a child; the place is "" where no step does any more."""
+ADOPTION_NS = 5 * SECOND_NS
+"""How long a new leader may take to adopt the attempts that are out."""
+NOT_UNDONE = ("the undo step ", "its undo steps ")
+"""How the warnings begin which say that work was not undone."""
+
+
+class Shelf:
+    """Tasks that have ended and are kept alike, with all that is below them."""
+
+    __slots__ = ("_age_ns", "_below", "_most_bytes", "_most_tasks", "bytes", "since", "tasks")
+
+    def __init__(self, most_tasks: int, most_bytes: int, age_ns: int) -> None:
+        self._most_tasks = most_tasks
+        self._most_bytes = most_bytes
+        self._age_ns = age_ns
+        self.since: OrderedDict[Task, int] = OrderedDict()
+        """When each ended: by the monotonic clock, for a wall clock may jump by hours."""
+        self._below: dict[Task, tuple[int, int]] = {}
+        """Tasks and bytes below those that have any."""
+        self.tasks = 0
+        self.bytes = 0
+
+    def put(self, task: Task, now: int, below: tuple[int, int]) -> None:
+        """A task that has just ended, or that nobody holds any more."""
+        self.since[task] = now
+        if below != (0, 0):
+            self._below[task] = below
+        self.tasks += 1 + below[0]
+        self.bytes += task.size + below[1]
+
+    def take(self, task: Task) -> None:
+        """A task goes on."""
+        del self.since[task]
+        self._taken(task)
+
+    def pop(self) -> Task:
+        """The oldest is forgotten."""
+        task = self.since.popitem(last=False)[0]
+        self._taken(task)
+        return task
+
+    def sort(self) -> None:
+        """Tasks are in the order of their ends again."""
+        self.since = OrderedDict(sorted(self.since.items(), key=lambda each: each[0].settled_wall))
+
+    def _taken(self, task: Task) -> None:
+        self.tasks -= 1
+        self.bytes -= task.size
+        if self._below and task in self._below:
+            tasks, size = self._below.pop(task)
+            self.tasks -= tasks
+            self.bytes -= size
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether the oldest has to make room."""
+        return self.tasks > self._most_tasks or self.bytes > self._most_bytes
+
+    def is_over(self, now: int) -> bool:
+        """Whether the oldest has been here for long enough."""
+        return next(iter(self.since.values()), now) < now - self._age_ns
+
+    def check(self) -> None:
+        """Asserts that sums are sums."""
+        below = self._below.values()
+        tasks = len(self.since) + sum(tasks for tasks, _ in below)
+        assert self.tasks == tasks, "tasks-add-up: tasks on a shelf"
+        size = sum(task.size for task in self.since) + sum(size for _, size in below)
+        assert self.bytes == size, "tasks-add-up: bytes on a shelf"
+
+
+class TaskStore:
+    """Tasks by id, attempts out by peer, children by parent.
+
+    Attributes:
+        frozen: tasks that have left the local store, and are not known to be imported yet.
+        importing: the partitions to which such tasks are being sent.
+        reserved: the ids of stand-ins that may be made in a moment.
+        unsure_until: until then a worker may not have heard yet that another peer has adopted an
+            attempt, so a task that is not here may go on elsewhere.
+    """
+
+    def __init__(self, parameters: TaskParameters, changed: dict[str, int]) -> None:
+        """`changed` collects the replicated tasks whose rows are to be written."""
+        self._parameters = parameters
+        self._changed = changed
+        self.frozen: dict[str, Frozen] = {}
+        self.importing: dict[int, None] = {}
+        self.reserved: dict[str, None] = {}
+        self.unsure_until = 0
+        self._is_loading = False
+        self.tasks: dict[str, Task] = {}
+        self.open_tasks = 0
+        self.open_bytes = 0
+        self.steps_bytes = 0
+        """Of the steps of undecided tasks."""
+        self.flights: dict[bytes, dict[Task, None]] = {}
+        """Tasks with an attempt out, by peer."""
+        self.children: dict[str, dict[str, None]] = {}
+        """Children of a task, whether or not that is known here."""
+        self.askers: dict[str, dict[Asker, None]] = {}
+        """Who asks for a task, where steps do; for all others it is a client, or their parent."""
+        self._ended = Shelf(
+            parameters.settled_tasks, parameters.settled_bytes, parameters.settled_age_ns
+        )
+        self._dead = Shelf(parameters.dead_tasks, parameters.dead_bytes, parameters.dead_age_ns)
+        """Dead letters; they keep their inputs."""
+        self._runs = Shelf(parameters.runs_tasks, parameters.runs_bytes, parameters.runs_age_ns)
+        self._dead_below: dict[Task, None] = {}
+        """Dead letters that a step names."""
+
+    def may_lack(self, task: str, now: int) -> bool:
+        """Whether another peer may be about to adopt the attempts at a task that is not here."""
+        return now < self.unsure_until or task in self.frozen
+
+    def may_have_moved(self, now: int) -> None:
+        """Tasks may have gone to another leader just now."""
+        self.unsure_until = max(self.unsure_until, now + ADOPTION_NS)
+
+    def touch(self, task: Task | None) -> None:
+        """A task has changed: if it is replicated, its rows are written with this step."""
+        if task is not None and task.partition != LOCAL:
+            self._changed[task.id] = task.partition
+
+    def replicate(self, task: Task, partition: int) -> None:
+        """A task of the local store belongs to a partition from now on."""
+        task.partition = self._changed[task.id] = partition
+
+    def lineage(self, task: Task) -> dict[Task, None]:
+        """A task and those above it, as far as they are here."""
+        found: dict[Task, None] = {}
+        above: Task | None = task
+        while above is not None and above not in found:
+            found[above] = None
+            above = self.tasks.get(above.envelope.parent)
+        return found
+
+    def add(self, task: Task) -> None:
+        """A task was accepted."""
+        self.tasks[task.id] = task
+        self.touch(task)
+        self.open_tasks += 1
+        self.open_bytes += task.size
+        parent = task.envelope.parent
+        if parent:
+            self.children.setdefault(parent, {})[task.id] = None
+
+    # Who asks for a task.
+
+    def ask(self, task: str, asker: Asker) -> bool:
+        """A step names a task, or a client does; answers whether that is new."""
+        askers = self.askers.get(task)
+        if askers is None:
+            there = self.tasks.get(task)
+            # Whoever had it accepted, where that was no step, goes on asking.
+            first = (there.envelope.parent, "") if there is not None else asker
+            askers = self.askers[task] = {} if first[0] == asker[0] else {first: None}
+        elif asker in askers:
+            return False
+        if asker[1] and not self.is_named(task):
+            there = self.tasks.get(task)
+            if there is not None and there.state in SETTLED:
+                self._hold(there)
+        askers[asker] = None
+        self.touch(self.tasks.get(task))
+        if asker[0]:
+            self.children.setdefault(asker[0], {})[task] = None
+        return True
+
+    def restore_askers(self, task: str, askers: Iterable[Asker]) -> None:
+        """These ask for an undecided task that has just been restored."""
+        for asker in askers:
+            self.askers.setdefault(task, {})[asker] = None
+            if asker[0]:
+                self.children.setdefault(asker[0], {})[task] = None
+
+    def unask(self, task: str, asker: Asker, goes_on: bool = False) -> bool:
+        """A step names a task no more; answers whether it did, and was the last.
+
+        `goes_on`: the step's task still asks for it, as long as that is there.
+        """
+        askers = self.askers.get(task)
+        if askers is None or asker not in askers:
+            return False
+        del askers[asker]
+        self.touch(self.tasks.get(task))
+        if goes_on:
+            askers[asker[0], ""] = None
+        elif all(other != asker[0] for other, _ in askers):
+            self._disown(asker[0], task)
+        if not askers:
+            del self.askers[task]
+        return asker[1] != "" and not self.is_named(task)
+
+    def is_named(self, task: str) -> bool:
+        """Whether a step names a task."""
+        askers = self.askers.get(task)
+        return askers is not None and any(place for _, place in askers)
+
+    def _disown(self, parent: str, task_id: str) -> None:
+        """A task is no child of one that asked for it, unless it was accepted for that one."""
+        task = self.tasks.get(task_id)
+        siblings = self.children.get(parent)
+        if siblings is None or (task is not None and task.envelope.parent == parent):
+            return
+        siblings.pop(task_id, None)
+        if not siblings:
+            del self.children[parent]
+
+    # Ends.
+
+    def settle(self, task: Task, monotonic_ns: int) -> None:
+        """A task has just been settled: its end is kept for a while, and a dead letter's input.
+
+        One that a restart brings back is kept as if it had ended at the restart.
+        """
+        self.open_tasks -= 1
+        self.open_bytes -= task.size
+        steps = task.steps
+        if (
+            steps is None
+            and task.id not in self.askers
+            and task.state != DEAD
+            and not task.envelope.is_workflow
+        ):
+            # Nearly all tasks.
+            task.size = size = len(task.value) + len(task.error_message) + len(task.input)
+            ended = self._ended
+            ended.since[task] = monotonic_ns
+            ended.tasks += 1
+            ended.bytes += size
+            if ended.is_crowded:
+                self._make_room(ended)
+            return
+        if steps is not None:
+            self.steps_bytes -= steps.size
+            for place in steps.open:
+                child = steps.by_place[place].child
+                if child:
+                    self.unask(child, (task.id, place), goes_on=True)
+        self._shelve(task, monotonic_ns)
+
+    def _shelve(self, ended: Task, now: int) -> None:
+        """A task has ended, or no step names it any more."""
+        tasks = [ended]
+        while tasks:
+            task = tasks.pop()
+            self.touch(task)
+            if self.is_named(task.id):
+                task.size = size_of(task)
+                if task.state == DEAD:
+                    self._dead_below[task] = None
+                continue
+            self._dead_below.pop(task, None)
+            for asker, _ in self.askers.pop(task.id, ()):
+                self._disown(asker, task.id)
+            if task.steps is not None and not task.envelope.is_workflow:
+                tasks += self.let_go(task)
+                task.steps = None
+            task.size = size_of(task)
+            shelf = self._shelf_of(task)
+            shelf.put(task, now, self._below(task))
+            if shelf.is_crowded:
+                self._make_room(shelf)
+
+    def _hold(self, task: Task) -> None:
+        """A task that has ended is kept for a step's sake from now on."""
+        self._shelf_of(task).take(task)
+        if task.state == DEAD:
+            self._dead_below[task] = None
+
+    def _shelf_of(self, task: Task) -> Shelf:
+        if task.state == DEAD:
+            return self._dead
+        return self._runs if task.envelope.is_workflow else self._ended
+
+    def _make_room(self, shelf: Shelf) -> None:
+        while shelf.is_crowded and len(shelf.since) > 1 and not self._is_loading:
+            self._forget(shelf)
+
+    @contextmanager
+    def loading(self) -> Iterator[None]:
+        """Tasks come from elsewhere. Once all are here, those that ended first make room."""
+        shelves = {shelf: shelf.tasks for shelf in (self._ended, self._dead, self._runs)}
+        self._is_loading = True
+        try:
+            yield
+        finally:
+            self._is_loading = False
+        for shelf, before in shelves.items():
+            if shelf.tasks != before:
+                shelf.sort()
+                self._make_room(shelf)
+
+    def let_go(self, task: Task) -> list[Task]:
+        """The steps of a task name nothing any more; returns children that have ended."""
+        assert task.steps is not None, "kept-below: it has no steps"
+        return self.release(task, task.steps.by_place.values())
+
+    def release(self, task: Task, steps: Iterable[KeptStep]) -> list[Task]:
+        """These steps of a task name nothing any more; returns ended tasks that none names now."""
+        ended: list[Task] = []
+        for step in steps:
+            if step.child and self.unask(step.child, (task.id, step.place)):
+                child = self.tasks.get(step.child)
+                if child is not None and child.state in SETTLED:
+                    ended.append(child)
+        return ended
+
+    def reshelve(self, tasks: Iterable[Task], now: int) -> None:
+        """No step names these any more: they are kept as others are."""
+        for task in tasks:
+            self._shelve(task, now)
+
+    def _below(self, top: Task) -> tuple[int, int]:
+        """How many tasks, and bytes, a task holds that has ended."""
+        if top.steps is None:
+            return 0, 0
+        seen = {top.id}
+        tasks, size = [top], 0
+        while tasks:
+            task = tasks.pop()
+            if task.steps is None:
+                continue
+            for step in task.steps.by_place.values():
+                child = self.tasks.get(step.child) if step.state != OPEN else None
+                if child is not None and child.id not in seen:
+                    seen.add(child.id)
+                    size += child.size
+                    tasks.append(child)
+        return len(seen) - 1, size
+
+    def weigh_again(self, restored: Iterable[Task]) -> None:
+        """All that is below these tasks is there at last."""
+        for task in restored:
+            shelf = self._shelf_of(task)
+            if task.steps is not None and task in shelf.since:
+                since = shelf.since[task]
+                shelf.take(task)
+                shelf.put(task, since, self._below(task))
+
+    def forget_old(self, monotonic_ns: int) -> None:
+        """Settled tasks beyond their age vanish."""
+        for shelf in (self._ended, self._dead, self._runs):
+            while shelf.is_over(monotonic_ns):
+                self._forget(shelf)
+
+    def dead_letters(self, skill: str) -> list[str]:
+        """The dead letters of a skill, or all, the oldest first."""
+        every = chain(self._dead.since, self._dead_below)
+        return [task.id for task in every if not skill or task.envelope.skill == skill]
+
+    def failed_workflows(self, skill: str) -> list[str]:
+        """The workflows of a skill, or all, that ended ``failed`` and that no step names."""
+        failed = [task for task in self._runs.since if task.state == FAILED]
+        return [task.id for task in failed if skill in ("", task.envelope.skill)]
+
+    def reopen(self, task: Task, redriven: Redriven, now: Now) -> None:
+        """A task that had ended is accepted once more, with the steps that `redriven` leaves it."""
+        if task.envelope.parent and not redriven.is_child:
+            # Whoever has it redriven wants it, whatever became of its parent.
+            self.ask(task.id, CLIENT)
+        self._dead_below.pop(task, None)
+        if task in self._shelf_of(task).since:
+            self._shelf_of(task).take(task)
+        self.touch(task)
+        task.reopen(redriven.deadline_wall_ns, now.wall_ns)
+        task.size = len(task.input)
+        self.open_tasks += 1
+        self.open_bytes += task.size
+        steps = task.steps
+        if steps is None:
+            return
+        if task.envelope.is_workflow:
+            self._rewind(task, steps, redriven, now)
+        else:
+            ended = self.let_go(task)
+            steps.clear()
+            self.reshelve(ended, now.monotonic_ns)
+        self.steps_bytes += steps.size
+
+    def _rewind(self, task: Task, steps: Steps, redriven: Redriven, now: Now) -> None:
+        """Drop and resume the steps of a redriven workflow. Its children have been reopened."""
+        dropped = redriven.dropped
+        if dropped is None:
+            dropped = tuple([each.place for each in steps.by_place.values() if _is_void(each)])
+        resumed = [steps.by_place[each] for each in redriven.resumed if each in steps.by_place]
+        reopened = [each for each in resumed if each.state != DONE or each.kind == CALL]
+        gone = dict.fromkeys((*dropped, *(each.place for each in reopened)))
+        ended = self.release(task, steps.drop([each for each in gone if each in steps.by_place]))
+        self.reshelve(ended, now.monotonic_ns)
+        for step in resumed:
+            if step.place in steps.by_place:
+                steps.change(msgspec.structs.replace(step, is_withdrawn=False))
+        for step in reopened:
+            child = self.tasks.get(step.child or step.source)
+            opened = KeptStep(
+                step.place, step.kind, step.label, OPEN, child="" if child is None else child.id,
+                begun_wall_ns=step.begun_wall_ns, fingerprint=step.fingerprint,
+            )  # fmt: skip
+            if child is not None or step.kind != CALL:
+                steps.put(opened)
+            if child is not None:
+                self.ask(child.id, (task.id, step.place))
+                if child.state in SETTLED:
+                    steps.put(ended_call(opened, child, now.wall_ns))
+        status = steps.status
+        if redriven.is_compensating:
+            others = tuple([each for each in status.warnings if not each.startswith(NOT_UNDONE)])
+            steps.status = msgspec.structs.replace(status, warnings=others, undo_failures=None)
+        else:
+            steps.status = WorkflowStatus(status.warnings)
+        steps.awaited = ()
+
+    def clear_steps(self, task: Task, state: msgspec.Raw | None, now: int) -> list[str]:
+        """No step of an undecided task is on record any more; returns children nobody asks for.
+
+        With a `state` a workflow begins anew, and what goes on below it goes on. Otherwise a plain
+        handler does; then children with a caller's key go on until the next attempt asks, or
+        does not.
+        """
+        steps = task.steps
+        assert steps is not None, "one-step-a-place: a task without steps has none to clear"
+        unasked: list[str] = []
+        ended: list[Task] = []
+        for step in steps.by_place.values():
+            child = self.tasks.get(step.child) if step.child else None
+            if child is None:
+                continue
+            is_open = child.state in UNDECIDED
+            goes_on = is_open and (state is not None or child.key != "")
+            is_last = self.unask(child.id, (task.id, step.place), goes_on)
+            if is_last and not is_open:
+                ended.append(child)
+            elif is_open and child.id not in self.askers:
+                unasked.append(child.id)
+        self.steps_bytes -= steps.size
+        steps.clear(state)
+        self.touch(task)
+        self.steps_bytes += steps.size
+        self.reshelve(ended, now)
+        return unasked
+
+    def replace(self, task: Task) -> None:
+        """A task that was stopped, since nobody asked for it, is accepted anew under its id."""
+        self._shelf_of(task).take(task)
+        self._drop(task)
+
+    def leave(self, task: Task) -> None:
+        """Another peer has a task from now on; one that is undecided has left its pool."""
+        if task.state in UNDECIDED:
+            self.open_tasks -= 1
+            self.open_bytes -= task.size
+            self.steps_bytes -= 0 if task.steps is None else task.steps.size
+        elif task in self._shelf_of(task).since:
+            self._shelf_of(task).take(task)
+        self._dead_below.pop(task, None)
+        self._drop(task)
+        task.state = LEFT
+
+    def _forget(self, shelf: Shelf) -> None:
+        """The oldest of a shelf vanishes, with all below it that nothing else holds."""
+        task = shelf.pop()
+        if task.steps is None:
+            self._drop(task)
+            return
+        tasks = [task]
+        while tasks:
+            task = tasks.pop()
+            if task.steps is not None:
+                tasks += self.let_go(task)
+            self._dead_below.pop(task, None)
+            self._drop(task)
+
+    def _drop(self, task: Task) -> None:
+        del self.tasks[task.id]
+        self.touch(task)
+        if task.id in self.askers:
+            for asker, _ in self.askers.pop(task.id):
+                self._disown(asker, task.id)
+        parent = task.envelope.parent
+        if parent:
+            self._disown(parent, task.id)
+
+    # Room, and attempts that are out.
+
+    def has_room(self, count: int, size: int) -> bool:
+        """Whether so many more tasks, of so many bytes, may be undecided here."""
+        return (
+            self.open_tasks + count <= self._parameters.pending_tasks
+            and self.open_bytes + size <= self._parameters.pending_bytes
+        )
+
+    def take_off(self, peer: bytes, task: Task) -> None:
+        """An attempt goes out."""
+        flights = self.flights.get(peer)
+        if flights is None:
+            flights = self.flights[peer] = {}
+        flights[task] = None
+
+    def land(self, peer: bytes, task: Task) -> None:
+        """An attempt is out no more."""
+        flights = self.flights[peer]
+        del flights[task]
+        if not flights:
+            del self.flights[peer]
+
+    def check(self) -> None:
+        """Asserts what is said on top."""
+        undecided = [task for task in self.tasks.values() if task.state in UNDECIDED]
+        settled = [task for task in self.tasks.values() if task.state in SETTLED]
+        assert self.open_tasks == len(undecided), "tasks-add-up: undecided tasks"
+        assert self.open_bytes == sum([t.size for t in undecided]), "tasks-add-up: open bytes"
+        steps = [task.steps.size for task in undecided if task.steps is not None]
+        assert self.steps_bytes == sum(steps), "tasks-add-up: bytes of steps"
+        self._check_shelves(settled)
+        for task in settled:
+            assert task.current is None, f"one-place: {task.state} with an attempt out"
+        out: dict[Task, bytes] = {}
+        for peer, flights in self.flights.items():
+            for task in flights:
+                assert task not in out, "one-attempt-out: an attempt at two peers"
+                out[task] = peer
+                assert task.state == RUNNING, f"one-attempt-out: {task.state}, and out"
+        queues: dict[Pool, list[Task]] = {}
+        for task in undecided:
+            if task.state == RUNNING:
+                assert task.current is not None, "one-place: running without an attempt"
+                assert out.get(task) == task.current.peer, "one-attempt-out: out at another peer"
+            else:
+                assert task.current is None, f"one-place: {task.state} with an attempt out"
+            if task.state == ACCEPTED and not task.is_aside:
+                queues.setdefault(task.pool, []).append(task)
+        for pool, waiting in queues.items():
+            queued = list(pool.queue.upcoming())
+            assert len(queued) == len(pool.queue), "one-place: a queue counts wrong"
+            ids = sorted(task.id for task in waiting)
+            assert ids == sorted(task.id for task in queued), "one-place: accepted, in no queue"
+
+    def _check_shelves(self, settled: list[Task]) -> None:
+        shelves = (self._ended, self._dead, self._runs)
+        for shelf in shelves:
+            shelf.check()
+        loose = [task for task in settled if not self.is_named(task.id)]
+        kept = sorted(task.id for shelf in shelves for task in shelf.since)
+        assert kept == sorted(task.id for task in loose), "tasks-add-up: ended, and on no shelf"
+        letters = sorted(task.id for task in settled if task.state == DEAD)
+        assert sorted(self.dead_letters("")) == letters, "tasks-add-up: dead letters"
+        for task in self.tasks.values():
+            for step in task.steps.by_place.values() if task.steps is not None else ():
+                if not step.child or (step.state == OPEN and task.state in SETTLED):
+                    continue
+                askers = self.askers.get(step.child, {})
+                assert step.child in self.tasks, "kept-below: a child is forgotten"
+                named = (task.id, step.place) in askers
+                assert named, "kept-below: a child that does not know who asks for it"
+
+
+def _is_void(step: KeptStep) -> bool:
+    """Whether a redrive on record in format 1 made a step anew."""
+    return step.state != DONE and (step.kind == CALL or step.state != OPEN)
+
+
+def size_of(task: Task) -> int:
+    """What a task takes that has ended: its result, and what steps of its own gave."""
+    size = len(task.value) + len(task.error_message) + len(task.input)
+    if task.steps is not None:
+        # The value of a call is its child's.
+        steps = task.steps.by_place.values()
+        size += sum([len(s.value) + len(s.error_message) for s in steps if s.kind != CALL])
+        size += sum([len(s.fingerprint) for s in steps]) + sum(map(len, task.steps.parts))
+    return size

@@ -1,0 +1,72 @@
+"""What is due when, for the few tasks that wait for a moment: a next attempt, or a deadline.
+
+Or, where an attempt begins again, what it must have asked for until then.
+
+A heap with lazy deletion: an entry whose task has moved on means nothing.
+"""
+
+import heapq
+from collections.abc import Iterator
+
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.state.task import RUNNING, UNDECIDED, WAITING, Task
+
+RETRY, DEADLINE, CLAIM = 0, 1, 2
+STALE_LIMIT = 4096
+_LIVE = {RETRY: (WAITING,), DEADLINE: UNDECIDED, CLAIM: (RUNNING,)}
+Entry = tuple[int, int, int, Task, int]
+"""When it is due, its order, what is due, for which task, and `_occasion` when it was set."""
+
+
+class Timers:
+    """Retries and deadlines."""
+
+    def __init__(self) -> None:
+        self._heap: list[Entry] = []
+        self._order = 0
+        self._sweep_size = STALE_LIMIT
+
+    def retry(self, at: int, task: Task) -> None:
+        """The task's next attempt is due then."""
+        self._put(at, RETRY, task)
+
+    def deadline(self, at: int, task: Task) -> None:
+        """The task expires then."""
+        self._put(at, DEADLINE, task)
+
+    def claim(self, at: int, task: Task) -> None:
+        """Children of earlier attempts that were not asked for until then are stopped."""
+        self._put(at, CLAIM, task)
+
+    def _put(self, at: int, what: int, task: Task) -> None:
+        self._order += 1
+        heapq.heappush(self._heap, (at, self._order, what, task, _occasion(what, task)))
+        if len(self._heap) > self._sweep_size:
+            self._heap = [entry for entry in self._heap if _is_live(entry)]
+            heapq.heapify(self._heap)
+            self._sweep_size = max(STALE_LIMIT, 2 * len(self._heap))
+
+    def next(self) -> int:
+        """When something is due."""
+        heap = self._heap
+        if not heap:
+            return NEVER
+        while heap and not _is_live(heap[0]):
+            heapq.heappop(heap)
+        return heap[0][0] if heap else NEVER
+
+    def due(self, now: int) -> Iterator[tuple[int, Task]]:
+        """Takes out all that is due: (RETRY, DEADLINE or CLAIM, task)."""
+        while self.next() <= now:
+            _, _, what, task, _ = heapq.heappop(self._heap)
+            yield what, task
+
+
+def _occasion(what: int, task: Task) -> int:
+    """Tells this wait of a task from a later one, and this deadline from that of a redrive."""
+    return task.due_wall if what == RETRY else task.redriven_wall
+
+
+def _is_live(entry: Entry) -> bool:
+    _, _, what, task, occasion = entry
+    return task.state in _LIVE[what] and occasion == _occasion(what, task)

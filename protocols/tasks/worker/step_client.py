@@ -1,0 +1,550 @@
+"""What jobs here have their custodians keep: children, and other steps. See docs/protocols/runs.md.
+
+An errand is one question to the custodian of a job's task. It is sent until it is answered,
+which is safe: a place holds one step, however often it is asked for. Nothing of this is on
+disk; an attempt that begins again asks for the same places.
+
+Invariants:
+    errands-end-with-their-attempt: nothing is asked, and nobody waits for an answer, on behalf of
+        an attempt that has ended or is being stopped.
+"""
+
+import hashlib
+from collections import OrderedDict
+from heapq import heappop, heappush
+from typing import Any
+
+import msgspec
+
+from mesh.limits import NotAValue, check_value
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS
+from protocols.tasks.bounds import Report, TurnWanted
+from protocols.tasks.commands import KeepStep, RecallSteps, SubmitTasks, TaskSpec
+from protocols.tasks.events import (
+    ChildrenAccepted,
+    ChildrenSettled,
+    Settled,
+    StepAnswered,
+    StepsRecalled,
+    SubmissionRefused,
+)
+from protocols.tasks.following import Following
+from protocols.tasks.lifecycle.submission import InputRefused
+from protocols.tasks.messages import (
+    ANEW,
+    ASK,
+    AWAIT,
+    AWAY,
+    BATCH_LIMIT,
+    BEGIN,
+    CALL,
+    INPUT_LIMIT,
+    LIMIT,
+    NIL,
+    NOTE,
+    OPEN,
+    RECEIVE,
+    SLEEP,
+    SPEND,
+    STEP_KINDS,
+    WITHDRAW,
+    Call,
+    HistoryWanted,
+    Noted,
+    Question,
+    Step,
+    StepsTold,
+    StepsWanted,
+    StepTold,
+    Withdrawal,
+)
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.worker.jobs import HeldJob
+from protocols.wire import CountField, encode
+
+ERRANDS_LIMIT = 8192
+"""Questions without an answer, of all attempts here."""
+ERRANDS_BYTES = 64 * 1024 * 1024
+"""Bytes of them all."""
+SUBMITTED_BYTES = 12 * 1024 * 1024
+"""Inputs in one errand: it travels as one message."""
+WAITING_LIMIT = 50_000
+"""Steps of one attempt that are on record and have not ended."""
+OVER_LIMIT = 4096
+"""Attempts remembered that were stopped or failed: what their threads still submit is refused."""
+LOOK_MOST_NS = 64 * 1_000_000_000
+"""How seldom it is asked whether an open step has ended, whose end nobody told."""
+BUSY_RETRY_NS = 100 * MILLISECOND_NS
+UNKNOWN_STEP = "UnknownStep"
+BODY_LEVELS = 2
+"""Levels that a step's body has around a value."""
+LIKENESS_BYTES = 10
+FINISHED = ("ok", AWAY, ANEW)
+"""How attempts end that have not failed: what they began goes on."""
+STOPPED = "Stopped"
+"""Why nothing is kept for an attempt that has ended here, or is about to."""
+
+_BODIES: dict[str, msgspec.msgpack.Decoder[Any]] = {
+    CALL: msgspec.msgpack.Decoder(Call),
+    NOTE: msgspec.msgpack.Decoder(Noted),
+    ASK: msgspec.msgpack.Decoder(Question),
+    SLEEP: msgspec.msgpack.Decoder(CountField),
+    RECEIVE: msgspec.msgpack.Decoder(CountField),
+    SPEND: msgspec.msgpack.Decoder(Report),
+    LIMIT: msgspec.msgpack.Decoder(TurnWanted),
+    WITHDRAW: msgspec.msgpack.Decoder(Withdrawal),
+}
+_step = msgspec.msgpack.Decoder(Step)
+
+
+class _Errand:
+    """A question to a custodian, by whoever gave `command` here under the number `request`."""
+
+    __slots__ = ("command", "counted", "message", "next_at", "pause", "request", "size")
+
+    def __init__(
+        self,
+        command: type[msgspec.Struct],
+        request: int,
+        message: StepsWanted | HistoryWanted,
+        size: int,
+        counted: tuple[tuple[str, int], ...],
+    ) -> None:
+        self.command = command
+        self.request = request
+        self.message = message
+        self.size = size
+        self.counted = counted
+        """Places that were counted for it, by what is counted and number."""
+        self.next_at = 0
+        self.pause = 0
+
+
+class _Asker:
+    """One attempt here, and what it has its custodian keep."""
+
+    __slots__ = (
+        "asked", "children", "counts", "custodian", "key", "look_at", "origin", "pause", "spare",
+        "waiting",
+    )  # fmt: skip
+
+    def __init__(self, job: HeldJob) -> None:
+        self.custodian, self.origin = job.custodian, job.origin
+        self.key = job.key
+        self.asked: dict[int, _Errand] = {}
+        self.waiting: dict[str, list[_Errand]] = {}
+        """Places of steps that are on record and open, and the requests that wait for their end."""
+        self.children: list[str] = []
+        """Those that had not ended when their custodian took them."""
+        self.counts: dict[str, int] = {}
+        """How many equal calls it has made, by what makes them equal."""
+        self.spare: dict[str, list[int]] = {}
+        """Numbers of calls that were refused: the next equal ones have them."""
+        self.look_at = NEVER
+        self.pause = 0
+
+
+class Errands:
+    """What the attempts at this peer want of their custodians."""
+
+    def __init__(
+        self, boot: int, parameters: TaskParameters, outbox: TaskOutbox, following: Following
+    ) -> None:
+        self._parameters = parameters
+        self._outbox = outbox
+        self._following = following
+        # Numbers grow over restarts, so that a late answer is for nobody.
+        self._counter = boot << 32
+        self._askers: dict[tuple[bytes, str, int], _Asker] = {}
+        self._over: OrderedDict[tuple[str, int], None] = OrderedDict()
+        self._count = 0
+        self._bytes = 0
+        self._due = NEVER
+
+    # What is wanted.
+
+    def submit(self, job: HeldJob, command: SubmitTasks, now: int) -> None:
+        """A handler here calls other skills: their tasks are its custodian's to keep.
+
+        Answered by `ChildrenAccepted` or `SubmissionRefused`; ends come as `ChildrenSettled`.
+
+        Raises:
+            Refused: nothing has changed.
+        """
+        specs = command.tasks
+        if len(specs) > BATCH_LIMIT:
+            raise Refused("TooLarge", f"{len(specs)} calls at once; submit at most {BATCH_LIMIT}")
+        size = sum([len(spec.input) for spec in specs])
+        if size > SUBMITTED_BYTES:
+            raise Refused("TooLarge", f"inputs of {size} bytes at once; submit fewer together")
+        self._check_room(job, size)
+        if self._following.is_full:
+            raise Refused("Busy", "too many tasks are awaited here", BUSY_RETRY_NS)
+        calls = [_call_of(index, spec) for index, spec in enumerate(specs)]
+        asker = self._asker(job)
+        steps: list[Step] = []
+        counted: list[tuple[str, int]] = []
+        for spec, call in zip(specs, calls, strict=True):
+            place = spec.place
+            if not place:
+                # Fresh ones are counted apart, or they would take others' numbers.
+                stem = _likeness(f"{CALL}!" if spec.fresh else CALL, spec.skill, call)
+                number = _count(asker, stem)
+                counted.append((stem, number))
+                place = f"~{stem}.{number}"
+            if spec.fresh:
+                place += f"!{job.key[1]}"
+            body = msgspec.Raw(encode(call))
+            steps.append(Step(place, CALL, spec.skill, body, spec.fingerprint))
+        self._want(asker, SubmitTasks, command.request, tuple(steps), size, tuple(counted), now)
+
+    def keep(self, job: HeldJob, command: KeepStep, now: int) -> None:
+        """A handler here has something else kept; answered by `StepAnswered`.
+
+        Raises:
+            Refused: it is none that can be kept; nothing has changed.
+        """
+        step = _checked(command.step)
+        self._check_room(job, len(step.body))
+        asker = self._asker(job)
+        if len(asker.waiting) >= WAITING_LIMIT:
+            raise Refused("TooLong", f"{WAITING_LIMIT} steps of this task wait already")
+        counted: tuple[tuple[str, int], ...] = ()
+        if not step.place:
+            stem = _likeness(step.kind, step.label, step.body)
+            counted = ((stem, _count(asker, stem)),)
+            step = msgspec.structs.replace(step, place=f"~{stem}.{counted[0][1]}")
+        self._want(asker, KeepStep, command.request, (step,), len(step.body), counted, now)
+
+    def recall(self, job: HeldJob, command: RecallSteps, now: int) -> None:
+        """A handler here wants what is on record; answered by `StepsRecalled`.
+
+        Raises:
+            Refused: too much is asked already.
+        """
+        self._check_room(job, 0)
+        asker = self._asker(job)
+        self._counter += 1
+        message = HistoryWanted(*job.key, self._counter, max(0, command.after), command.only_ended)
+        self._send(asker, _Errand(RecallSteps, command.request, message, 0, ()), now)
+
+    def _check_room(self, job: HeldJob, size: int) -> None:
+        if job.is_stopped:
+            raise Refused(STOPPED, "the attempt that asks for it is being stopped")
+        if self._count >= ERRANDS_LIMIT or self._bytes + size > ERRANDS_BYTES:
+            text = f"{self._count} requests to other peers wait for an answer already"
+            raise Refused("Busy", text, BUSY_RETRY_NS)
+
+    def _asker(self, job: HeldJob) -> _Asker:
+        key = (job.custodian, *job.key)
+        asker = self._askers.get(key)
+        if asker is None:
+            asker = self._askers[key] = _Asker(job)
+        return asker
+
+    def _want(
+        self,
+        asker: _Asker,
+        command: type[msgspec.Struct],
+        request: int,
+        steps: tuple[Step, ...],
+        size: int,
+        counted: tuple[tuple[str, int], ...],
+        now: int,
+    ) -> None:
+        self._counter += 1
+        message = StepsWanted(*asker.key, self._counter, steps)
+        self._send(asker, _Errand(command, request, message, size, counted), now)
+
+    def _send(self, asker: _Asker, errand: _Errand, now: int) -> None:
+        asker.asked[errand.message.number] = errand
+        self._count += 1
+        self._bytes += errand.size
+        errand.pause = self._parameters.resend_first_ns
+        errand.next_at = now + errand.pause
+        self._due = min(self._due, errand.next_at)
+        # It rests on no record of this peer, so it waits for none.
+        self._outbox.send(asker.custodian, errand.message, prompt=True)
+
+    # What the custodian says.
+
+    def told(self, link: bytes, message: StepsTold, now: int) -> None:
+        """A custodian answers, or says that steps have ended."""
+        asker = self._askers.get((link, message.task, message.attempt))
+        if asker is None:
+            return
+        if not message.number:
+            self._ended(asker, message.steps)
+            if message.refusal == UNKNOWN_STEP:
+                self._say_whole(asker, now)
+            return
+        errand = asker.asked.pop(message.number, None)
+        if errand is None:
+            return
+        self._forget(errand)
+        if message.refusal:
+            for stem, number in errand.counted:
+                heappush(asker.spare.setdefault(stem, []), number)
+            self._refuse(errand, message)
+        elif errand.command is RecallSteps:
+            self._outbox.emit(StepsRecalled(errand.request, message.steps, message.left))
+        else:
+            assert isinstance(errand.message, StepsWanted), "only a history is asked for otherwise"
+            self._answer(asker, errand, errand.message, message, now)
+
+    def _answer(
+        self, asker: _Asker, errand: _Errand, asked: StepsWanted, told: StepsTold, now: int
+    ) -> None:
+        by_place = {step.place: step for step in told.steps}
+        steps = [by_place.get(step.place) for step in asked.steps]
+        answered = [step for step in steps if step is not None]
+        is_whole = len(answered) == len(steps)
+        if errand.command is SubmitTasks:
+            is_whole = is_whole and all(step.task for step in answered)
+        if not is_whole:
+            self._outbox.blame(asker.custodian, "an answer without the steps that were asked for")
+            missing = msgspec.structs.replace(
+                told, refusal="BadAnswer", message="its custodian did not say what became of it"
+            )
+            self._refuse(errand, missing)
+        elif errand.command is SubmitTasks:
+            self._accepted(asker, errand, answered, now)
+        else:
+            (step,) = answered
+            if step.state == OPEN and asked.steps[0].kind != BEGIN:
+                asker.waiting.setdefault(step.place, []).append(errand)
+                self._bytes += errand.size
+                self._look_later(asker, now, self._parameters.resend_most_ns)
+            else:
+                self._outbox.emit(StepAnswered(errand.request, step))
+
+    def _accepted(self, asker: _Asker, errand: _Errand, steps: list[StepTold], now: int) -> None:
+        tasks = tuple([step.task for step in steps])
+        self._outbox.emit(ChildrenAccepted(errand.request, tasks, asker.origin))
+        is_open = [step.task for step in steps if step.state == OPEN]
+        if is_open:
+            self._following.add(asker.origin, is_open, asker.custodian, now, is_known=True)
+            asker.children += is_open
+        if len(is_open) < len(steps):
+            ended = [child_of(step) for step in steps if step.state != OPEN]
+            self._outbox.emit(ChildrenSettled(tuple(ended), asker.origin))
+
+    def _ended(self, asker: _Asker, steps: tuple[StepTold, ...]) -> None:
+        for step in steps:
+            if step.state != OPEN:
+                for errand in asker.waiting.pop(step.place, ()):
+                    self._bytes -= errand.size
+                    self._outbox.emit(StepAnswered(errand.request, step))
+        if not asker.waiting:
+            asker.look_at = NEVER
+
+    def _say_whole(self, asker: _Asker, now: int) -> None:
+        """The custodian's disk lost steps that it had told to be open: they are kept anew."""
+        waiting, asker.waiting, asker.look_at = asker.waiting, {}, NEVER
+        for errands in waiting.values():
+            for errand in errands:
+                self._bytes -= errand.size
+                self._counter += 1
+                errand.message = msgspec.structs.replace(errand.message, number=self._counter)
+                self._send(asker, errand, now)
+
+    def _refuse(self, errand: _Errand, told: StepsTold) -> None:
+        kind, text, retry_ms = told.refusal, told.message, told.retry_ms
+        if errand.command is SubmitTasks:
+            retry_ns = max(1, retry_ms) * MILLISECOND_NS if retry_ms >= 0 else 0
+            refused = SubmissionRefused(errand.request, kind, text, retry_ns, told.index)
+            self._outbox.emit(refused)
+        elif errand.command is KeepStep:
+            self._outbox.emit(StepAnswered(errand.request, None, kind, text, retry_ms))
+        elif errand.command is RecallSteps:
+            self._outbox.emit(StepsRecalled(errand.request, (), 0, kind, text))
+
+    # The attempt, and time.
+
+    def over(self, job: HeldJob, status: str) -> None:
+        """An attempt has ended so, or is being stopped: whoever still waits for it is told.
+
+        What a handler that returned had left running may still await its children.
+        """
+        if status not in FINISHED:
+            self._over[job.key] = None
+            if len(self._over) > OVER_LIMIT:
+                self._over.popitem(last=False)
+        asker = self._askers.pop((job.custodian, *job.key), None) if self._askers else None
+        if asker is None:
+            return
+        if status != "ok":
+            self._following.drop(asker.origin, asker.children)
+        why = StepsTold(*job.key, 0, refusal=STOPPED, message="the attempt that asked has ended")
+        for errand in asker.asked.values():
+            self._forget(errand)
+            self._refuse(errand, why)
+        for errands in asker.waiting.values():
+            for errand in errands:
+                self._bytes -= errand.size
+                self._refuse(errand, why)
+
+    def is_over(self, task: str, attempt: int) -> bool:
+        """Whether an attempt here was stopped, or failed, a while ago."""
+        return (task, attempt) in self._over
+
+    def _forget(self, errand: _Errand) -> None:
+        self._count -= 1
+        self._bytes -= errand.size
+
+    def custodian_up(self, peer: bytes, now: int) -> None:
+        """A custodian is back: it is asked at once what it has not answered, and what is open."""
+        for asker in self._askers.values():
+            if asker.custodian == peer:
+                self._hurry(asker, now)
+
+    def adopted(self, job: HeldJob, before: bytes, now: int) -> None:
+        """A job reports to another custodian now, which is asked at once for all that is open."""
+        asker = self._askers.pop((before, *job.key), None)
+        if asker is not None:
+            self._askers[job.custodian, *job.key] = asker
+            asker.custodian = job.custodian
+            self._following.moved(asker.children, job.custodian)
+            self._hurry(asker, now)
+
+    def _hurry(self, asker: _Asker, now: int) -> None:
+        for errand in asker.asked.values():
+            errand.pause = self._parameters.resend_first_ns
+            errand.next_at = self._due = now
+        if asker.waiting:
+            self._look_later(asker, now, 0)
+
+    def _look_later(self, asker: _Asker, now: int, pause: int) -> None:
+        asker.pause = pause
+        asker.look_at = now + pause
+        self._due = min(self._due, asker.look_at)
+
+    def wake(self, now: int) -> None:
+        """Asks again what is due."""
+        if self._due > now:
+            return
+        self._due = NEVER
+        for asker in self._askers.values():
+            for errand in asker.asked.values():
+                if errand.next_at <= now:
+                    errand.pause = min(errand.pause * 2, self._parameters.resend_most_ns)
+                    errand.next_at = now + errand.pause
+                    self._outbox.send(asker.custodian, errand.message)
+                self._due = min(self._due, errand.next_at)
+            if asker.look_at <= now:
+                self._look(asker, now)
+            self._due = min(self._due, asker.look_at)
+
+    def _look(self, asker: _Asker, now: int) -> None:
+        """Asks for the ends of steps that nobody told; not kept, for it is asked again anyway."""
+        most = self._parameters.resend_most_ns
+        asker.pause = min(max(asker.pause * 2, most), LOOK_MOST_NS)
+        asker.look_at = now + asker.pause
+        places = tuple(asker.waiting)
+        for at in range(0, len(places), BATCH_LIMIT):
+            steps = tuple([Step(place, "", "") for place in places[at : at + BATCH_LIMIT]])
+            self._outbox.send(asker.custodian, StepsWanted(*asker.key, 0, steps))
+
+    def deadline(self) -> int:
+        """When `wake` is wanted."""
+        return self._due if self._askers else NEVER
+
+    def check(self, running: set[tuple[bytes, str, int]]) -> None:
+        """Asserts what is said on top, given the attempts that run here and are not stopped."""
+        for key, asker in self._askers.items():
+            assert key in running or not (asker.asked or asker.waiting), (
+                "errands-end-with-their-attempt: one is left"
+            )
+        errands = [errand for asker in self._askers.values() for errand in asker.asked.values()]
+        assert self._count == len(errands), "errands-end-with-their-attempt: the count is wrong"
+        errands += [
+            errand
+            for asker in self._askers.values()
+            for waiting in asker.waiting.values()
+            for errand in waiting
+        ]
+        assert self._bytes == sum([errand.size for errand in errands]), (
+            "errands-end-with-their-attempt: the bytes are wrong"
+        )
+
+
+def _call_of(index: int, spec: TaskSpec) -> Call:
+    """A child as its custodian is told of it.
+
+    Raises:
+        InputRefused: it could not be told, or not be what the wire takes.
+    """
+    if len(spec.input) > INPUT_LIMIT:
+        text = f"an input of {len(spec.input)} bytes is over {INPUT_LIMIT}; pass a reference to it"
+        raise InputRefused(index, "TooLarge", f"{text} instead")
+    call = Call(
+        spec.skill, NIL, spec.version, spec.key, spec.strategy, spec.to, spec.timeout_ms,
+        spec.deadline_ms, spec.retries, spec.priority, spec.weight_us, spec.traceparent,
+        spec.tracestate, spec.requires, spec.exclusive, spec.backoff, spec.budget, spec.terms,
+    )  # fmt: skip
+    try:
+        check_value(spec.input)
+        _step.decode(encode(Step(spec.place, CALL, spec.skill, NIL, spec.fingerprint)))
+        _BODIES[CALL].decode(encode(call))
+    except NotAValue as error:
+        raise InputRefused(index, "InvalidInput", f"{spec.skill}: {error}") from None
+    except (msgspec.MsgspecError, OverflowError) as error:
+        text = f"a name, a number or a text of the call is out of bounds: {error}"
+        raise InputRefused(index, "InvalidInput", text) from None
+    return msgspec.structs.replace(call, input=spec.input)
+
+
+def _checked(step: Step) -> Step:
+    """A step, if a custodian can be asked to keep it.
+
+    Raises:
+        Refused: it cannot.
+    """
+    if step.kind == CALL:
+        raise Refused("InvalidStep", "a call of a skill is submitted, with its place")
+    if step.kind not in (*STEP_KINDS, SPEND, LIMIT, WITHDRAW, AWAIT):
+        raise Refused("InvalidStep", f"{step.kind[:32]!r} is none of {', '.join(STEP_KINDS[1:])}")
+    if not len(step.body):
+        step = msgspec.structs.replace(step, body=NIL)
+    if len(step.body) > INPUT_LIMIT:
+        text = f"a value of {len(step.body)} bytes is over {INPUT_LIMIT}; keep a blob's id instead"
+        raise Refused("TooLarge", text)
+    try:
+        check_value(step.body, BODY_LEVELS)
+        _step.decode(encode(msgspec.structs.replace(step, body=NIL)))
+        if step.kind in _BODIES:
+            _BODIES[step.kind].decode(step.body)
+    except (NotAValue, msgspec.MsgspecError, OverflowError, UnicodeDecodeError) as error:
+        raise Refused("InvalidStep", f"{step.kind} {step.label[:64]!r}: {error}") from None
+    return step
+
+
+def _likeness(kind: str, name: str, body: Call | msgspec.Raw) -> str:
+    """What equal steps have in common, wherever their handler runs."""
+    what: tuple[object, ...] = (kind, name, body)
+    if isinstance(body, Call):
+        what = (kind, name, body.version, body.key, body.to, body.requires, body.input)
+    return hashlib.blake2b(encode(what), digest_size=LIKENESS_BYTES).hexdigest()
+
+
+def _count(asker: _Asker, stem: str) -> int:
+    """Which of its equal steps an attempt asks for."""
+    spare = asker.spare.get(stem)
+    if spare:
+        number = heappop(spare)
+        if not spare:
+            del asker.spare[stem]
+        return number
+    number = asker.counts.get(stem, 0)
+    asker.counts[stem] = number + 1
+    return number
+
+
+def child_of(step: StepTold) -> Settled:
+    """The end of a child, from the step that it is of its parent."""
+    return Settled(
+        step.task, step.state, step.value, step.error_kind, step.error_message, step.attempts,
+        False, b"", -1, 0,
+    )  # fmt: skip

@@ -1,0 +1,713 @@
+"""The worker's half: attempts taken for custodians, run by this peer's agents.
+
+Nothing is persisted: an attempt that is forgotten with this process is run
+again by its custodian, which has it on disk. So nothing here waits for a disk.
+
+Invariants:
+    held-once: a worker holds an attempt once for each custodian, and lets go of it only when its
+        result is acknowledged or dropped for a named limit.
+"""
+
+from collections import OrderedDict
+from collections.abc import Container, Iterable, Sized
+
+import msgspec
+
+from mesh.limits import NotAValue, check_value
+from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
+from protocols.signals import CapacityChanged, SlotsGranted
+from protocols.tasks import commands
+from protocols.tasks.events import (
+    AttemptsRan,
+    RanAttempt,
+    ResumeJobs,
+    ReturnJobs,
+    RunJob,
+    RunJobs,
+    StopJobs,
+)
+from protocols.tasks.messages import (
+    BATCH_LIMIT,
+    INPUT_LIMIT,
+    LEASE_OVER,
+    NIL,
+    NOT_HELD,
+    RETURNED,
+    SUSPECT,
+    Adopt,
+    Assign,
+    Beat,
+    CancelJobs,
+    Extended,
+    Job,
+    JobKey,
+    Outcome,
+    Parked,
+    Progress,
+    ReclaimJobs,
+    Rejected,
+    ResultsAck,
+)
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parameters import (
+    GRANTS_LIMIT,
+    JOBS_BYTES_LIMIT,
+    JOBS_PER_CUSTODIAN_LIMIT,
+    NEVER,
+    TERM,
+    TaskParameters,
+)
+from protocols.tasks.worker.delivery import Delivery
+from protocols.tasks.worker.jobs import (
+    ENDED,
+    HANDED,
+    PARKED,
+    QUEUED,
+    RETURNING,
+    HeldJob,
+    Hosted,
+    Occupancy,
+    key_of,
+    lease_left_ns,
+    lease_until,
+)
+from protocols.tasks.worker.step_client import Errands
+from protocols.tasks.worker.workload import Observing, OwnLoad
+from protocols.trace_context import is_sampled
+
+TRACE_AT = slice(3, 35)
+"""The trace id in a W3C traceparent."""
+TEXT_LIMIT = 4096
+UNHEEDED_NS = 5 * SECOND_NS
+"""A draining peer waits this long for a leader to take the result of a replicated task."""
+Jobs = dict[tuple[str, int], HeldJob]
+
+
+class Worker:
+    """The attempts that this peer holds."""
+
+    def __init__(
+        self,
+        me: bytes,
+        boot: int,
+        parameters: TaskParameters,
+        outbox: TaskOutbox,
+        errands: Errands,
+    ) -> None:
+        self._me = me
+        self._errands = errands
+        self._boot = boot
+        self._parameters = parameters
+        self._outbox = outbox
+        self._hosted: dict[tuple[str, str], Hosted] = {}
+        self._grants: dict[tuple[str, bytes], SlotsGranted] = {}
+        self._jobs: dict[bytes, Jobs] = {}
+        self._delivery = Delivery(boot, parameters, outbox)
+        self._bytes = 0
+        self._beat_at = NEVER
+        self._touched: dict[Hosted, None] = {}
+        self._observing = Observing(parameters, outbox)
+        self._load = OwnLoad(me, parameters, outbox, self._hosted)
+        self._spending = Spending(outbox)
+        self._answers: dict[bytes, list[Outcome]] = {}
+        self._parkings: dict[tuple[bytes, bool], list[JobKey]] = {}
+        self._adopted: dict[tuple[bytes, str, int], HeldJob] = {}
+        """Jobs that report to another peer than sent them, by the name that the agents know."""
+        self._fences: OrderedDict[tuple[str, int], int] = OrderedDict()
+        """The terms in which attempts were adopted lately: no earlier leader may begin them."""
+        self.is_draining = False
+
+    def owes_nothing(self, members: Container[bytes]) -> bool:
+        """Nothing runs here, and nobody who is there has a result to come.
+
+        Others are gone. What ended here for them they run again, should they come back. The result
+        of a replicated task is kept for a while in any case, because a new leader may adopt it.
+        """
+        for custodian, jobs in self._jobs.items():
+            if any(job.state != ENDED for job in jobs.values()):
+                return False
+            if any(job.term > TERM for job in jobs.values()):
+                if not self._delivery.is_unheeded(custodian, UNHEEDED_NS):
+                    return False
+            elif custodian in members:
+                return False
+        return True
+
+    @property
+    def occupancy(self) -> tuple[Occupancy, ...]:
+        """How busy each skill is that this peer hosts, or still runs."""
+        return tuple(hosted.occupancy for hosted in self._hosted.values())
+
+    def runs(self, task: str) -> bool:
+        """Whether an attempt at this task runs here."""
+        return any(
+            key[0] == task and job.state != ENDED
+            for jobs in self._jobs.values()
+            for key, job in jobs.items()
+        )
+
+    def _named(self, origin: bytes, task: str, attempt: int) -> HeldJob | None:
+        """The job that the agents know under this name."""
+        job = self._jobs.get(origin, {}).get((task, attempt))
+        if job is not None and job.origin == origin:
+            return job
+        return self._adopted.get((origin, task, attempt))
+
+    def running(self, task: str, attempt: int) -> HeldJob | None:
+        """The attempt of that number at a task that runs here; of number 0, the newest."""
+        if attempt:
+            found = [jobs.get((task, attempt)) for jobs in self._jobs.values()]
+        else:
+            found = [
+                job for jobs in self._jobs.values() for key, job in jobs.items() if key[0] == task
+            ]
+        alive = [job for job in found if job is not None and job.state != ENDED]
+        return max(alive, key=lambda job: job.key[1], default=None)
+
+    # What is hosted and granted.
+
+    def host(self, command: commands.HostSkills, now: Now) -> None:
+        """Every skill that this peer hosts now."""
+        given = {(spec.name, spec.version): (spec, slots) for spec, slots in command.skills}
+        sick = frozenset(command.sick)
+        for key, hosted in tuple(self._hosted.items()):
+            if key not in given:
+                self._withdraw(key, hosted)
+        for key, (spec, slots) in given.items():
+            known = self._hosted.get(key)
+            before = known.offered if known is not None else 0
+            if known is None:
+                known = self._hosted[key] = Hosted(spec, slots)
+            known.spec, known.slots, known.is_sick = spec, slots, key in sick
+            self._touched[known] = None
+            if known.offered != before and not self.is_draining:
+                self._outbox.emit(CapacityChanged(*key, known.offered))
+            if known.is_sick:
+                self._hand_back(known, "sick")
+
+    def _withdraw(self, key: tuple[str, str], hosted: Hosted) -> None:
+        """What is queued goes back; what runs, runs on."""
+        if hosted.slots and not self.is_draining:
+            self._outbox.emit(CapacityChanged(*key, 0))
+        hosted.slots = 0
+        self._hand_back(hosted, "no-skill")
+        if not any(
+            job.hosted is hosted and job.state != ENDED
+            for jobs in self._jobs.values()
+            for job in jobs.values()
+        ):
+            del self._hosted[key]
+
+    def _hand_back(self, hosted: Hosted, reason: str) -> None:
+        """What waits here for a place is to be run elsewhere."""
+        self._give_back(tuple(hosted.queue), reason)
+
+    def _give_back(self, given: Iterable[HeldJob], reason: str) -> None:
+        """Jobs that have not begun are their custodians' again."""
+        keys: dict[bytes, list[JobKey]] = {}
+        for job in given:
+            job.hosted.leave(job)
+            self._bytes -= job.size
+            jobs = self._jobs[job.custodian]
+            del jobs[job.key]
+            self._adopted.pop((job.origin, *job.key), None)
+            if not jobs:
+                del self._jobs[job.custodian]
+            keys.setdefault(job.custodian, []).append(key_of(job))
+        for custodian, mine in keys.items():
+            for at in range(0, len(mine), BATCH_LIMIT):
+                part = tuple(mine[at : at + BATCH_LIMIT])
+                self._outbox.send(custodian, Rejected("", part, reason))
+
+    def lent(self, command: SlotsGranted) -> None:
+        """An issuer may assign so many at once; what it assigned before goes on."""
+        key = (command.lot, command.issuer)
+        if command.slots <= 0:
+            self._grants.pop(key, None)
+            for job in self._jobs.get(command.issuer, {}).values():
+                if job.lot == command.lot and job.state != ENDED:
+                    job.hosted.orphan(job)
+                    self._touched[job.hosted] = None
+        elif key in self._grants or len(self._grants) < GRANTS_LIMIT:
+            self._grants[key] = command
+
+    def drain(self, now: Now) -> None:
+        """Takes no new work."""
+        if not self.is_draining:
+            for key, hosted in self._hosted.items():
+                if hosted.slots:
+                    self._outbox.emit(CapacityChanged(*key, 0))
+        self.is_draining = True
+
+    # Assigned, cancelled, acknowledged.
+
+    def assign(self, link: bytes, message: Assign, now: Now) -> None:
+        """Jobs from a custodian. Those that are held or ended already are not run again."""
+        grant = self._grants.get((message.lot, link)) if message.lot else None
+        version = message.version or (grant.version if grant is not None else "")
+        hosted = self._hosted.get((message.skill, version))
+        reason = reason_against(hosted, message, grant, self.is_draining)
+        jobs = self._jobs.get(link, {})
+        serves_others = len(self._jobs) > (link in self._jobs)
+        refused: dict[str, list[JobKey]] = {}
+        for job in message.jobs:
+            key = (job.task, job.attempt)
+            held = jobs.get(key)
+            if held is not None:
+                if held.state == ENDED:
+                    self._delivery.hurry(link, now.monotonic_ns)
+                continue
+            if self._fences and job.term < self._fences.get(key, 0):
+                continue
+            recent = self._delivery.recent(link, job.task, job.attempt, now.monotonic_ns)
+            if recent is not None:
+                self._answers.setdefault(link, []).append(recent)
+            elif fault := _fault_of(job):
+                self._answers.setdefault(link, []).append(fault)
+            elif reason or hosted is None or is_full(hosted, message, jobs, job, self._bytes):
+                refused.setdefault(reason or "busy", []).append(JobKey(job.task, job.attempt))
+            elif job.fencing_token and lease_left_ns(job.lease_ends_ms, now.wall_ns) <= 0:
+                refused.setdefault(LEASE_OVER, []).append(JobKey(job.task, job.attempt))
+            elif job.is_suspect and holds_suspect((*self._jobs.values(), jobs)):
+                refused.setdefault(SUSPECT, []).append(JobKey(job.task, job.attempt))
+            elif serves_others and job.attempt and self.running(*key):
+                # Two peers may have the same call on their fast paths. Handlers name their attempt
+                # by task and number alone, so this one is to come again under the next number.
+                refused.setdefault(RETURNED, []).append(JobKey(job.task, job.attempt))
+            else:
+                held = HeldJob(link, key, job, hosted, message.lot, now)
+                jobs[key] = held
+                self._bytes += held.size
+                hosted.take(held)
+        if jobs:
+            self._jobs[link] = jobs
+            if self._beat_at == NEVER:
+                self._beat_at = now.monotonic_ns + self._parameters.beat_ns
+        if hosted is not None:
+            self._touched[hosted] = None
+        for why, keys in refused.items():
+            self._outbox.send(link, Rejected(message.lot, tuple(keys), why))
+
+    def adopt(self, link: bytes, message: Adopt, now: Now) -> None:
+        """A new leader has taken over attempts that another one may have sent here."""
+        moved: dict[bytes, dict[tuple[str, int], HeldJob]] = {}
+        missing: list[JobKey] = []
+        # A job beyond the limit would not fit into a `Beat`. The leader gives it up for lost.
+        room = JOBS_PER_CUSTODIAN_LIMIT - len(self._jobs.get(link, ()))
+        for one in message.jobs:
+            key = (one.task, one.attempt)
+            self._fences[key] = max(message.term, self._fences.pop(key, 0))
+            holders = (self._jobs.get(link, {}), *self._jobs.values())
+            job = next((jobs[key] for jobs in holders if key in jobs), None)
+            if job is None:
+                recent = self._delivery.recent(link, *key, now.monotonic_ns)
+                if recent is None:
+                    missing.append(one)
+                else:
+                    self._answers.setdefault(link, []).append(recent)
+            elif job.term <= message.term and (job.custodian == link or room > 0):
+                room -= job.custodian != link
+                job.term = message.term
+                moved.setdefault(job.custodian, {})[key] = job
+        while len(self._fences) > JOBS_PER_CUSTODIAN_LIMIT:
+            self._fences.popitem(last=False)
+        for before, jobs in moved.items():
+            if results := self._delivery.take_back(before, jobs):
+                self._answers.setdefault(link, []).extend(results)
+            for job in jobs.values():
+                self._move(job, link, now.monotonic_ns)
+        if missing:
+            self._outbox.send(link, Rejected("", tuple(missing), NOT_HELD), prompt=True)
+        if moved:
+            self._beat_at = now.monotonic_ns
+
+    def _move(self, job: HeldJob, custodian: bytes, now: int) -> None:
+        before, job.custodian = job.custodian, custodian
+        del self._jobs[before][job.key]
+        if not self._jobs[before]:
+            del self._jobs[before]
+        self._jobs.setdefault(custodian, {})[job.key] = job
+        if job.state == ENDED:
+            return
+        self._adopted[job.origin, *job.key] = job
+        if job.lot:  # Whoever had won its slot counts it as free.
+            job.hosted.orphan(job)
+            self._touched[job.hosted] = None
+        if job.state in (PARKED, RETURNING):
+            self._parkings.setdefault((custodian, True), []).append(key_of(job))
+        self._errands.adopted(job, before, now)
+
+    def extended(self, link: bytes, message: Extended, now: Now) -> None:
+        """A custodian renewed leases."""
+        jobs = self._jobs.get(link, {})
+        for end in message.jobs:
+            job = jobs.get((end.task, end.attempt))
+            if job is not None and job.lease_until < NEVER and job.state != ENDED:
+                job.lease_until = lease_until(end.ends_ms, now)
+                job.hosted.time(job)
+
+    def cancel(self, link: bytes, message: CancelJobs) -> None:
+        """The custodian wants these stopped."""
+        jobs = self._jobs.get(link, {})
+        stopped: list[HeldJob] = []
+        for key in message.jobs:
+            job = jobs.get((key.task, key.attempt))
+            if job is None or job.state == ENDED:
+                continue
+            if job.state == QUEUED:
+                self._end(
+                    job, outcome_without_value(job, "cancelled", "Cancelled", "before it began")
+                )
+            elif not job.is_stopped:
+                job.is_stopped = True
+                stopped.append(job)
+        self._stop(stopped, "cancelled")
+
+    def reclaimed(self, link: bytes, message: ReclaimJobs) -> None:
+        """Another slot is free for these: what has not begun goes back."""
+        held = self._jobs.get(link, {})
+        queued: list[HeldJob] = []
+        handed: list[tuple[bytes, str, int]] = []
+        for key in message.jobs:
+            job = held.get((key.task, key.attempt))
+            if job is None or job.is_stopped:
+                continue
+            if job.state == QUEUED:
+                queued.append(job)
+            elif job.state == HANDED and not job.is_begun:
+                handed.append((job.origin, *job.key))
+        self._give_back(queued, RETURNED)
+        self._touched.update((job.hosted, None) for job in queued)
+        if handed:
+            self._outbox.perform(ReturnJobs(tuple(handed)))
+
+    def _stop(self, jobs: list[HeldJob], reason: str) -> None:
+        if jobs:
+            stopped = tuple((job.origin, *job.key) for job in jobs)
+            self._outbox.perform(StopJobs(stopped, reason))
+        # After the word to stop: no handler shall take it for an answer, and go on.
+        for job in jobs:
+            self._errands.over(job, "")
+
+    def acknowledged(self, link: bytes, message: ResultsAck) -> None:
+        """The custodian has these results."""
+        self._let_go(link, self._delivery.acknowledged(link, message.batches))
+
+    def forsake(self, custodian: bytes) -> None:
+        """A custodian was revoked: its work stops."""
+        self._let_go(custodian, self._delivery.forsake(custodian))
+        held = self._jobs.get(custodian, {}).values()
+        self.cancel(custodian, CancelJobs(tuple(map(key_of, held))))
+
+    def _let_go(self, custodian: bytes, outcomes: list[Outcome]) -> None:
+        jobs = self._jobs.get(custodian, {})
+        for outcome in outcomes:
+            jobs.pop((outcome.task, outcome.attempt), None)
+        if not jobs:
+            self._jobs.pop(custodian, None)
+            if not self._jobs:
+                self._beat_at = NEVER
+
+    def custodian_up(self, peer: bytes, now: Now) -> None:
+        """A custodian is back: it gets at once what it has not acknowledged."""
+        self._delivery.hurry(peer, now.monotonic_ns)
+
+    # The agents' side.
+
+    def ended(self, command: commands.JobsEnded) -> None:
+        """Agents ended attempts."""
+        sums: dict[Hosted, list[int]] = {}
+        returned: dict[HeldJob, None] = {}
+        for custodian, outcome in command.ends:
+            job = self._named(custodian, outcome.task, outcome.attempt)
+            if job is None or job.state == ENDED:
+                continue
+            if outcome.status == RETURNED:
+                returned[job] = None
+                continue
+            outcome = fit_to_send(job, outcome)
+            entry = sums.setdefault(job.hosted, [0, 0])
+            entry[0] += 1
+            entry[1] += outcome.elapsed_us
+            self._end(job, outcome)
+        if returned:
+            self._give_back(returned, RETURNED)
+            self._touched.update((job.hosted, None) for job in returned)
+        for hosted, (count, elapsed_us) in sums.items():
+            hosted.observe(count, elapsed_us)
+
+    def _end(self, job: HeldJob, outcome: Outcome) -> None:
+        job.hosted.leave(job)
+        self._errands.over(job, outcome.status)
+        self._spending.ended(job, outcome)
+        job.job = None
+        if self._adopted:
+            self._adopted.pop((job.origin, *job.key), None)
+        self._bytes -= job.size
+        self._answers.setdefault(job.custodian, []).append(outcome)
+        self._touched[job.hosted] = None
+
+    def parked(self, command: commands.JobParked) -> None:
+        """A job awaits a child, or wants to go on."""
+        job = self._named(command.custodian, command.task, command.attempt)
+        if job is None:
+            return
+        if command.waiting and job.state == HANDED:
+            job.hosted.park(job)
+            self._parkings.setdefault((job.custodian, True), []).append(key_of(job))
+        elif not command.waiting and job.state == PARKED:
+            job.hosted.come_back(job)
+        self._touched[job.hosted] = None
+
+    def progress(self, command: commands.JobProgress) -> None:
+        """A running handler says how far it is."""
+        job = self._named(command.custodian, command.task, command.attempt)
+        if job is not None:
+            fraction = max(0, min(command.fraction, 1_000_000))
+            self._outbox.send(
+                job.custodian,
+                Progress(command.task, command.attempt, fraction, command.text[:TEXT_LIMIT]),
+                prompt=True,
+            )
+
+    # Steps.
+
+    def end_step(self, now: Now) -> None:
+        """Starts what has a place, sends what ended, says how busy this peer is."""
+        mono = now.monotonic_ns
+        for hosted in self._touched:
+            self._start(hosted, mono)
+        for (custodian, waiting), keys in self._parkings.items():
+            for at in range(0, len(keys), BATCH_LIMIT):
+                self._outbox.send(custodian, Parked(tuple(keys[at : at + BATCH_LIMIT]), waiting))
+        self._parkings.clear()
+        if self._answers:
+            self._spending.tell(mono)
+            for custodian, outcomes in self._answers.items():
+                self._delivery.send(custodian, outcomes, now)
+            self._answers.clear()
+            for custodian, outcome in self._delivery.drop_beyond_limits(mono):
+                self._let_go(custodian, [outcome])
+        if self._touched:
+            for hosted in self._touched:
+                self._observing.look(hosted, mono)
+            self._load.look(mono)
+            self._touched.clear()
+
+    def _start(self, hosted: Hosted, now: int) -> None:
+        hosted.begin(now)
+        if not (hosted.may_resume or hosted.may_hand):
+            return
+        resumed: list[HeldJob] = []
+        while hosted.may_resume:
+            job = hosted.returning.popleft()
+            hosted.resume(job)
+            resumed.append(job)
+            self._parkings.setdefault((job.custodian, False), []).append(key_of(job))
+        runs: list[RunJob] = []
+        while hosted.may_hand:
+            if hosted.queue[0].lease_until <= now:
+                job, why = hosted.queue[0], "its lease ended before it began"
+                self._end(job, outcome_without_value(job, "cancelled", "LeaseOver", why))
+                continue
+            job = hosted.queue.popleft()
+            hosted.hand(job, now)
+            runs.append(run_of(job, now))
+        if resumed:
+            keys = tuple((job.origin, *job.key) for job in resumed)
+            self._outbox.perform(ResumeJobs(keys))
+        if runs:
+            self._outbox.perform(RunJobs(tuple(runs)))
+
+    def wake(self, now: Now) -> None:
+        """Stops what is overdue, beats, sends again."""
+        mono = now.monotonic_ns
+        for hosted in self._hosted.values():
+            if hosted.due <= mono:
+                overdue = [job for job in hosted.overdue(mono) if not job.is_stopped]
+                for job in overdue:
+                    job.is_stopped = True
+                # An attempt without a lease has not failed: its custodian has it run again.
+                lapsed = [job for job in overdue if job.lease_until <= mono]
+                self._stop([job for job in overdue if job not in lapsed], "timeout")
+                self._stop(lapsed, "cancelled")
+        if self._beat_at <= mono:
+            self._beat(mono)
+        self._delivery.wake(mono)
+        self._observing.wake(mono)
+        self._load.wake(mono)
+
+    def _beat(self, now: int) -> None:
+        for custodian, jobs in self._jobs.items():
+            self._outbox.send(custodian, beat_of(self._boot, jobs.values()), prompt=True)
+        self._beat_at = now + self._parameters.beat_ns if self._jobs else NEVER
+
+    def deadline(self) -> int:
+        """When `wake` is wanted."""
+        least = min(
+            self._beat_at, self._delivery.deadline(), self._observing.deadline(), self._load.due
+        )
+        for hosted in self._hosted.values():
+            if hosted.due < least:
+                least = hosted.due
+        return least
+
+    def check(self) -> None:
+        """Asserts what is said on top."""
+        check_held(self._jobs, self._hosted.values(), self._bytes)
+        self._errands.check(
+            {
+                (job.custodian, *job.key)
+                for jobs in self._jobs.values()
+                for job in jobs.values()
+                if job.state != ENDED and not job.is_stopped
+            }
+        )
+        self._delivery.check()
+
+
+def reason_against(
+    hosted: Hosted | None, message: Assign, grant: SlotsGranted | None, is_draining: bool
+) -> str:
+    """Why none of what a custodian assigns is taken; "" where nothing is against it."""
+    if hosted is None or not hosted.slots:
+        return "no-skill"
+    if hosted.is_sick:
+        return "sick"
+    if is_draining:
+        return "busy"
+    if message.lot and (grant is None or grant.skill != message.skill):
+        return "no-slot"
+    return ""
+
+
+def is_full(hosted: Hosted, message: Assign, jobs: Sized, job: Job, size: int) -> bool:
+    """Whether a job is too much beside those of its custodian and `size` bytes of all."""
+    is_queue_full = not message.lot and hosted.direct >= hosted.direct_limit
+    is_too_large = size + len(job.input) > JOBS_BYTES_LIMIT
+    return len(jobs) >= JOBS_PER_CUSTODIAN_LIMIT or is_too_large or is_queue_full
+
+
+def holds_suspect(held: Iterable[dict[tuple[str, int], HeldJob]]) -> bool:
+    """Whether a suspect of poison is here, whoever sent it: of two nobody could tell which it was.
+
+    One that awaits a child does not count, or the child might never run.
+    """
+    return any(
+        job.is_suspect and job.state not in (PARKED, ENDED)
+        for jobs in held
+        for job in jobs.values()
+    )
+
+
+def _fault_of(job: Job) -> Outcome | None:
+    """How an attempt ends at once whose input no agent gets: honest custodians accept none such."""
+    try:
+        check_value(job.input)
+    except NotAValue as error:
+        kind, why = "InvalidInput", str(error)
+        return Outcome(job.task, job.attempt, "rejected", NIL, 0, kind, why)
+    return None
+
+
+def run_of(held: HeldJob, now: int) -> RunJob:
+    """What the agents are given, with what remains of the deadline."""
+    job = held.job
+    assert job is not None, "held-once: a job that has ended is run"
+    deadline_ms = 0
+    if held.deadline < NEVER:
+        deadline_ms = max(1, (held.deadline - now) // MILLISECOND_NS)
+    spec = held.hosted.spec
+    return RunJob(
+        held.origin, job.task, job.term, job.attempt, spec.name, spec.version, job.input,
+        job.timeout_ms, deadline_ms, job.depth, job.traceparent, job.parent, job.space,
+        job.principal, job.fencing_token, job.tracestate, job.steps, job.state, job.budget,
+        job.workflow, job.scheduled_ms,
+    )  # fmt: skip
+
+
+def fit_to_send(job: HeldJob, outcome: Outcome) -> Outcome:
+    """How an attempt ended, as its custodian may be told."""
+    if len(outcome.value) > INPUT_LIMIT:
+        text = f"a result of {len(outcome.value)} bytes is over {INPUT_LIMIT}"
+        return outcome_without_value(job, "rejected", "TooLarge", text)
+    try:
+        check_value(outcome.value)
+    except NotAValue as error:
+        return outcome_without_value(job, "rejected", "InvalidOutput", str(error))
+    if not len(outcome.value):
+        # Nothing at all would break the message that it is put into.
+        return msgspec.structs.replace(outcome, value=NIL)
+    return outcome
+
+
+def outcome_without_value(job: HeldJob, status: str, kind: str, message: str) -> Outcome:
+    """How an attempt ended that gave no value."""
+    return Outcome(job.key[0], job.key[1], status, NIL, 0, kind, message)
+
+
+def beat_of(boot: int, jobs: Iterable[HeldJob]) -> Beat:
+    """What a custodian is told of all that is held for it."""
+    running: list[JobKey] = []
+    parked: list[JobKey] = []
+    for job in jobs:
+        (parked if job.state == PARKED else running).append(key_of(job))
+    return Beat(boot, tuple(running), tuple(parked))
+
+
+class Spending:
+    """Where attempts spent their time here, told once they have ended; `tell` closes a step.
+
+    Only differences of this peer's own monotonic clock, so that they can be held
+    against what other peers measured, whose clocks differ. One event for each
+    custodian, skill and tracestate in a step.
+    """
+
+    def __init__(self, outbox: TaskOutbox) -> None:
+        self._outbox = outbox
+        self._ended: list[tuple[HeldJob, str, str, Outcome]] = []
+
+    def ended(self, held: HeldJob, outcome: Outcome) -> None:
+        """An attempt has ended; its job is still there."""
+        trace = state = ""
+        if held.job is not None and is_sampled(held.job.traceparent):
+            trace, state = held.job.traceparent[TRACE_AT], held.job.tracestate
+        self._ended.append((held, trace, state, outcome))
+
+    def tell(self, now: int) -> None:
+        """Tells of those that ended since the last call."""
+        told: dict[tuple[bytes, str, str], list[RanAttempt]] = {}
+        for held, trace, state, outcome in self._ended:
+            handed = held.handed_at or now
+            ran = RanAttempt(
+                outcome.task,
+                outcome.attempt,
+                outcome.status,
+                trace,
+                (handed - held.taken_at) // MICROSECOND_NS,
+                (now - handed) // MICROSECOND_NS,
+                outcome.elapsed_us,
+            )
+            told.setdefault((held.custodian, held.hosted.spec.name, state), []).append(ran)
+        self._ended.clear()
+        for (custodian, skill, state), attempts in told.items():
+            self._outbox.emit(AttemptsRan(custodian, skill, tuple(attempts), state))
+
+
+def check_held(
+    held: dict[bytes, dict[tuple[str, int], HeldJob]], hosts: Iterable[Hosted], size: int
+) -> None:
+    """Asserts that what a worker holds is held once, and that the counts are counts."""
+    running: dict[Hosted, int] = {}
+    for custodian, jobs in held.items():
+        assert jobs, "held-once: an empty custodian is kept"
+        assert len(jobs) <= JOBS_PER_CUSTODIAN_LIMIT, "held-once: too many jobs"
+        for key, job in jobs.items():
+            assert (job.custodian, job.key) == (custodian, key), "held-once: misfiled"
+            size -= 0 if job.state == ENDED else job.size
+            if job.state == HANDED:
+                running[job.hosted] = running.get(job.hosted, 0) + 1
+    assert not size, "held-once: the bytes are wrong"
+    for hosted in hosts:
+        hosted.check()
+        assert running.get(hosted, 0) == hosted.running, "within-capacity: the count is wrong"

@@ -1,0 +1,1 @@
+"""The steps that handlers have their leader keep: calls, questions, messages and timers."""

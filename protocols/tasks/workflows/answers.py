@@ -1,0 +1,205 @@
+"""Judges what people and clients want a custodian to keep: answers, and messages for tasks.
+
+Somebody answers at any peer. That peer signs who answered what, and its word is kept with the
+step: it proves the peer, which alone says who the person was. The first answer that fits the
+question counts, and is on disk before anybody is told that it does. Whoever repeats it is told
+the same; any other answer is refused with the one that stands.
+"""
+
+import hashlib
+import json
+
+import msgspec
+
+from protocols.credentials import CredentialRefused
+from protocols.errors import Malformed, Refused
+from protocols.identity import Keyring, text_id
+from protocols.machine import Now
+from protocols.tasks.messages import (
+    ANSWER_LIMIT,
+    ASK,
+    DONE,
+    OPEN,
+    Answered,
+    AnswerGiven,
+    GivenTaken,
+    MessageGiven,
+    Question,
+)
+from protocols.tasks.records import KeptStep
+from protocols.tasks.skills import ANYTHING, Compile, fault_of
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.questions import question_id
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.workflows.open_steps import OpenSteps
+from protocols.trust import Trust
+from protocols.wire import TEXT_LIMIT, Signed, decode_as, encode, tag_of
+
+ANSWERED = tag_of(Answered)
+"""Under which tag the answering peer signs."""
+SHOWN_LIMIT = 200
+"""Characters of an answer in a refusal."""
+_question_decoder = msgspec.msgpack.Decoder(Question)
+_answered_decoder = msgspec.msgpack.Decoder(Answered)
+_signed_decoder = msgspec.msgpack.Decoder(Signed)
+
+
+def shown(value: msgspec.Raw) -> str:
+    """An answer in a sentence, in JSON, cut where it is long."""
+    try:
+        text = json.dumps(msgspec.msgpack.decode(value), ensure_ascii=False, default=str)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, TypeError, ValueError):
+        text = f"{len(value)} bytes"
+    return text if len(text) <= SHOWN_LIMIT else f"{text[:SHOWN_LIMIT]}…"
+
+
+class AnsweredAlready(Refused):
+    """Another answer stands.
+
+    Attributes:
+        by: who gave it, as `records.KeptStep` has it.
+    """
+
+    def __init__(self, by: str, answer: str) -> None:
+        super().__init__("AnsweredAlready", f"it was answered: {answer}")
+        self.by = by
+
+
+class Answers:
+    """Takes answers and messages for the tasks of one custodian."""
+
+    def __init__(
+        self,
+        keyring: Keyring,
+        trust: Trust,
+        store: TaskStore,
+        open_steps: OpenSteps,
+        compile_schema: Compile,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._keyring = keyring
+        self._trust = trust
+        self._store = store
+        self._open_steps = open_steps
+        self._compile = compile_schema
+        self._outbox = outbox
+
+    def message(self, link: bytes, message: MessageGiven, now: Now) -> None:
+        """A peer brings somebody's message for a task."""
+        taken = GivenTaken(message.request)
+        try:
+            if len(message.value) > ANSWER_LIMIT:
+                raise Refused("TooLarge", f"a message has at most {ANSWER_LIMIT} bytes")
+            self._open_steps.mail(
+                message.task, message.message_id, message.name, message.value, now=now
+            )
+        except Refused as refused:
+            taken = GivenTaken(message.request, refused.kind, refused.message[:TEXT_LIMIT])
+        self._outbox.send(link, taken)
+
+    def answer(self, link: bytes, message: AnswerGiven, now: Now) -> None:
+        """A peer brings somebody's answer."""
+        try:
+            said = decode_as(_answered_decoder, message.said, "what was answered")
+            if not self._keyring.verify(ANSWERED, link, message.said, message.signature):
+                raise Malformed("an answer that it did not sign")
+            if said.task != message.task:
+                raise Malformed("an answer that it signed for another task")
+            if hashlib.sha256(message.value).digest() != said.digest:
+                raise Malformed("another answer than it signed")
+        except Malformed as error:
+            self._outbox.blame(link, str(error))
+            return
+        try:
+            taken = GivenTaken(message.request, by=self._taken(link, message, said, now))
+        except AnsweredAlready as refused:
+            taken = GivenTaken(message.request, refused.kind, refused.message, refused.by)
+        except Refused as refused:
+            taken = GivenTaken(message.request, refused.kind, refused.message[:TEXT_LIMIT])
+        self._outbox.send(link, taken)
+
+    def _taken(self, link: bytes, message: AnswerGiven, said: Answered, now: Now) -> str:
+        """Keeps an answer, unless it is there; returns who gave it.
+
+        Raises:
+            Refused: it does not count.
+        """
+        by = f"{text_id(link)} {said.user}"
+        task, step = self._question(said)
+        if step.by and step.value == message.value and _is_same(step, by, said.key):
+            return step.by
+        self._check_open(task, step)
+        question = _question_decoder.decode(step.body)
+        if len(message.value) > ANSWER_LIMIT:
+            raise Refused("TooLarge", f"an answer has at most {ANSWER_LIMIT} bytes")
+        self._check_role(question.who, link, message.credential, now)
+        self._check_value(question, message.value)
+        envelope = encode(Signed(ANSWERED, link, message.said, message.signature))
+        self._open_steps.end_step(
+            task.id, step.place, DONE, message.value, by=by, signature=envelope, now=now
+        )
+        return by
+
+    def _question(self, said: Answered) -> tuple[Task, KeptStep]:
+        """The task and the step that an answer is for.
+
+        Raises:
+            Refused: another stands there now, or none.
+        """
+        task = self._store.tasks.get(said.task)
+        step = None if task is None or task.steps is None else task.steps.by_place.get(said.place)
+        if task is None or step is None or step.kind != ASK:
+            raise Refused("QuestionEnded", "nobody asks it any more: its task has ended")
+        if question_id(task, step) != said.question:
+            raise Refused("QuestionEnded", "nobody asks it any more: its task has begun anew")
+        return task, step
+
+    def _check_open(self, task: Task, step: KeptStep) -> None:
+        """Refuses an answer that comes too late."""
+        if step.by:
+            raise AnsweredAlready(step.by, shown(step.value))
+        if step.state == DONE:
+            text = f"nobody answered in time, and its default counts: {shown(step.value)}"
+            raise Refused("QuestionEnded", text)
+        if step.state != OPEN:
+            raise Refused("QuestionEnded", step.error_message or f"it is {step.state}")
+        if task.state not in UNDECIDED:
+            raise Refused("QuestionEnded", f"its task is {task.state}, and its questions ended")
+
+    def _check_role(self, role: str, link: bytes, credential: bytes, now: Now) -> None:
+        """Refuses the answer of a peer without the role that is asked for."""
+        if not role:
+            return
+        wanted = f"only peers with the role {role!r} may answer it"
+        try:
+            bearer = self._trust.verify(credential, now.wall_ns, self._keyring)
+        except CredentialRefused as error:
+            text = f"{wanted}, and this one's credential is not good: {error.message}"
+            raise Refused("NotAllowed", text) from None
+        if bearer.subject != link or role not in bearer.roles:
+            raise Refused("NotAllowed", f"{wanted}: `mesh renew --role {role}` at an issuer's host")
+
+    def _check_value(self, question: Question, value: msgspec.Raw) -> None:
+        """Refuses an answer that does not fit its question."""
+        try:
+            check = None if question.schema in ANYTHING else self._compile(question.schema)
+        except (ValueError, TypeError, RecursionError) as error:
+            text = f"no answer can be checked, for the question's own schema is none: {error}"
+            raise Refused("InvalidAnswer", text) from None
+        fault = fault_of(None, value)
+        options = question.options
+        if fault is None and options and msgspec.msgpack.decode(value) not in options:
+            fault = f"the answers are {', '.join(options)}"
+        fault = fault or fault_of(check, value)
+        if fault is not None:
+            raise Refused("InvalidAnswer", f"{shown(value)} does not fit: {fault}")
+
+
+def _is_same(step: KeptStep, by: str, key: str) -> bool:
+    """Whether an answer that stands came from this very caller."""
+    if step.by == by:
+        return True
+    # Through another peer, since the first one was lost before it could say so.
+    envelope = _signed_decoder.decode(step.signature)
+    return key != "" and _answered_decoder.decode(envelope.body).key == key

@@ -1,0 +1,161 @@
+"""What the ends of tasks and attempts mean for steps, for callers, and for what is below.
+
+`Outcomes.changed` says what has ended. Whoever called a task is told how it ended, the steps of an
+attempt that failed are made anew, and what nobody asks for any more is stopped: all that is done
+before anything new begins.
+"""
+
+import msgspec
+
+from protocols.machine import Now
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.lifecycle.outcomes import LATE, OVER, PUT, REDRIVEN, UNDO_DUE, Change, Outcomes
+from protocols.tasks.lifecycle.stopping import WHY, Stopping
+from protocols.tasks.messages import (
+    ANEW,
+    ASK,
+    AWAY,
+    DONE,
+    OPEN,
+    RECEIVE,
+    SLEEP,
+    Step,
+)
+from protocols.tasks.records import StepsRecorded
+from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.people import PLACE, question_of
+from protocols.tasks.state.steps import Steps, ended_call
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNDECIDED, WAITING, Task
+from protocols.tasks.workflows.open_steps import NAME_LIMIT, OpenSteps
+from protocols.tasks.workflows.withdrawals import Withdrawals
+from protocols.wire import encode
+
+STOPS_LIMIT = 10_000
+"""Tasks below an ended one that are stopped in one step of the machine; others follow at once."""
+SUPERSEDED = "an earlier attempt of its parent gave the result"
+
+
+class Consequences:
+    """Follows the ends of one custodian's tasks and attempts."""
+
+    def __init__(
+        self,
+        store: TaskStore,
+        outcomes: Outcomes,
+        open_steps: OpenSteps,
+        stopping: Stopping,
+        withdrawals: Withdrawals,
+        promotion: Promotion,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._store = store
+        self._outcomes = outcomes
+        self._open_steps = open_steps
+        self._stopping = stopping
+        self._withdrawals = withdrawals
+        self._promotion = promotion
+        self._outbox = outbox
+
+    def follow(self, now: Now) -> None:
+        """Does what the ends of tasks and attempts mean for steps, and for what is below."""
+        changed, stopping = self._outcomes.changed, self._stopping
+        stops = 0
+        while changed or (stopping.queue and stops < STOPS_LIMIT):
+            # More may join while these are looked at.
+            for change in changed:
+                self._follow(change, now)
+            changed.clear()
+            if stopping.queue and stops < STOPS_LIMIT:
+                stops += 1
+                stopping.stop_next(now)
+
+    def _follow(self, change: Change, now: Now) -> None:
+        task, steps = change.task, change.steps
+        if change.what == OVER:
+            self._over(task, steps, now)
+        elif change.what == PUT:
+            self._put(task, now)
+        elif change.what == REDRIVEN:
+            assert steps is not None, "one-step-a-place: redriven without steps"
+            if task.ending is not None:
+                self._withdrawals.leave_undo_steps(task, now)
+            for place in steps.open:
+                self._open_steps.wait(task, steps.by_place[place], now)
+        elif change.what == UNDO_DUE:
+            if task.state in UNDECIDED:
+                self._withdrawals.wind_down(task, now)
+        elif change.what == LATE:
+            assert steps is not None, "nothing-below: it had no steps"
+            attempt = task.history[-1]
+            for place in steps.open:
+                child = self._store.tasks.get(steps.by_place[place].child)
+                if child is not None and child.accepted_wall >= attempt.started_wall:
+                    self._stopping.leave(task.id, child, SUPERSEDED)
+        elif change.what == AWAY:
+            assert steps is not None, "awaited-step-wakes: put away without steps"
+            if task.state == WAITING and any(place not in steps.open for place in steps.awaited):
+                self._open_steps.go_on(task)
+        elif change.what == ANEW:
+            self._clear(task, change.state, now)
+            record = StepsRecorded(now.wall_ns, task.id, (), True, change.state)
+            self._outbox.record(task, record)
+        elif not task.envelope.is_workflow:
+            self._clear(task, None, now)
+
+    def _put(self, task: Task, now: Now) -> None:
+        """A task that people answer has one step: its question."""
+        if task.state != WAITING:
+            return  # it was stopped at once
+        try:
+            question = question_of(task.input)
+        except msgspec.MsgspecError as error:  # another peer took it for one
+            self._outcomes.end(task, FAILED, "InvalidInput", str(error), now, None)
+            return
+        label = question.text.partition("\n")[0][:NAME_LIMIT]
+        task.steps = steps = Steps()
+        kept = self._open_steps.begin(
+            task, Step(PLACE, ASK, label, msgspec.Raw(encode(question))), question, now
+        )
+        steps.awaited = (PLACE,)
+        self._store.steps_bytes += steps.size
+        record = StepsRecorded(now.wall_ns, task.id, tuple(kept))
+        self._outbox.record(task, record)
+
+    def _over(self, task: Task, steps: Steps | None, now: Now) -> None:
+        """A task has ended: whoever called it is told, and what is below it stops."""
+        for parent_id, place in tuple(self._store.askers.get(task.id, ())):
+            parent = self._store.tasks.get(parent_id) if place else None
+            if parent is not None and parent.state in UNDECIDED and parent.steps is not None:
+                step = parent.steps.by_place.get(place)
+                # A dead letter that was redriven ends once more, and its step does not.
+                if step is not None and step.state == OPEN and step.child == task.id:
+                    self._open_steps.end(parent, ended_call(step, task, now.wall_ns), now)
+        if steps is not None:
+            self._close(task, steps)
+        if task.state == DEAD:
+            self._promotion.want_later(task)  # somebody may have it redriven
+        if task.state != DONE:
+            self._stopping.stop_below(task.id, WHY[task.state])
+        elif task.partition == LOCAL:
+            for child_id in self._store.children.get(task.id, ()):
+                child = self._store.tasks.get(child_id)
+                if child is not None and child.state in UNDECIDED:
+                    # It goes on, and whoever awaited its parent does not know of it.
+                    self._promotion.want_later(child)
+
+    def _close(self, task: Task, steps: Steps) -> None:
+        """Open steps end with their task."""
+        for place in steps.open:
+            step = steps.by_place[place]
+            if step.kind in (ASK, SLEEP, RECEIVE):
+                self._open_steps.close(task, step, CANCELLED)
+
+    def _clear(self, task: Task, state: msgspec.Raw | None, now: Now) -> None:
+        """All steps are made anew; with a `state`, what goes on below goes on."""
+        steps = task.steps
+        assert steps is not None, "one-step-a-place: a task without steps makes them anew"
+        self._close(task, steps)
+        for child in self._store.clear_steps(task, state, now.monotonic_ns):
+            self._stopping.queue.append((child, "its parent's attempt failed"))

@@ -1,0 +1,309 @@
+"""Keyed children: how a task comes to live in its caller's partition, and not in its key's.
+
+A child stays with its run, so that budgets, cancels and undo steps need no second partition. Its
+key is still one task in the whole mesh, because the caller's partition first *claims* the id from
+the key's partition. That one commits a forwarding row, which sends all other requests for the id
+to the claimant. If the key already has a task, the caller shares that one (`shared_children.py`).
+
+A forwarding row is deleted when the claimant confirms that it has neither the task nor a claim
+under way. Each claim writes a new nonce, and a row is deleted only if it still has the nonce that
+the claimant was asked about, so a later claim is never lost.
+
+Invariants:
+    one-key-one-task: a partition accepts a foreign id only while its claim has been granted.
+"""
+
+import random
+from collections.abc import Iterator
+from typing import TypeVar
+
+import msgspec
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.fingerprints import fingerprint
+from protocols.tasks.ids import LOCAL, Ids, hint_for
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.messages import (
+    BATCH_LIMIT,
+    CONFLICT,
+    GRANTED,
+    NOT_HERE,
+    PENDING,
+    SHARED,
+    UNKNOWN,
+    Call,
+    ClaimKeys,
+    ClaimsAnswer,
+    ClaimsUnused,
+    KeyClaim,
+    VerifyClaims,
+)
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.replication.tables import Forward
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import Task
+from protocols.tasks.workflows.shared_children import SharedChildren
+
+AGAIN_NS = 500 * MILLISECOND_NS
+SOON_NS = 50 * MILLISECOND_NS
+KEPT_NS = 30 * SECOND_NS
+"""A claim that no call has used for this long is given up."""
+VERIFY_NS = 60 * SECOND_NS
+"""How often a partition asks whether the claims on its ids are still in use."""
+CLAIMS_LIMIT = 65_536
+
+T = TypeVar("T")
+
+
+class Claim(msgspec.Struct):
+    """One partition's claim on one id.
+
+    Attributes:
+        ask: The partition that is asked: the id's own, or one that has claimed it before.
+        verdict: `GRANTED`, `SHARED` or `CONFLICT` once it is known.
+    """
+
+    wanted: KeyClaim
+    ask: int
+    ends: int
+    due: int = 0
+    verdict: int = PENDING
+
+
+class KeyClaims:
+    """The claims that this leader makes, and those that it answers.
+
+    Attributes:
+        news: The ids whose claims have been decided or have ended. Calls may wait for them.
+    """
+
+    def __init__(
+        self,
+        leaders: Leaders,
+        ids: Ids,
+        store: TaskStore,
+        partitions: LedPartitions,
+        shared: SharedChildren,
+        rng: random.Random,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._leaders = leaders
+        self._ids = ids
+        self._store = store
+        self._partitions = partitions
+        self._shared = shared
+        self._rng = rng
+        self._outbox = outbox
+        self._claims: dict[tuple[int, str], Claim] = {}
+        self._unsent: dict[tuple[int, str], None] = {}
+        self._to_verify: dict[tuple[int, str], None] = {}
+        self._due = self._verify_at = NEVER
+        self.news: set[str] = set()
+
+    # The caller's partition.
+
+    def claim(self, partition: int, task: str, call: Call, now: int) -> Claim | None:
+        """Return None if a partition may accept an id as it is, and otherwise its claim on it."""
+        claim = self._claims.get((partition, task))
+        if claim is not None:
+            is_other = claim.wanted.fingerprint != fingerprint(call.skill, call.input)
+            if is_other and claim.verdict == SHARED:
+                return msgspec.structs.replace(claim, verdict=CONFLICT)
+            if not (
+                self._is_overtaken(partition, claim) or (is_other and claim.verdict == CONFLICT)
+            ):
+                claim.ends = now + KEPT_NS
+                return claim
+            self.used(partition, task)
+        there, own = self._store.tasks.get(task), self._leaders.partition_of(task)
+        if there is not None:
+            if there.partition == partition:
+                return None
+        elif own == partition and task not in self._partitions.by_number[own].forwards:
+            return None
+        # The id of the stand-in is drawn now, so that the key's task can name it as an asker.
+        stand_in = self._ids.next(hint_for(partition))
+        claim = Claim(KeyClaim(task, fingerprint(call.skill, call.input), stand_in), own, now)
+        claim.ends += KEPT_NS
+        if len(self._claims) < CLAIMS_LIMIT:
+            self._claims[partition, task] = claim
+            self._store.reserved[stand_in] = None
+            self._unsent[partition, task] = None
+        return claim
+
+    def _is_overtaken(self, partition: int, claim: Claim) -> bool:
+        """Return whether a partition was granted an id of its own, which another has claimed since.
+
+        No row records such a grant, so it holds only for as long as the id has no forwarding row.
+        """
+        forwards = self._partitions.by_number[partition].forwards
+        return claim.verdict == GRANTED and claim.wanted.task in forwards
+
+    def used(self, partition: int, task: str) -> None:
+        """Forget a claim, because its task or its stand-in exists now, or its call was refused."""
+        claim = self._claims.pop((partition, task), None)
+        if claim is not None:
+            del self._store.reserved[claim.wanted.stand_in]
+            self._unsent.pop((partition, task), None)
+            self.news.add(task)
+
+    def answered(self, link: bytes, message: ClaimsAnswer, now: int) -> None:
+        """Take the verdicts of the partition that was asked."""
+        for task, stand_in, verdict in message.verdicts:
+            claim = self._claims.get((message.claimant, task))
+            if claim is None or claim.wanted.stand_in != stand_in or claim.verdict != PENDING:
+                continue
+            if link != self._leaders.of(claim.ask, now):
+                continue
+            if verdict in (GRANTED, SHARED, CONFLICT):
+                claim.verdict, claim.due = verdict, NEVER
+                self.news.add(task)
+            else:
+                claim.ask = verdict if verdict >= 0 else self._leaders.partition_of(task)
+                claim.due = now if verdict >= 0 else now + SOON_NS
+                self._due = min(self._due, claim.due)
+
+    def verify_wanted(self, link: bytes, message: VerifyClaims) -> None:
+        """Tell the key's partition which of its forwarding rows are not needed any more."""
+        if message.claimant not in self._partitions.by_number:
+            return
+        unused = [
+            (task, nonce)
+            for task, nonce in message.claims
+            if (message.claimant, task) not in self._claims
+            and getattr(self._store.tasks.get(task), "partition", LOCAL) != message.claimant
+        ]
+        if unused:
+            self._partitions.confirm(message.claimant)
+            self._outbox.send(link, ClaimsUnused(message.claimant, tuple(unused)))
+
+    # The key's partition.
+
+    def wanted(self, link: bytes, message: ClaimKeys, now: int) -> None:
+        """Answer the claims of another partition."""
+        verdicts = [
+            (claim.task, claim.stand_in, self._judge(message, claim, now))
+            for claim in message.claims
+        ]
+        self._outbox.send(link, ClaimsAnswer(message.claimant, tuple(verdicts)))
+
+    def _judge(self, message: ClaimKeys, claim: KeyClaim, now: int) -> int:
+        partition, claimant = message.partition, message.claimant
+        if partition not in self._partitions.by_number or claimant >= self._leaders.count:
+            return NOT_HERE
+        found = self._partitions.locate(claim.task, partition)
+        if isinstance(found, Task):
+            return self._share(found, claim, claimant, now)
+        if found >= 0 and found != claimant:
+            self.verify(partition, claim.task, now)
+            return found
+        if found not in (UNKNOWN, claimant) or self._leaders.partition_of(claim.task) != partition:
+            return NOT_HERE
+        if partition != claimant:
+            forward = Forward(claimant, self._rng.getrandbits(62))
+            self._partitions.change(partition).set_forward(claim.task, forward)
+            self._verify_at = min(self._verify_at, now + VERIFY_NS)
+        return GRANTED
+
+    def _share(self, task: Task, claim: KeyClaim, claimant: int, now: int) -> int:
+        self._partitions.confirm(task.partition)
+        if task.partition == claimant:
+            return GRANTED
+        if task.is_unasked and not self._store.is_named(task.id):
+            self._store.replace(task)  # Nobody wanted it, so its key is free.
+            return NOT_HERE
+        # An earlier release may have made the task's fingerprint in another way.
+        if claim.fingerprint not in (
+            task.fingerprint,
+            fingerprint(task.envelope.skill, task.input),
+        ):
+            return CONFLICT
+        self._shared.asked_for(task, claim.stand_in, now)
+        return SHARED
+
+    def verify(self, partition: int, task: str, now: int) -> None:
+        """Ask now whether the claim on an id is still in use, because somebody else wants it."""
+        self._to_verify[partition, task] = None
+        self._due = min(self._due, now)
+
+    def unused(self, link: bytes, message: ClaimsUnused, now: int) -> None:
+        """Delete the forwarding rows that a claimant does not need."""
+        if link != self._leaders.of(message.claimant, now):
+            return
+        for task, nonce in message.claims:
+            led = self._partitions.by_number.get(self._leaders.partition_of(task))
+            if led is not None and led.forwards.get(task) == Forward(message.claimant, nonce):
+                self._partitions.change(led.number).set_forward(task, None)
+
+    # Leaderships, and time.
+
+    def leadership_started(self, partition: int, now: int) -> None:
+        """Begin to look after the forwarding rows of a partition."""
+        if self._partitions.by_number[partition].forwards:
+            self._verify_at = min(self._verify_at, now + VERIFY_NS)
+
+    def leadership_ended(self, partition: int) -> None:
+        """Forget the claims of a partition. Its next leader makes its own."""
+        for claimant, task in [each for each in self._claims if each[0] == partition]:
+            self.used(claimant, task)
+
+    def leaders_changed(self) -> None:
+        """Ask again at once for what is undecided."""
+        for claim in self._claims.values():
+            if claim.verdict == PENDING:
+                claim.due = self._due = 0
+
+    def end_step(self, now: int) -> None:
+        """Send the claims and the questions that are due."""
+        if self._verify_at <= now:
+            for led in self._partitions.by_number.values():
+                self._to_verify |= dict.fromkeys((led.number, task) for task in led.forwards)
+            self._verify_at = now + VERIFY_NS if self._to_verify else NEVER
+        if self._to_verify:
+            self._send_verifications(now)
+        if self._due <= now:
+            self._due = NEVER
+            self._send_claims(tuple(self._claims), now)
+        elif self._unsent:
+            self._send_claims(tuple(self._unsent), now)
+
+    def _send_claims(self, keys: tuple[tuple[int, str], ...], now: int) -> None:
+        self._unsent.clear()
+        batches: dict[tuple[int, int], list[KeyClaim]] = {}
+        for claimant, task in keys:
+            claim = self._claims[claimant, task]
+            if claim.ends <= now:
+                self.used(claimant, task)
+                continue
+            if claim.due <= now:
+                # Claims that are made at about the same time are repeated together.
+                claim.due = (now + AGAIN_NS) // SOON_NS * SOON_NS
+                batches.setdefault((claim.ask, claimant), []).append(claim.wanted)
+            self._due = min(self._due, claim.due, claim.ends)
+        for (partition, claimant), claims in batches.items():
+            if leader := self._leaders.of(partition, now):
+                for batch in _batches(claims):
+                    self._outbox.send(leader, ClaimKeys(partition, claimant, batch), prompt=True)
+
+    def _send_verifications(self, now: int) -> None:
+        batches: dict[int, list[tuple[str, int]]] = {}
+        for partition, task in self._to_verify:
+            led = self._partitions.by_number.get(partition)
+            if led is not None and (forward := led.forwards.get(task)) is not None:
+                batches.setdefault(forward.partition, []).append((task, forward.nonce))
+        self._to_verify = {}
+        for claimant, claims in batches.items():
+            if leader := self._leaders.of(claimant, now):
+                for batch in _batches(claims):
+                    self._outbox.send(leader, VerifyClaims(claimant, batch))
+
+    def deadline(self) -> int:
+        """Return when `end_step` is wanted."""
+        return 0 if self.news else min(self._due, self._verify_at)
+
+
+def _batches(items: list[T]) -> Iterator[tuple[T, ...]]:
+    for at in range(0, len(items), BATCH_LIMIT):
+        yield tuple(items[at : at + BATCH_LIMIT])

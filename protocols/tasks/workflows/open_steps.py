@@ -1,0 +1,375 @@
+"""Steps that are open: what they wait for, and what their ends mean for their task.
+
+A question, a message or a sleep ends from outside, or by the clock; a call ends with its child.
+Whoever runs the task is told, and a task that was put away until then goes on.
+
+Invariants:
+    awaited-step-wakes: a task that waits for steps waits for open ones alone.
+"""
+
+import heapq
+from collections.abc import Collection
+
+import msgspec
+
+from mesh.limits import VALUE_LIMIT
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.bounds import call_digest
+from protocols.tasks.events import StepEnded
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.messages import ASK, DONE, NIL, OPEN, RECEIVE, SLEEP, Question, Step
+from protocols.tasks.parameters import CLOCK_LOOK_NS, MAIL_LIMIT, NEVER, TaskParameters
+from protocols.tasks.records import KeptStep, StepsRecorded
+from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.people import PEOPLE
+from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.steps import MAIL, Body, body_of, busy, steps_of
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import FAILED, UNDECIDED, WAITING, Task
+from protocols.tasks.workflows.step_replies import Telling
+
+MESSAGE_ID_LIMIT = 64
+NAME_LIMIT = 128
+
+
+class OpenSteps:
+    """The open steps of one custodian's tasks."""
+
+    def __init__(
+        self,
+        parameters: TaskParameters,
+        store: TaskStore,
+        outcomes: Outcomes,
+        attempts: Attempts,
+        questions: Questions,
+        telling: Telling,
+        promotion: Promotion,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._parameters = parameters
+        self._store = store
+        self._outcomes = outcomes
+        self._attempts = attempts
+        self._questions = questions
+        self._telling = telling
+        self._promotion = promotion
+        self._outbox = outbox
+        self._clock: list[tuple[int, int, Task, str]] = []
+        """Steps that end by the wall clock: a heap with lazy deletion."""
+        self._patience: list[tuple[int, int, Task, str, int]] = []
+        """The same by the monotonic clock, should the wall clock be set back meanwhile."""
+        self._order = 0
+        self._looked = Now(0, 0)
+
+    # Steps begin.
+
+    def begin(self, task: Task, step: Step, body: Body, now: Now) -> list[KeptStep]:
+        """A step waits for its time, or for somebody, unless a message for it is there already.
+
+        Returns what is to be recorded. Whoever calls this does that, and counts the bytes.
+        """
+        assert task.steps is not None, "one-step-a-place: a task without steps begins some"
+        steps, wall = task.steps, now.wall_ns
+        place, kind, label = step.place, step.kind, step.label
+        if kind == RECEIVE:
+            letter = steps.letter(label)
+            if letter is not None:
+                kept = KeptStep(
+                    place, kind, label, DONE, letter.value, begun_wall_ns=wall, ended_wall_ns=wall,
+                    fingerprint=step.fingerprint, source=letter.place,
+                )  # fmt: skip
+                steps.put(kept)
+                taken = taken_of(letter, task)
+                steps.post(taken)
+                return [kept, taken]
+        pause_ms = body.timeout_ms if isinstance(body, Question) else body
+        due = wall + pause_ms * MILLISECOND_NS if isinstance(pause_ms, int) and pause_ms else 0
+        if kind == SLEEP:
+            due = due or wall
+        said = step.body.copy() if kind == ASK else NIL
+        kept = KeptStep(
+            place, kind, label, OPEN, body=said, begun_wall_ns=wall, due_wall_ns=due,
+            fingerprint=step.fingerprint,
+        )  # fmt: skip
+        steps.put(kept)
+        self.wait(task, kept, now)
+        return [kept]
+
+    def wait(self, task: Task, step: KeptStep, now: Now) -> None:
+        """An open step waits for its time, or for somebody."""
+        self._time(task, step, now)
+        if step.kind == ASK:
+            self._questions.opened(task, step)
+
+    def _time(self, task: Task, step: KeptStep, now: Now) -> None:
+        """A step may end by the clock."""
+        if step.due_wall_ns:
+            self._order += 1
+            due, left = step.due_wall_ns, max(0, step.due_wall_ns - now.wall_ns)
+            heapq.heappush(self._clock, (due, self._order, task, step.place))
+            at = now.monotonic_ns + left
+            heapq.heappush(self._patience, (at, self._order, task, step.place, due))
+
+    # Steps end.
+
+    def end(self, task: Task, step: KeptStep, now: Now) -> None:
+        """An open step of an undecided task has ended: whoever waits for it goes on."""
+        steps = task.steps
+        assert steps is not None, "one-step-a-place: a task without steps ends one"
+        before = steps.size
+        steps.put(step)
+        self._outbox.touch(task)
+        self._store.steps_bytes += steps.size - before
+        if steps.asked is not None and step.place in steps.asked:
+            steps.asked.discard(step.place)
+            # How a child ended is told to all that follow it.
+            if not step.child:
+                self._telling.add(task, step.place)
+        if task.state == WAITING and step.place in steps.awaited:
+            if task.envelope.skill == PEOPLE:
+                steps.awaited = ()
+                self._outcomes.answered(task, step, now)
+            else:
+                self.go_on(task)
+
+    def go_on(self, task: Task) -> None:
+        """A task that was put away waits for steps no more."""
+        assert task.steps is not None, "awaited-step-wakes: it has no steps"
+        task.steps.awaited = ()
+        self._outcomes.due(task)
+        self._attempts.touch(task)
+
+    def end_step(
+        self,
+        task: str,
+        place: str,
+        state: str,
+        value: msgspec.Raw = NIL,
+        error_kind: str = "",
+        error_message: str = "",
+        by: str = "",
+        signature: bytes = b"",
+        *,
+        now: Now,
+    ) -> None:
+        """Ends an open step from outside: somebody answers an `ASK`, or cuts a `SLEEP` short.
+
+        It is on disk when the step of the machine ends, and whoever runs the task, or
+        waits for it to be run, is told. `StepEnded` follows.
+
+        Args:
+            task: whose step it is.
+            place: where in that task it stands.
+            state: ``done``, or how it failed: ``failed``, ``expired``, ``cancelled``.
+            value: the encoded answer, checked by the caller.
+            error_kind: what the handler is raised, where it failed.
+            error_message: and what that says.
+            by: who answered: the peer's id as text, a space, and the system user's name.
+            signature: of that peer, over what `state/questions.py` says.
+            now: the time of this step of the machine.
+
+        Raises:
+            Refused: ``UnknownTask``, ``UnknownStep``, or ``Ended`` where the task or the
+                step has ended already. Nothing has changed.
+        """
+        there = self._undecided(task)
+        step = there.steps.by_place.get(place) if there.steps is not None else None
+        if step is None or step.kind not in (ASK, SLEEP, RECEIVE):
+            raise Refused("UnknownStep", f"nothing at {place[:128]!r} waits for anybody outside")
+        if step.state != OPEN:
+            raise Refused("Ended", f"{step.label!r} has ended already: {step.state}")
+        ended = msgspec.structs.replace(
+            step, state=state, value=value.copy(), error_kind=error_kind,
+            error_message=error_message, by=by, signature=signature, body=NIL,
+            ended_wall_ns=now.wall_ns, due_wall_ns=0,
+        )  # fmt: skip
+        self._end_outside(there, ended, now)
+
+    def _end_outside(self, task: Task, ended: KeptStep, now: Now, *more: KeptStep) -> None:
+        self.end(task, ended, now)
+        task.advance((ended.place,))
+        record = StepsRecorded(now.wall_ns, task.id, (ended, *more))
+        self._outbox.record(task, record)
+        self.close(task, ended, ended.state)
+
+    def close(self, task: Task, step: KeptStep, state: str) -> None:
+        """Nobody outside is waited for any more."""
+        if step.kind == ASK:
+            self._questions.closed(task, step)
+        self._outbox.emit(StepEnded(task.id, step.place, step.kind, state, step.by))
+
+    def _undecided(self, task_id: str) -> Task:
+        task = self._store.tasks.get(task_id)
+        if task is None:
+            raise Refused("UnknownTask", f"no task {task_id[:64]} is kept here")
+        if task.state not in UNDECIDED:
+            raise Refused("Ended", f"the task {task_id} has ended: {task.state}")
+        return task
+
+    def mail(self, task: str, message_id: str, name: str, value: msgspec.Raw, *, now: Now) -> bool:
+        """Keeps a message for `RECEIVE`: the oldest open step of that name has it at once.
+
+        Args:
+            task: to whom.
+            message_id: drawn by the sender; at most 64 characters. One that came before
+                changes nothing, so a message without an answer is simply sent again.
+            name: what the handler asks for.
+            value: encoded.
+            now: the time of this step of the machine.
+
+        Returns:
+            False where the id came before.
+
+        Raises:
+            Refused: ``UnknownTask``, ``Ended``, ``TooLarge``, ``KeyConflict`` where the id came
+                with another message, or ``Busy`` where too many wait there already. Nothing has
+                changed.
+        """
+        digest = call_digest("", name, "", value)
+        if self._came_before(task, message_id, name, digest):
+            return False
+        there = self._undecided(task)
+        steps = steps_of(there)
+        if not 0 < len(message_id) <= MESSAGE_ID_LIMIT or len(name) > NAME_LIMIT:
+            raise Refused("TooLarge", "the id or the name of a message is too long, or empty")
+        if len(value) > VALUE_LIMIT:
+            raise Refused("TooLarge", f"a message of {len(value)} bytes is over {VALUE_LIMIT}")
+        if len(steps.mail) >= MAIL_LIMIT:
+            raise busy(f"{MAIL_LIMIT} messages wait for this task already")
+        if self._store.steps_bytes + len(value) > self._parameters.histories_bytes:
+            raise busy("the steps of all tasks take too much room here")
+        # Whoever sent it does not keep it, as a task's client does the input.
+        self._promotion.want(there)
+        there.steps = steps
+        letter = KeptStep(
+            message_id, MAIL, name, OPEN, value.copy(), begun_wall_ns=now.wall_ns,
+            fingerprint=digest,
+        )  # fmt: skip
+        self.deliver(there, letter, now)
+        return True
+
+    def _came_before(self, task_id: str, message_id: str, name: str, digest: bytes) -> bool:
+        """Whether a task has had this message, also where it has ended since.
+
+        Raises:
+            Refused: it has had another message under the same id.
+        """
+        task = self._store.tasks.get(task_id)
+        if task is None or task.steps is None:
+            return False
+        known = task.steps.letter_by_id(message_id)
+        if known is None:
+            return False
+        if known.label != name or known.fingerprint not in (b"", digest):
+            raise Refused(
+                "KeyConflict",
+                f"the key {message_id!r} was used for another message to this task: use one key "
+                "for one name and value",
+            )
+        return True
+
+    def deliver(self, task: Task, letter: KeptStep, now: Now) -> None:
+        """Give a message to the oldest step that waits for its name, or store it."""
+        steps = task.steps
+        assert steps is not None, "one-step-a-place: a message for a task without steps"
+        receiver = steps.receiver(letter.label)
+        stored = letter if receiver is None else taken_of(letter, task)
+        before = steps.size
+        steps.post(stored)
+        self._store.steps_bytes += steps.size - before
+        if receiver is None:
+            record = StepsRecorded(now.wall_ns, task.id, (letter,))
+            self._outbox.record(task, record)
+            return
+        ended = msgspec.structs.replace(
+            receiver, state=DONE, value=letter.value, ended_wall_ns=now.wall_ns, due_wall_ns=0,
+            source=letter.place,
+        )  # fmt: skip
+        self._end_outside(task, ended, now, stored)
+
+    # Time.
+
+    def wake(self, now: Now) -> None:
+        """Ends what is due by either clock.
+
+        The wall clock alone counts what passed while this machine, or this peer, was stopped.
+        """
+        self._looked = now
+        while self._clock and self._clock[0][0] <= now.wall_ns:
+            due, _, task, place = heapq.heappop(self._clock)
+            self._time_out(due, task, place, now)
+        while self._patience and self._patience[0][0] <= now.monotonic_ns:
+            _, _, task, place, due = heapq.heappop(self._patience)
+            self._time_out(due, task, place, now)
+
+    def _timed(self, due: int, task: Task, place: str) -> KeptStep | None:
+        """The step that an entry of the clock is about, where it still is."""
+        if task.state not in UNDECIDED or task.steps is None:
+            return None
+        step = task.steps.by_place.get(place)
+        return step if step is not None and (step.state, step.due_wall_ns) == (OPEN, due) else None
+
+    def _time_out(self, due: int, task: Task, place: str, now: Now) -> None:
+        step = self._timed(due, task, place)
+        if step is None:
+            return
+        state, value, kind, text = DONE, NIL, "", ""
+        if step.kind == ASK:
+            default = body_of(Step(step.place, ASK, step.label, step.body))
+            assert isinstance(default, Question), "one-step-a-place: a question that is none"
+            if default.default:
+                value = default.default[0].copy()
+            else:
+                state, kind, text = FAILED, "Unanswered", f"nobody answered in time: {step.label}"
+        elif step.kind == RECEIVE:
+            state, kind, text = FAILED, "Expired", f"no message {step.label!r} came in time"
+        ended = msgspec.structs.replace(
+            step, state=state, value=value, error_kind=kind, error_message=text, body=NIL,
+            ended_wall_ns=now.wall_ns, due_wall_ns=0,
+        )  # fmt: skip
+        self._end_outside(task, ended, now)
+
+    def deadline(self) -> int:
+        """When `wake` is wanted."""
+        least = NEVER
+        while self._clock and self._timed(self._clock[0][0], *self._clock[0][2:]) is None:
+            heapq.heappop(self._clock)
+        if self._clock:
+            left = max(0, self._clock[0][0] - self._looked.wall_ns)
+            least = min(least, self._looked.monotonic_ns + min(left, CLOCK_LOOK_NS))
+        while self._patience and self._timed(self._patience[0][4], *self._patience[0][2:4]) is None:
+            heapq.heappop(self._patience)
+        return min(least, self._patience[0][0]) if self._patience else least
+
+    def looked(self, now: Now) -> None:
+        """A step of the machine ends: `deadline` counts from here."""
+        self._looked = now
+
+    def restored(self, tasks: Collection[Task], now: Now) -> None:
+        """All records are read: clocks run, and questions are open."""
+        self._looked = now
+        for task in tasks:
+            if task.state in UNDECIDED and task.steps is not None:
+                for place in task.steps.open:
+                    self._time(task, task.steps.by_place[place], now)
+        self._questions.restored(tasks)
+
+    def check(self) -> None:
+        """Asserts what is said on top, and what `state/steps.py` does."""
+        for task in self._store.tasks.values():
+            steps = task.steps
+            if steps is None:
+                continue
+            steps.check()
+            if task.state == WAITING:
+                closed = [place for place in steps.awaited if place not in steps.open]
+                assert not closed, "awaited-step-wakes: it waits for what has ended"
+
+
+def taken_of(letter: KeptStep, task: Task) -> KeptStep:
+    """A message that a step took. A plain handler may have to receive it once more."""
+    value = NIL if task.envelope.is_workflow else letter.value
+    return msgspec.structs.replace(letter, state=DONE, value=value)

@@ -1,0 +1,98 @@
+"""Answers requests to export the history of a run, and to move a run to another version.
+
+A move is a compare-and-set. The caller has replayed the history against the new code, and names the
+revision that it replayed. The answer leaves once the new version is committed. A request that
+comes twice is harmless.
+
+Invariants:
+    moved-as-replayed: a run changes its version on request only while no attempt at it is out, and
+        only if its history is still the one that was replayed.
+"""
+
+from protocols.errors import Refused
+from protocols.machine import Now
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.messages import ExportWanted, MoveWanted, RunAnswer
+from protocols.tasks.placement.versions import Versions
+from protocols.tasks.records import Envelope
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.task import ACCEPTED, RUNNING, UNDECIDED, WAITING, Task
+from protocols.tasks.workflows.exports import check_workflow, page_of, revision_of
+from protocols.tasks.workflows.open_steps import OpenSteps
+
+MESSAGE_LIMIT = 4096
+
+
+class RunRequests:
+    """Exports and moves the runs of one custodian."""
+
+    def __init__(
+        self,
+        catalogue: Catalogue,
+        versions: Versions,
+        open_steps: OpenSteps,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._open_steps = open_steps
+        self._catalogue = catalogue
+        self._versions = versions
+        self._outbox = outbox
+
+    def answer(self, link: bytes, wanted: ExportWanted | MoveWanted, task: Task, now: Now) -> None:
+        """Answer a member's request about a task."""
+        answer = RunAnswer(wanted.request)
+        try:
+            if isinstance(wanted, ExportWanted):
+                answer = RunAnswer(wanted.request, page=page_of(task, wanted, self._catalogue))
+            else:
+                self._move(task, wanted, now)
+        except Refused as error:
+            answer = RunAnswer(wanted.request, error.kind, error.message[:MESSAGE_LIMIT])
+        self._outbox.send(link, answer)
+
+    def _move(self, task: Task, wanted: MoveWanted, now: Now) -> None:
+        check_workflow(task)
+        if task.envelope.version == wanted.version:
+            return
+        _check_waiting(task)
+        if revision_of(task) != wanted.revision:
+            raise Refused("HistoryChanged", "its history has grown since it was replayed")
+        envelope = self._envelope_for(task, wanted.version)
+        if wanted.is_dry_run:
+            return
+        is_queued = task.state == ACCEPTED and not task.is_aside
+        if is_queued:
+            task.pool.queue.purge((task,))
+        self._versions.move(task, envelope, now)
+        if is_queued:
+            task.pool.queue.push(task)
+        elif task.state == WAITING and task.steps is not None and task.steps.awaited:
+            self._open_steps.go_on(task)  # The new code may have undo steps to announce.
+
+    def _envelope_for(self, task: Task, version: str) -> Envelope:
+        """The envelope of a task in another version, if some peer can run it there."""
+        skill = task.envelope.skill
+        if not self._catalogue.hosts(skill, version):
+            raise Refused("UnknownSkill", f"no live peer hosts {skill}@{version}")
+        envelope = self._versions.envelope_for(task, version)
+        if not envelope.is_workflow:
+            raise Refused("NoWorkflow", f"{skill}@{version} is not a workflow")
+        hosts = self._catalogue.hosts(skill, version, envelope.requires)
+        if not hosts:
+            labels = " and ".join(envelope.requires)
+            raise Refused("UnknownSkill", f"no host of {skill}@{version} has the label {labels}")
+        if envelope.to and envelope.to not in hosts:
+            peer = self._catalogue.name_of(envelope.to)
+            raise Refused("UnknownSkill", f"it must run on {peer}, which lacks {skill}@{version}")
+        return envelope
+
+
+def _check_waiting(task: Task) -> None:
+    if task.state not in UNDECIDED:
+        raise Refused("Ended", f"it has ended: it is {task.state}")
+    if task.ending is not None:
+        raise Refused("Compensating", "its undo steps are due, and they belong to its version")
+    if task.bounds.skill.cache_ms:
+        raise Refused("Cached", "its result will be cached as one of the version that it has")
+    if task.state == RUNNING:
+        raise Refused("Running", "an attempt at it is running: try again when it waits")

@@ -1,0 +1,67 @@
+"""A keyed child that callers in several partitions share.
+
+A caller whose key already has a task in another partition gets a *stand-in*: a child in its own
+partition that never runs, and ends as the shared task does. The shared task names the stand-in as
+one of its askers, and goes on for as long as any asker is left.
+
+Both sides follow the other's task, and both know that from their own rows. So neither needs an
+outbox: after a failover the new leader simply follows again.
+"""
+
+from collections.abc import Iterable
+
+from protocols.machine import Now
+from protocols.tasks.events import Settled
+from protocols.tasks.following import CUSTODIAN, Following
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.lifecycle.stopping import Stopping
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import UNDECIDED, WAITING, Task
+
+REMOTE = "@"
+"""Stands before the id of an asker that lives in another partition."""
+
+
+class SharedChildren:
+    """The stand-ins of one custodian, and the askers that its tasks have in other partitions."""
+
+    def __init__(
+        self, store: TaskStore, outcomes: Outcomes, stopping: Stopping, following: Following
+    ) -> None:
+        self._store = store
+        self._outcomes = outcomes
+        self._stopping = stopping
+        self._following = following
+        self._stand_ins: dict[str, dict[str, None]] = {}
+        """The ids of the stand-ins here, by the id of the task that they stand for."""
+
+    def asked_for(self, task: Task, stand_in: str, now: int) -> None:
+        """Keep a task going for a caller in another partition, until its stand-in has ended."""
+        if task.state in UNDECIDED and self._store.ask(task.id, (REMOTE + stand_in, "")):
+            self._following.add(CUSTODIAN, (stand_in,), b"", now)
+
+    def restored(self, tasks: Iterable[Task], now: int) -> None:
+        """Follow the remote askers of tasks that have been read from their rows."""
+        for task in tasks:
+            for asker, _ in self._store.askers.get(task.id, ()) if task.state in UNDECIDED else ():
+                if asker.startswith(REMOTE):
+                    self._following.add(CUSTODIAN, (asker.removeprefix(REMOTE),), b"", now)
+
+    def end_step(self, now: Now) -> None:
+        """Follow the tasks of new stand-ins, and take the ends that have come."""
+        for task in self._outcomes.stand_ins:
+            self._stand_ins.setdefault(task.envelope.stands_for, {})[task.id] = None
+            self._following.add(CUSTODIAN, (task.envelope.stands_for,), b"", now.monotonic_ns)
+        self._outcomes.stand_ins.clear()
+        for end in self._following.for_custodian:
+            self._ended(end, now)
+        self._following.for_custodian.clear()
+
+    def _ended(self, end: Settled, now: Now) -> None:
+        for stand_in in map(self._store.tasks.get, self._stand_ins.pop(end.task, ())):
+            if stand_in is not None and stand_in.state == WAITING:
+                self._outcomes.end_like(stand_in, end, now)
+        asker = REMOTE + end.task
+        for child in map(self._store.tasks.get, tuple(self._store.children.get(asker, ()))):
+            if child is not None and child.state in UNDECIDED:
+                self._stopping.leave(asker, child, "its last caller stopped waiting for it")

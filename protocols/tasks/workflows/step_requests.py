@@ -1,0 +1,510 @@
+"""Keeps what attempts ask for, and answers them: steps by place, and the history of a task.
+
+An attempt asks for steps by place, all or none, and is answered once they are on disk. What stands
+at a place already is joined. See docs/protocols/runs.md.
+
+Invariants:
+    few-wait: at most `WANTED_LIMIT` requests wait for the spec of a skill.
+"""
+
+from collections.abc import Container
+from itertools import islice
+
+import msgspec
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.commands import TaskSpec
+from protocols.tasks.ids import LOCAL, keyed_id
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.submission import InputRefused, Submissions, key_conflict
+from protocols.tasks.limits.gatekeeper import Gatekeeper
+from protocols.tasks.messages import (
+    AWAIT,
+    BATCH_LIMIT,
+    BEGIN,
+    CALL,
+    COMPENSATING,
+    CONFLICT,
+    LIMIT,
+    NIL,
+    NOTE,
+    OPEN,
+    PENDING,
+    SHARED,
+    SPEND,
+    WITHDRAW,
+    Call,
+    HistoryWanted,
+    Noted,
+    Question,
+    Step,
+    StepsTold,
+    StepsWanted,
+    StepTold,
+)
+from protocols.tasks.parameters import NEVER, PAGE_BYTES, WANTED_LIMIT, TaskParameters
+from protocols.tasks.placement.gate import Request
+from protocols.tasks.records import KeptStep, StepsRecorded
+from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.steps import (
+    OWN_FUNCTION,
+    Body,
+    Steps,
+    body_of,
+    busy,
+    call_of,
+    ended_call,
+    is_undo,
+    steps_of,
+    told_bytes,
+    told_of,
+    withdrawal_of,
+)
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import SETTLED, Task
+from protocols.tasks.workflows.key_claims import Claim, KeyClaims
+from protocols.tasks.workflows.open_steps import OpenSteps
+from protocols.tasks.workflows.step_replies import Telling
+from protocols.tasks.workflows.withdrawals import Withdrawals
+
+DRAINING_MS = 1_000
+Wanted = tuple[bytes, str, int, int]
+"""Who asked for steps, for which attempt, and under which number."""
+UNREPLICATED = ""
+"""What a call with a key waits for while its caller is still in the local store."""
+
+
+class _KeysUndecided(Exception):
+    """The partition of a call's key has yet to say whose the key is."""
+
+    def __init__(self, child: str) -> None:
+        self.child = child
+
+
+class Keeping:
+    """What attempts have this custodian keep."""
+
+    def __init__(
+        self,
+        parameters: TaskParameters,
+        store: TaskStore,
+        submissions: Submissions,
+        open_steps: OpenSteps,
+        withdrawals: Withdrawals,
+        telling: Telling,
+        leaders: Leaders,
+        claims: KeyClaims,
+        promotion: Promotion,
+        gatekeeper: Gatekeeper,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._parameters = parameters
+        self._store = store
+        self._submissions = submissions
+        self._open_steps = open_steps
+        self._withdrawals = withdrawals
+        self._telling = telling
+        self._leaders = leaders
+        self._claims = claims
+        self._promotion = promotion
+        self._gatekeeper = gatekeeper
+        self._outbox = outbox
+        self._parked: dict[Wanted, tuple[StepsWanted, int]] = {}
+        """Requests that wait for a skill's spec, and until when."""
+        self._claiming: dict[Wanted, tuple[StepsWanted, str]] = {}
+        """Requests that wait for the partitions of their keys, and the id that they wait for."""
+
+    # What attempts want.
+
+    def wanted(self, link: bytes, message: StepsWanted, now: Now) -> None:
+        """An attempt wants steps kept, all or none."""
+        key = (link, message.task, message.attempt, message.number)
+        task = self._current(link, message.task, message.attempt)
+        if task is None:
+            self._parked.pop(key, None)
+            self._supersede(link, message, now)
+            return
+        places: list[str] | None
+        try:
+            if len(message.steps) == 1 and message.steps[0].kind in (SPEND, LIMIT):
+                self._gatekeeper.wanted(Request(task, link, message, self._outbox), now)
+                return
+            if len(message.steps) == 1 and message.steps[0].kind == WITHDRAW:
+                places = self._withdraw(task, message.steps[0], now)
+            else:
+                places = self._keep(task, message, now)
+            if places is None:
+                self._park(key, message, now)
+                return
+        except _KeysUndecided as undecided:
+            # Beyond the limit nothing is lost: the worker asks again until it is answered.
+            if len(self._claiming) < WANTED_LIMIT:
+                self._claiming[key] = (message, undecided.child)
+        except Refused as refused:
+            index = refused.index if isinstance(refused, InputRefused) else -1
+            self._refuse(link, message, refused, index)
+        except ValueError as error:
+            self._outbox.blame(link, f"a step that nobody keeps: {error}")
+            self._refuse(link, message, Refused("InvalidStep", str(error)), -1)
+        else:
+            mark = self._outbox.mark()
+            self._telling.answer(task, link, message.number, places)
+            # The end of a local child waits for no commit, and must not overtake this answer.
+            if self._promotion.stays_local(task):
+                self._outbox.local_since(mark)
+        self._parked.pop(key, None)
+
+    def history(self, link: bytes, message: HistoryWanted, now: Now) -> None:
+        """An attempt wants the steps on record, a page at a time."""
+        task = self._current(link, message.task, message.attempt)
+        if task is None:
+            self._supersede(link, message, now)
+            return
+        steps = steps_of(task)
+        if steps.asked is None:
+            steps.asked = set()
+        told: list[StepTold] = []
+        size = 0
+        count = max(0, len(steps.ended if message.only_ended else steps) - message.after)
+        for step in islice(steps.history(message.after), count):
+            size += told_bytes(step)
+            if told and (size > PAGE_BYTES or len(told) >= BATCH_LIMIT):
+                break
+            told.append(told_of(step))
+        left = count - len(told)
+        self._outbox.send(
+            link,
+            StepsTold(message.task, message.attempt, message.number, tuple(told), left=left),
+        )
+
+    def _current(self, link: bytes, task_id: str, number: int) -> Task | None:
+        """The task whose current attempt this is, at that peer, which is told how steps stand."""
+        task = self._store.tasks.get(task_id)
+        attempt = task.current if task is not None else None
+        if task is None or attempt is None:
+            return None
+        if attempt.number != number or attempt.peer != link:
+            return None
+        return task
+
+    def _supersede(self, link: bytes, message: StepsWanted | HistoryWanted, now: Now) -> None:
+        task = self._store.tasks.get(message.task)
+        if task is None and self._store.may_lack(message.task, now.monotonic_ns):
+            return  # its new leader is about to adopt the attempt
+        text = "another attempt has taken over, or the task has ended"
+        self._refuse(link, message, Refused("Superseded", text), -1)
+
+    def _refuse(
+        self, link: bytes, message: StepsWanted | HistoryWanted, refused: Refused, index: int
+    ) -> None:
+        retry_ms = -1
+        if refused.retry_after_ns is not None:
+            retry_ms = refused.retry_after_ns // MILLISECOND_NS
+        elif refused.kind == "Draining":
+            retry_ms = DRAINING_MS
+        self._outbox.send(
+            link,
+            StepsTold(
+                message.task, message.attempt, message.number, (), refused.kind,
+                refused.message[:4096], retry_ms, index,
+            ),
+        )  # fmt: skip
+
+    def _park(self, key: Wanted, message: StepsWanted, now: Now) -> None:
+        """A skill's spec is not here yet.
+
+        Raises:
+            Refused: it has, or too many wait.
+        """
+        if key not in self._parked:
+            if len(self._parked) >= WANTED_LIMIT:
+                raise busy("too many calls wait for a skill")
+            due = now.monotonic_ns + self._parameters.describe_ns
+            self._parked[key] = (message, due)
+        elif self._parked[key][1] <= now.monotonic_ns:
+            text = "the peers that host it did not say what it takes; try again"
+            raise Refused("UnknownSkill", text, self._parameters.describe_ns)
+
+    def specs_changed(self, now: Now) -> None:
+        """A spec came, or time passed: requests that wait are looked at again."""
+        for (link, _, _, _), (message, _) in tuple(self._parked.items()):
+            self.wanted(link, message, now)
+
+    def keys_changed(self, children: Container[str], now: Now) -> None:
+        """Claims were decided, or tasks were replicated: the calls that waited for that go on."""
+        for key in [key for key, (_, child) in self._claiming.items() if child in children]:
+            self.wanted(key[0], self._claiming.pop(key)[0], now)
+
+    def wake(self, now: Now) -> None:
+        """Looks again at what has waited for a spec for long enough."""
+        if any(due <= now.monotonic_ns for _, due in self._parked.values()):
+            self.specs_changed(now)
+
+    def deadline(self) -> int:
+        """When `wake` is wanted."""
+        return min(due for _, due in self._parked.values()) if self._parked else NEVER
+
+    # Keeping.
+
+    def _keep(self, task: Task, message: StepsWanted, now: Now) -> list[str] | None:
+        """Keeps what is new; returns all places, or None where a spec is not here yet.
+
+        Raises:
+            Refused: nothing was kept.
+            ValueError: a step is none.
+        """
+        steps = steps_of(task)
+        fresh: dict[str, tuple[int, Step, Body]] = {}
+        for index, step in enumerate(message.steps):
+            there = steps.by_place.get(step.place)
+            planned = fresh.get(step.place)
+            if step.kind in ("", AWAIT):
+                if there is None and planned is None:
+                    text = f"nothing stands at {step.place}; say what is to stand there"
+                    raise InputRefused(index, "UnknownStep", text)
+                continue
+            if planned is not None:
+                _check_same(index, step, planned[1].kind, planned[1].label)
+            elif there is not None:
+                _check_same(index, step, there.kind, there.label)
+                if there.kind == CALL and not there.child:
+                    raise InputRefused(index, "Withdrawn", f"the call at {step.place} was given up")
+            elif task.ending is not None and step.kind != NOTE and not is_undo(step.place):
+                raise InputRefused(index, COMPENSATING, "the workflow is being undone")
+            is_end = step.kind == NOTE and (
+                planned[1].kind == BEGIN
+                if planned is not None
+                else there is not None and (there.kind, there.state) == (BEGIN, OPEN)
+            )
+            if (there is None and planned is None) or is_end:
+                body = body_of(step)
+                if isinstance(body, Question):
+                    self._submissions.checks.question(index, body)
+                fresh[step.place] = (index, step, body)
+        if fresh:
+            self._check_room(task, steps, fresh)
+            children = self._call(task, fresh, now)
+            if children is None:
+                return None
+            task.steps = steps
+            self._begin(task, fresh, children, now)
+        if steps.asked is None:
+            steps.asked = set()
+        places = [step.place for step in message.steps]
+        steps.asked.update(place for place in places if place in steps.open)
+        return places
+
+    def _withdraw(self, task: Task, step: Step, now: Now) -> list[str]:
+        """The handler no longer waits for some steps; returns the place to answer with.
+
+        Raises:
+            Refused: nothing has changed.
+            ValueError: no peer sends that.
+        """
+        withdrawal = withdrawal_of(step)
+        if not task.envelope.is_workflow:
+            raise Refused("InvalidStep", "only a workflow withdraws steps")
+        steps = steps_of(task)
+        places = dict.fromkeys((step.place, *withdrawal.others))
+        unknown: dict[str, tuple[int, Step, Body]] = {
+            place: (0, step, None) for place in places if place not in steps.by_place
+        }
+        self._check_room(task, steps, unknown)
+        task.steps = steps
+        # What is not on record may be on its way: it must find its place taken.
+        blank = KeptStep(step.place, withdrawal.kind, step.label, OPEN, begun_wall_ns=now.wall_ns)
+        withdrawn = [
+            steps.by_place.get(place) or msgspec.structs.replace(blank, place=place)
+            for place in places
+        ]
+        self._withdrawals.withdraw(task, withdrawn, now)
+        return [step.place]
+
+    def _check_room(
+        self, task: Task, steps: Steps, fresh: dict[str, tuple[int, Step, Body]]
+    ) -> None:
+        if task.partition != LOCAL and self._outbox.is_full:
+            raise busy("the disks of the replicas are slow")
+        size = sum(len(step.body) for _, step, _ in fresh.values())
+        parameters = self._parameters
+        if self._store.steps_bytes + size > parameters.histories_bytes:
+            raise busy("the steps of all tasks take too much room here")
+        if not task.envelope.is_workflow:
+            if len(steps.open) + len(fresh) > parameters.steps:
+                raise busy(f"over {parameters.steps} calls of this task go on")
+            return
+        # A workflow that failed because its history is full still has room for its undo steps.
+        share = 1 if task.ending is None else 2
+        if len(steps) + len(fresh) > parameters.steps * share:
+            text = f"over {parameters.steps} steps; go on with `return ctx.go_on(state)`"
+            raise Refused("TooLong", text)
+        if steps.size + size > parameters.history_bytes * share:
+            text = f"steps of over {parameters.history_bytes} bytes; pass references, or go on anew"
+            raise Refused("TooLong", text)
+
+    def _call(
+        self, task: Task, fresh: dict[str, tuple[int, Step, Body]], now: Now
+    ) -> list[str] | None:
+        """Accepts children, through the checks of any submission.
+
+        Raises:
+            Refused: nothing was accepted.
+        """
+        calls = [(i, step, body) for i, step, body in fresh.values() if isinstance(body, Call)]
+        if not calls:
+            return []
+        claims = [self._claim(index, task, call, now) for index, _, call in calls]
+        pending = [claim for claim in claims if claim is not None and claim.verdict == PENDING]
+        if pending:
+            raise _KeysUndecided(pending[-1].wanted.task)
+        specs = [_spec_of(task, step, call) for _, step, call in calls]
+        for at, claim in enumerate(claims):
+            if claim is not None and claim.verdict == SHARED:
+                shared, stand_in = claim.wanted.task, claim.wanted.stand_in
+                specs[at] = msgspec.structs.replace(
+                    specs[at], key="", id=stand_in, stands_for=shared
+                )
+        try:
+            children = self._submissions.call(task, tuple(specs), now)
+        except InputRefused as refused:
+            self._release(task, claims)
+            raise InputRefused(calls[refused.index][0], refused.kind, refused.message) from None
+        if children is not None:
+            self._release(task, claims)
+        return children
+
+    def _release(self, task: Task, claims: list[Claim | None]) -> None:
+        for claim in filter(None, claims):
+            self._claims.used(task.partition, claim.wanted.task)
+
+    def _claim(self, index: int, task: Task, call: Call, now: Now) -> Claim | None:
+        """Returns the claim that a call needs before its child may be accepted, if it needs one."""
+        if not call.key:
+            return None
+        self._check_circle(index, task, call.key)
+        if self._leaders.is_standalone:
+            return None
+        if task.partition == LOCAL:
+            self._promotion.want(task)
+            raise _KeysUndecided(UNREPLICATED)
+        child = keyed_id(task.envelope.space, call.key)
+        claim = self._claims.claim(task.partition, child, call, now.monotonic_ns)
+        if claim is not None and claim.verdict == CONFLICT:
+            self._claims.used(task.partition, child)
+            raise key_conflict(index, call.key)
+        return claim
+
+    def _check_circle(self, index: int, task: Task, key: str) -> None:
+        """Refuses a call of what waits for the caller, or is the caller."""
+        child = keyed_id(task.envelope.space, key)
+        if child not in self._store.tasks:
+            return
+        seen: dict[str, None] = {}
+        above = [task.id]
+        while above:
+            one = above.pop()
+            if one == child:
+                text = f"the task of the key {key[:64]!r} waits for this one"
+                raise InputRefused(index, "KeyConflict", text)
+            if one not in seen:
+                seen[one] = None
+                there = self._store.tasks.get(one)
+                above += [asker for asker, _ in self._store.askers.get(one, ()) if asker]
+                if there is not None and there.envelope.parent:
+                    above.append(there.envelope.parent)
+
+    def _begin(
+        self,
+        task: Task,
+        fresh: dict[str, tuple[int, Step, Body]],
+        children: list[str],
+        now: Now,
+    ) -> None:
+        """Puts new steps on record."""
+        assert task.steps is not None, "one-step-a-place: a task without steps begins some"
+        steps, wall = task.steps, now.wall_ns
+        before = steps.size
+        recorded: list[KeptStep] = []
+        calls = [(step, body) for _, step, body in fresh.values() if isinstance(body, Call)]
+        for (step, call), child_id in zip(calls, children, strict=True):
+            kept = call_of(step.place, call.skill, child_id, wall, step.fingerprint)
+            if self._store.ask(child_id, (task.id, step.place)):
+                # It was there already, so its own record does not say who calls it.
+                recorded.append(kept)
+            else:
+                steps.put(kept)
+        # In the order of the records, first new children, then all else: so a restart finds them.
+        for kept in recorded:
+            steps.put(kept)
+            child = self._store.tasks[kept.child]
+            if child.state in SETTLED:
+                steps.put(ended_call(kept, child, child.settled_wall))
+        for _, step, body in fresh.values():
+            if isinstance(body, Noted):
+                kept = _noted(steps, step, body, wall)
+                steps.put(kept)
+                recorded.append(kept)
+            elif not isinstance(body, Call):
+                if isinstance(body, Question):
+                    self._promotion.want(task)
+                recorded += self._open_steps.begin(task, step, body, now)
+        if steps.size != before:
+            self._store.steps_bytes += steps.size - before
+        if recorded:
+            record = StepsRecorded(wall, task.id, tuple(recorded))
+            self._outbox.record(task, record)
+        task.advance(fresh)
+        self._outbox.touch(task)
+        if task.envelope.is_workflow:
+            return
+        if len(steps.ended) > self._parameters.steps or (
+            steps.size > self._parameters.history_bytes and len(steps.ended) > 1
+        ):
+            self._make_room(task, steps, now)
+
+    def _make_room(self, task: Task, steps: Steps, now: Now) -> None:
+        """The oldest ended steps of a plain handler are forgotten: it may call others for ever."""
+        most = self._parameters.steps
+        count = max(len(steps.ended) - most + most // 8, len(steps.ended) // 8, 1)
+        before = steps.size
+        dropped = steps.drop(steps.ended[:count])
+        self._store.steps_bytes += steps.size - before
+        self._store.reshelve(self._store.release(task, dropped), now.monotonic_ns)
+
+    def check(self) -> None:
+        """Asserts what is said on top."""
+        assert len(self._parked) <= WANTED_LIMIT, "few-wait: too many do"
+
+
+def _check_same(index: int, step: Step, kind: str, label: str) -> None:
+    """Refuses a step at a place where another stands."""
+    is_same = kind == step.kind or (kind in OWN_FUNCTION and step.kind in OWN_FUNCTION)
+    if not is_same or label != step.label:
+        text = (
+            f"{kind} {label!r} stands at {step.place}, and now {step.kind} {step.label!r} is wanted"
+        )
+        raise InputRefused(index, "WorkflowChanged", text)
+
+
+def _spec_of(task: Task, step: Step, call: Call) -> TaskSpec:
+    """A child as it is submitted: what is not said of it is as its parent's."""
+    envelope = task.envelope
+    return TaskSpec(
+        call.skill, call.input.copy(), call.version, call.key, call.strategy, call.to,
+        call.timeout_ms, call.deadline_ms, call.retries, call.priority, call.weight_us,
+        call.budget, call.traceparent, task.id, envelope.depth + 1, envelope.space,
+        envelope.principal, call.requires, call.exclusive, envelope.submitter, call.tracestate,
+        call.backoff, place=step.place, terms=call.terms, fingerprint=step.fingerprint,
+    )  # fmt: skip
+
+
+def _noted(steps: Steps, step: Step, body: Noted, wall: int) -> KeptStep:
+    """A step that has ended where the handler runs, and may have begun on record."""
+    there = steps.by_place.get(step.place)
+    begun = there.begun_wall_ns if there is not None else wall
+    return KeptStep(
+        step.place, step.kind, step.label, body.state, body.value.copy(), body.error_kind,
+        body.error_message, "", NIL, begun, wall, fingerprint=step.fingerprint,
+    )  # fmt: skip

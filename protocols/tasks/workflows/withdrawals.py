@@ -1,0 +1,117 @@
+"""Steps that a workflow no longer waits for: the losers of a race, and all before its undo steps.
+
+A withdrawn step stays in the history, so that a replay neither runs it nor is shown its end. A
+question is closed, a child is stopped unless somebody else asks for it, and a message that the step
+had taken goes back to the front of the mailbox.
+
+Invariants:
+    no-message-swallowed: a message that a withdrawn step took is there for another step.
+"""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from protocols.machine import Now
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.stopping import WHY, Stopping
+from protocols.tasks.messages import ASK, BEGIN, DONE, NIL, OPEN, RECEIVE, SLEEP, UNDO
+from protocols.tasks.records import KeptStep, StepsRecorded
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.steps import is_undo, steps_of
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import CANCELLED, UNDECIDED, WAITING, Task
+from protocols.tasks.workflows.open_steps import OpenSteps
+
+GIVEN_UP = "its parent stopped waiting for it"
+
+
+class Withdrawals:
+    """Withdraws steps of one custodian's workflows."""
+
+    def __init__(
+        self,
+        store: TaskStore,
+        attempts: Attempts,
+        open_steps: OpenSteps,
+        stopping: Stopping,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._store = store
+        self._attempts = attempts
+        self._open_steps = open_steps
+        self._stopping = stopping
+        self._outbox = outbox
+
+    def withdraw(self, task: Task, steps: Iterable[KeptStep], now: Now) -> None:
+        """Withdraw these steps, open or ended. Withdrawing one again changes nothing."""
+        recorded: list[KeptStep] = []
+        letters: list[KeptStep] = []
+        for step in steps:
+            if not step.is_withdrawn:
+                recorded.append(self._withdraw(task, step, now))
+                letters += self._letter_of(task, step)
+        if recorded:
+            record = StepsRecorded(now.wall_ns, task.id, tuple(recorded))
+            self._outbox.record(task, record)
+        for letter in letters:
+            self._open_steps.deliver(task, letter, now)
+
+    def _withdraw(self, task: Task, step: KeptStep, now: Now) -> KeptStep:
+        steps = task.steps
+        assert steps is not None, "one-step-a-place: a task without steps withdraws one"
+        withdrawn = replace(step, is_withdrawn=True)
+        if step.state != OPEN:
+            steps.change(withdrawn)
+            return withdrawn
+        if step.child:
+            withdrawn = replace(withdrawn, child="", source=step.child)
+            self._store.reshelve(self._store.release(task, (step,)), now.monotonic_ns)
+            self._stopping.queue.append((step.child, GIVEN_UP))
+        was_open = step.place in steps.open
+        withdrawn = replace(
+            withdrawn, state=CANCELLED, error_kind="Cancelled", body=NIL,
+            error_message="the workflow stopped waiting for it", ended_wall_ns=now.wall_ns,
+            due_wall_ns=0,
+        )  # fmt: skip
+        self._open_steps.end(task, withdrawn, now)
+        if was_open and step.kind in (ASK, SLEEP, RECEIVE):
+            self._open_steps.close(task, withdrawn, CANCELLED)
+        return withdrawn
+
+    def _letter_of(self, task: Task, step: KeptStep) -> list[KeptStep]:
+        """The message that a step took, as it was before."""
+        if (step.kind, step.state) != (RECEIVE, DONE) or task.steps is None:
+            return []
+        taken = task.steps.taken.get(step.source)
+        return [] if taken is None else [replace(taken, state=OPEN, value=step.value)]
+
+    def leave_undo_steps(self, task: Task, now: Now) -> None:
+        """Withdraw what a forced cancel left open, before a redrive runs the undo steps."""
+        steps = steps_of(task)
+        left = [steps.by_place[place] for place in steps.open if not is_undo(place)]
+        self.withdraw(
+            task, [each for each in left if each.kind != BEGIN or each.place == UNDO], now
+        )
+
+    def wind_down(self, task: Task, now: Now) -> None:
+        """A workflow's undo steps are due: tell it so, and stop all that it waits for.
+
+        Its own children stay steps of it while they end, so that it can let them run their undo
+        steps first. A function that has begun may still record its end.
+        """
+        steps, ending = task.steps, task.ending
+        assert steps is not None and ending is not None, "only a workflow that is ending does"
+        self.withdraw(task, (steps.by_place[UNDO],), now)
+        given_up: list[KeptStep] = []
+        for step in [steps.by_place[place] for place in steps.open]:
+            child = self._store.tasks.get(step.child)
+            if child is None:
+                given_up += [step] * (step.kind != BEGIN)
+            elif any(asker != task.id for asker, _ in self._store.askers[child.id]):
+                given_up.append(step)
+            elif child.state in UNDECIDED:
+                self._attempts.stop(child, CANCELLED, "Cancelled", WHY[ending.state], now)
+        self.withdraw(task, given_up, now)
+        if task.state == WAITING:
+            self._open_steps.go_on(task)
