@@ -145,7 +145,8 @@ class World:
         self.layout = layout or Layout()
         self.workflows = Workflows()
         self.promises = Promises(self.layout.count)
-        for checker in (self.promises, self.workflows, *checkers):
+        every: tuple[Checker, ...] = (self.promises, self.workflows, *checkers)
+        for checker in every:
             self.listen(checker)
         self.requests: dict[int, tuple[TaskSpec, ...]] = {}
         """What was submitted under each request number, by clients and by handlers."""

@@ -10,9 +10,7 @@ import msgspec
 
 from mesh.testing.long_waits import is_away, kept
 from protocols.tasks.commands import AttachTasks, CancelTasks
-from protocols.tasks.events import ChildrenSettled, TasksSettled, TaskView
-from protocols.tasks.following import LEFT
-from protocols.tasks.state.task import UNDECIDED
+from protocols.tasks.events import TaskView
 from simulations.checkers.accepted import AcceptedTasksEnd
 from simulations.checkers.acknowledged import AcknowledgedResultsCount
 from simulations.checkers.answers import RequestsAreAnswered
@@ -58,14 +56,12 @@ Advance = Callable[[Callable[[], object], float], bool]
 class Invariants:
     """The checkers of one mesh; itself one of them, to ask again after a restart."""
 
-    hears = (PeerStarted, ChildrenSettled, TasksSettled)
+    hears = (PeerStarted,)
 
     def __init__(self) -> None:
         self._accepted = AcceptedTasksEnd()
         self._electorate = Electorate()
         self._number = QUESTIONS
-        self._unawaited: dict[str, None] = {}
-        """Children that may go on, although the attempt that awaited them has ended."""
 
     def checkers(self) -> tuple[Checker, ...]:
         """All of them."""
@@ -104,16 +100,8 @@ class Invariants:
         self._electorate.read(world)
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """Follows children, and asks a peer that is back for the ends that nobody was told."""
-        match event:
-            case ChildrenSettled():
-                left = (each.task for each in event.settled if each.error_kind == LEFT)
-                self._unawaited |= dict.fromkeys(left)
-            case TasksSettled():
-                for each in event.settled:
-                    self._unawaited.pop(each.task, None)
-            case _:
-                world.after(1, lambda: self._attach(world, peer))
+        """Asks a peer that is back for the ends that nobody was told."""
+        world.after(1, lambda: self._attach(world, peer))
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""
@@ -126,12 +114,7 @@ class Invariants:
 
     def open_tasks(self, world: World) -> list[str]:
         """Tasks that were accepted, and whose end was not told."""
-        held = [
-            task
-            for task in self._unawaited
-            if any(view.state in UNDECIDED for _, view in world.views(task))
-        ]
-        return list(dict.fromkeys([*self._accepted.open_tasks(world), *held]))
+        return self._accepted.open_tasks(world)
 
     def rest(self, world: World, advance: Advance) -> None:
         """Lets a mesh without faults come to its end.

@@ -258,8 +258,8 @@ class Partitions:
                 self._outbox.broadcast(messages.SurveyWanted(command.request))
                 self._on_recovery(self._me, self._survey(command.request), clock)
             case commands.Recover() if command.peer not in (b"", self._me):
-                wanted = messages.RecoveryWanted(command.partition, command.is_empty)
-                self._outbox.send(command.peer, wanted)
+                recovery = messages.RecoveryWanted(command.partition, command.is_empty)
+                self._outbox.send(command.peer, recovery)
             case commands.Recover():
                 self._recover(command.partition, command.is_empty, clock)
             case _:

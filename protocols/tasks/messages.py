@@ -894,7 +894,7 @@ class ClaimsUnused(Message, frozen=True, array_like=True, tag="tasks.claims-unus
     claims: ClaimsField
 
 
-# Between a peer and the leader of a register's partition: `limits/registers.py`, `limits/register_rows.py`.
+# Between a peer and the leader of a register's partition: see `limits/`.
 
 RegisterKey = Annotated[str, msgspec.Meta(max_length=512)]
 RegisterValue = Annotated[bytes, msgspec.Meta(max_length=8 * 1024)]

@@ -24,6 +24,7 @@ from protocols.tasks.events import (
     TasksResumed,
     TasksSettled,
 )
+from protocols.tasks.following import LEFT
 from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FAILED
 from simulations.observations import RedriveAsked
 from simulations.peer import SimulatedPeer
@@ -72,7 +73,8 @@ class AcceptedTasksEnd:
                     self._told(peer, settled)
             case ChildrenSettled():
                 for settled in event.settled:
-                    self._told(peer, settled)
+                    if settled.error_kind != LEFT:  # It goes on, and is only awaited no more.
+                        self._told(peer, settled)
             case RedriveAsked():
                 self._redrives[event.task] += 1
                 if event.task in self._redrivable:
