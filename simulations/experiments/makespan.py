@@ -3,8 +3,8 @@
 300 tasks of exponential duration (mean 100 ms at speed 1) on ten workers with
 one slot each and speeds from 0.5 to 2, four milliseconds of round trip between
 any two peers; the eleventh peer takes the batch and has no slot of its own. The
-whole stack is in it: skills learnt by gossip, sealed bids, leases, late binding,
-and a synced commit before each attempt and each result.
+whole stack is in it: skills learnt by gossip, sealed bids, leases, late binding. The
+tasks are awaited, as those of a `map` are, so each is replicated once it has run for 100 ms.
 
 Two schedulers to compare with:
 
@@ -26,7 +26,7 @@ import msgspec
 
 from mesh.core.settings import CoreSettings
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS
-from protocols.tasks.commands import JobsEnded, TaskSpec
+from protocols.tasks.commands import JobsEnded, SubmitTasks, TaskSpec
 from protocols.tasks.events import TasksSettled
 from protocols.tasks.messages import Outcome
 from simulations.agents import Handling, ModelledSkill, Workers, answer
@@ -182,7 +182,9 @@ def measure(
         agents.claims = rng.uniform(1 - wrong, 1 + wrong)
     world.run(SETTLING_NS)
     begun = world.now
-    refused = world.ask(custodian, _specs(batch, known), lambda _: None)
+    refused = world.submit(
+        custodian, SubmitTasks(0, _specs(batch, known), is_awaited=True), lambda _: None
+    )
     assert refused is None, f"the batch is refused: {refused}"
     tasks = len(batch.durations)
     ended = world.run_until(lambda: len(settled.done) == tasks, LONGEST_NS, 50 * MILLISECOND_NS)

@@ -38,6 +38,6 @@ def test_300_exponential_tasks_end_about_when_a_central_greedy_scheduler_would_b
     assert figure.over_bound > 1
 
 
-def test_one_task_costs_an_auction_a_round_trip_and_three_synced_commits_on_top() -> None:
+def test_one_task_costs_an_auction_and_a_round_trip_on_top() -> None:
     one = measure(Batch((100 * MILLISECOND_NS,), (1.0, 1.0)), 1)
-    assert 1 < one.over_bound < 1.3
+    assert 1 < one.over_bound < 1.25

@@ -10,7 +10,7 @@ under way. Each claim writes a new nonce, and a row is deleted only if it still 
 the claimant was asked about, so a later claim is never lost.
 
 Invariants:
-    one-key-one-task: a partition accepts a foreign id only while its claim has been granted.
+    claimed-first: a partition accepts a foreign id only while its claim has been granted.
 """
 
 import random
