@@ -99,7 +99,7 @@ def test_a_question_outlasts_the_peer_that_keeps_it() -> None:
         assert [each["question"] for each in mesh.questions()] == ["Publish?"]
         other = mesh.connect("peer-2")
         told = other.task(task)
-        assert told["custodian"] != "peer-1"
+        assert (told["custodian"] != "peer-1", told["accepted_by"]) == (True, "peer-1")
         mesh.answer(mesh.questions()[0]["id"], "yes")
         other.send(task, "word", "go")
         mesh.run(5)
