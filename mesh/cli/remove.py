@@ -142,8 +142,9 @@ def _leave_electorate(folder: Any, entry: Any, root_key: Path | None, others: li
     if not take_off(folder, others[0], root_key, entry.id):
         fail(
             f"{entry.name} is one of {len(electors)} electors, and they have not let it go: it "
-            "takes the root's key (--root-key) and a quorum of the others; or put another in its "
-            f"place, by `mesh electors replace {entry.name} PEER`",
+            "takes the root's key (--root-key) and a quorum of the others, without its own vote. "
+            f"`mesh electors remove {entry.name}` counts its vote too, and `mesh electors replace "
+            f"{entry.name} PEER` puts another in its place",
             FAILED,
         )
     say(
