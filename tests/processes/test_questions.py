@@ -86,7 +86,10 @@ def test_a_question_is_answered_at_any_peer_and_its_workflow_goes_on(mesh: Local
         refused = mesh.cli("answer", question["id"], "no", expect=1)
         assert f'it was answered: "yes", by {answer["by"]}' in refused.err
         (row,) = [row for row in mesh.cli("workflows").rows if row["task"] == task]
-        assert (row["skill"], row["version"], row["custodian"]) == ("publishes", "1", "peer-1")
+        assert (row["skill"], row["version"]) == ("publishes", "1")
+        # The peers have just been restarted, so peer-1 may not lead a partition yet.
+        assert row["custodian"] in mesh.names()
+        assert other.task(task)["accepted_by"] == "peer-1"
         until(lambda: "when" in str(client.task(task)["waits_for"]), "it to wait for a message")
         mesh.cli("send", task, "when", "today")
         assert until_done(client, task)["result"] == "Faust: yes, today"
