@@ -355,6 +355,5 @@ def test_days_that_pass_at_once_stop_for_the_child_of_a_suspended_workflow(agent
         await ctx.call(child)
 
     with local_mesh(agent) as mesh:
-        mesh.client.submit(flow)
-        mesh.run(3 * DAY_S)
+        mesh.run_until(mesh.client.submit(flow), timeout=3 * DAY_S)
         assert [line.at for line in mesh.logs] == [pytest.approx(DAY_S, abs=60)]
