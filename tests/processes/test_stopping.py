@@ -25,6 +25,11 @@ from tests.processes.rig import (
 LONG_S = 600
 
 
+def until_running(mesh: LocalMesh) -> None:
+    """An attempt begins after the task is acknowledged, and a peer without one stops at once."""
+    until(lambda: mesh.status("peer-1")["work"]["running"], "the task to run")
+
+
 @contextmanager
 def busy_peer(mesh: LocalMesh) -> Iterator["subprocess.Popen[str]"]:
     """A peer in the foreground that runs a task of ten minutes, and may take as long to drain."""
@@ -32,6 +37,7 @@ def busy_peer(mesh: LocalMesh) -> Iterator["subprocess.Popen[str]"]:
     try:
         with mesh.client() as client:
             client.submit("sleep", seconds=LONG_S)
+        until_running(mesh)
         yield process
     finally:
         process.kill()
@@ -77,6 +83,7 @@ def test_ctrl_c_again_and_again_leaves_no_peer_running(tmp_path: Path) -> None:
         assert any("Ctrl-C stops them" in line for line in up.stdout)
         with mesh.client() as client:
             client.submit("sleep", seconds=LONG_S)
+        until_running(mesh)
         up.send_signal(signal.SIGINT)
         until_said(up, "draining")
         while up.poll() is None:
