@@ -222,6 +222,8 @@ class Custodian:
                 flights.setdefault(task.current.peer, []).append(task)
             if task.state == DEAD or (task.state in UNDECIDED and not task.is_awaited):
                 self.promotion.want_later(task)
+            elif task.state in UNDECIDED:
+                self.promotion.awaited((task.id,), now.monotonic_ns)
         self.attempts.inherit(tasks)
         for peer, out in flights.items():
             if self._catalogue.is_gone(peer):

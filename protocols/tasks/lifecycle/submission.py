@@ -237,6 +237,8 @@ class Submissions:
                     entries.append(entry)
                 if not is_awaited or envelope.is_workflow:
                     self._promotion.want(task)
+            if is_awaited:
+                self._promotion.awaited([entry.task for entry in entries], now.monotonic_ns)
             if entries:
                 recorded.append((envelope, tuple(entries)))
             self._pools.touch(pool)

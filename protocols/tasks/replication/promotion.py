@@ -2,8 +2,9 @@
 
 A call that its client awaits stays local until an attempt at it has been out for `LONG_NS`. That is
 `SLOW_NS` if tasks of its skill are known to be short, because then this host is busy, and commits
-would make it busier. Its end stays local unless it is a dead letter. All other local tasks move as
-soon as their partition has a leader. With a task goes all that is `connected` to it.
+would make it busier. A call that is still open after `OPEN_NS` moves whatever it waits for. Its end
+stays local unless it is a dead letter. All other local tasks move as soon as their partition has a
+leader. With a task goes all that is `connected` to it.
 
 There is one way out of the local store: the tasks are *frozen* in the journal, imported under their
 ids, which can be repeated, and then deleted from the journal. If this peer leads the partition, the
@@ -33,6 +34,8 @@ LONG_NS = 100 * MILLISECOND_NS
 """An awaited attempt that has been out for this long is replicated."""
 SLOW_NS = 1000 * MILLISECOND_NS
 """The same if tasks of its skill take less than a tenth of `LONG_NS`, as far as is known."""
+OPEN_NS = 5000 * MILLISECOND_NS
+"""An awaited call that has not ended after this long is replicated, even if it has not begun."""
 LOOK_NS = 10 * MILLISECOND_NS
 """Attempts that go out within this time are looked at together."""
 BATCH_BYTES = 1024 * 1024
@@ -62,6 +65,8 @@ class Promotion:
         """Attempts at local tasks, and when they are looked at."""
         self._slow: deque[tuple[int, Task]] = deque()
         """Those that should have ended by then, and when they are looked at again."""
+        self._awaited: deque[tuple[int, list[str]]] = deque()
+        """The ids of awaited calls, and when those that are still open move."""
         self._wanted: dict[Task, None] = {}
         """Tasks that move with this step if they can."""
         self._backlog: dict[str, dict[Task, None]] = {}
@@ -74,6 +79,14 @@ class Promotion:
         """Whether the last call of `move` moved anything."""
 
     # What is to move.
+
+    def awaited(self, tasks: Iterable[str], now: int) -> None:
+        """Take note of calls that stay local for the present, because their clients await them."""
+        if self._leaders.is_standalone:
+            return
+        if not self._awaited or self._awaited[-1][0] < now + OPEN_NS:
+            self._awaited.append((now + OPEN_NS + SLOW_NS, []))
+        self._awaited[-1][1].extend(tasks)
 
     def sent(self, tasks: list[Task], now: int) -> None:
         """Take note that attempts at local tasks have gone out."""
@@ -116,6 +129,8 @@ class Promotion:
         """Move what is due. Return the tasks that were frozen, which have to leave the store."""
         if self._out or self._slow:
             self._look_at_attempts(now)
+        while self._awaited and self._awaited[0][0] <= now:
+            self._move_if_open(self._awaited.popleft()[1])
         self._has_more = self.has_moved = False
         if not (self._wanted or self._backlog):
             return []
@@ -135,6 +150,13 @@ class Promotion:
         for partition, tasks in ready.items():
             frozen += self._move(partition, tasks)
         return frozen
+
+    def _move_if_open(self, ids: list[str]) -> None:
+        leaders = self._leaders
+        for task in map(self._store.tasks.get, ids):
+            is_open = task is not None and task.partition == LOCAL and task.state in UNDECIDED
+            if task and is_open and not leaders.has_one_voter(leaders.partition_of(task.id)):
+                self._put_off(task)
 
     def _look_at_attempts(self, now: int) -> None:
         out = self._out
@@ -241,7 +263,8 @@ class Promotion:
         """Return when `move` is wanted."""
         if self._has_more or self._wanted:
             return 0
-        due = self._out[0][0] if self._out else NEVER
+        due = self._awaited[0][0] if self._awaited else NEVER
+        due = min(due, self._out[0][0]) if self._out else due
         return min(due, self._slow[0][0]) if self._slow else due
 
     def check(self) -> None:

@@ -203,14 +203,8 @@ class Questions:
         return QuestionsFound(message.request, tuple(listed), left)
 
     def keeper(self, message: KeeperWanted) -> KeeperFound:
-        """Where a question stands, if its task is here."""
-        task, place = self._at(message.question)
-        is_here = task in self._store.tasks
-        return (
-            KeeperFound(message.request, task, place)
-            if is_here
-            else KeeperFound(message.request, "")
-        )
+        """Return the task and place of a question, even if another peer leads that task now."""
+        return KeeperFound(message.request, *self._at(message.question))
 
     def find(self, question: str) -> tuple[Task, KeptStep] | None:
         """The task and the step behind an id, also of one that has ended; None where not here."""

@@ -5,7 +5,7 @@ import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import events
-from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.attempt import Attempt, give_answer, questions
 from tests.protocols.tasks.handlers import ask
 from tests.protocols.tasks.mesh import echo, failing, hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of
@@ -237,3 +237,26 @@ def test_a_repeated_call_goes_on_at_the_learner_of_a_mesh_of_two():
     (task,) = made.submit("b", given, again=True, homes=(made["a"].id,), is_awaited=True)
     made.run(SECOND_NS)
     assert made["b"].settled[task].value == raw(4)
+
+
+def test_a_call_that_waits_long_for_a_slot_is_recorded():
+    made = founded(hanging)
+    tasks = [call(made, value=value) for value in range(200)]
+    made.run(4 * SECOND_NS)
+    assert not made.starts(tasks[-1])
+    assert not made.is_recorded(tasks[-1])
+    made.run(3 * SECOND_NS)
+    assert not made["a"].tasks.undecided
+    made.crash("a")
+    assert made.view(tasks[-1]).state == "accepted"
+
+
+def test_the_question_of_a_cancelled_call_is_known_to_have_ended_after_a_handover():
+    made = founded(hanging)
+    task = call(made)
+    Attempt(made, task).begin(ask("1"))
+    (question,) = questions(made, "c").questions
+    made.cancel("c", task)
+    made.lead("b")
+    request = give_answer(made, "c", question.id, "yes")
+    assert made.answer("c", request, events.GivenAnswered).refusal == "QuestionEnded"
