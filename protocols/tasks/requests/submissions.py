@@ -70,11 +70,12 @@ class _Order:
         since: When it began to wait for its present leaders.
         due: When it is looked at next.
         may_exist: Some of its tasks have been accepted, or may have been before it came here.
+        lacks_host: This peer knows no host for it, so only tasks that exist already are wanted.
     """
 
     __slots__ = (
-        "begun", "command", "due", "ids", "is_dry_run", "is_fast", "may_exist", "parts", "sent",
-        "since", "size", "specs",
+        "begun", "command", "due", "ids", "is_dry_run", "is_fast", "lacks_host", "may_exist",
+        "parts", "sent", "since", "size", "specs",
     )  # fmt: skip
 
     def __init__(self, command: SubmitTasks, begun: int) -> None:
@@ -86,7 +87,7 @@ class _Order:
         self.ids: list[str] = []
         self.parts: list[_Part] = []
         self.sent: dict[int, tuple[_Part, bool]] = {}
-        self.is_dry_run = self.is_fast = False
+        self.is_dry_run = self.is_fast = self.lacks_host = False
         self.may_exist = command.again
 
     @property
@@ -176,8 +177,8 @@ class ClientSubmissions:
         specs = list(command.tasks)
         is_fast = command.is_awaited and not order.has_callers_keys
         # What exists needs no check, and its skill may just not be up again.
-        if not (command.again and specs):
-            groups = self._submissions.checks.plan(command, now)
+        groups = None if command.again and specs else self._plan(order, now)
+        if groups is not None:
             if isinstance(groups, bytes):
                 self._catalogue.want(groups, mono)
                 return False
@@ -205,6 +206,20 @@ class ClientSubmissions:
             or not self._leaders.was_heard(self._leader_of(order.parts[0], mono), mono)
         )
         return False
+
+    def _plan(self, order: _Order, now: Now) -> list[Group] | bytes | None:
+        """Check a submission. Return None if it has no host, but its keys may name tasks.
+
+        A caller who repeats a key must get its task, and not a refusal that denies it.
+        """
+        try:
+            return self._submissions.checks.plan(order.command, now)
+        except Refused as refused:
+            may_be_repeated = order.has_callers_keys and not self._leaders.is_standalone
+            if refused.kind not in LAGGING or not may_be_repeated:
+                raise
+            order.lacks_host = True
+            return None
 
     def _hint(self, command: SubmitTasks, now: int) -> str:
         """Return the hint for the ids that this peer draws."""
@@ -375,7 +390,7 @@ class ClientSubmissions:
     def _refused(self, order: _Order, part: _Part, answer: SubmitAnswer, now: int) -> None:
         is_passing = answer.retry_ms >= 0
         is_lagging = answer.refusal in LAGGING and now < order.begun + self._parameters.describe_ns
-        if is_lagging or (is_passing and order.is_in_doubt):
+        if (is_lagging and not order.lacks_host) or (is_passing and order.is_in_doubt):
             part.due, part.pause = now + max(RETRY_NS, answer.retry_ms * MILLISECOND_NS), 0
             self._look_by(order, part.due)
         elif order.is_in_doubt and not order.command.again:

@@ -223,3 +223,17 @@ def test_a_task_that_waited_for_a_leader_has_only_the_rest_of_its_time():
     assert made.now - begun > SECOND_NS
     assert made.result(TASK)[0] == "expired"
     assert made.now - begun < 10_500 * MILLISECOND_NS
+
+
+@pytest.mark.parametrize("is_direct", [False, True])
+def test_a_repeated_key_gets_its_task_although_no_live_peer_could_run_it(is_direct):
+    made = founded()
+    where = {"strategy": "direct", "to": made["w"].id} if is_direct else {}
+    made.submit("b", spec(key="k", value=5, **where))
+    assert made.result(TASK) == ("done", 5)
+    made.crash("w")
+    assert made.submit("c", spec(key="k", value=5, **where)) == [TASK]
+    assert made.result(TASK) == ("done", 5)
+    kind = refusal(made, "c", spec(key="new", value=5, **where))
+    assert kind == ("UnknownPeer" if is_direct else "UnknownSkill")
+    assert made.look_up("c", id_of("new")).view is None
