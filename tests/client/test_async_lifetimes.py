@@ -222,6 +222,8 @@ def test_it_comes_back_with_the_mesh_after_any_time(
         async with AsyncClient(address=first.socket) as client:
             early = await client.submit("sleep", seconds=0.01)
             await anyio.to_thread.run_sync(first.stop)
+            with pytest.raises(NoPeer):  # A call sent before the loss is noticed fails otherwise.
+                await client.peers()
             lengths = []
             for _ in range(3):
                 with pytest.raises(NoPeer) as caught:
