@@ -1,1 +1,1 @@
-"""Which worker gets which task, and what a task waits for before it joins its queue."""
+"""Placement: which worker gets which task, and what a task waits for before it is queued."""

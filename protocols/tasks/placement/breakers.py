@@ -1,21 +1,22 @@
-"""Circuit breakers: a peer at which a skill keeps failing is not asked for a while.
+"""Circuit breakers: a peer at which a skill keeps failing gets no such tasks for a while.
 
-One breaker for each (skill, version, peer), with an *error budget*: of the outcomes
-in a window, at most half may be faults, and four faults always may. States:
+There is one breaker for each (skill, version, peer). It has an *error budget*, which is spent when
+a window holds at least five faults and these are at least half of its outcomes. The states are:
+    closed: The peer is in use. The breaker opens when the budget is spent.
+    open: The peer is not invited to bid. After a pause the breaker becomes half-open.
+    half-open: One probe task is let through. If it succeeds, the breaker closes. If it ends with a
+        fault, the breaker opens for twice as long. After a failure that is not a fault, another
+        probe is let through.
 
-    closed     in use; a budget that is spent opens it
-    open       not invited; after a pause it is half open
-    half-open  one probe is let through: its success closes the breaker, its fault
-               opens it for twice as long; a failure that is no fault asks for
-               another probe
+A failure may be caused by the task and not by the peer, so failures count as faults only if the
+other peers do better with the same skill. If there are too few outcomes to compare with, a crashed
+worker process counts as a fault and a failed handler does not. A crash during a probe always
+counts.
 
-A worker process that ended is the peer's fault. A handler that failed may be the
-task's own doing, so such failures count only where the other peers do better with
-the same skill; with nobody to compare, they do not count.
-Follows M. Nygard, "Release It!"; the comparison is our own.
+This follows M. Nygard, "Release It!". The comparison between peers is our addition.
 
 Invariants:
-    breakers-end: who is barred is tried again after a while; breakers have a limit.
+    breakers-end: a barred peer is tried again after a while, and the number of breakers is bounded.
 """
 
 from collections.abc import Iterator
@@ -26,28 +27,28 @@ from protocols.tasks.parameters import NEVER
 CLOSED, OPEN, HALF_OPEN = "closed", "open", "half-open"
 
 BREAKERS_LIMIT = 4096
-"""Breakers that are remembered; of those that are closed the oldest is forgotten first."""
+"""The maximum number of breakers. The oldest closed one is evicted first."""
 WINDOW_NS = 30 * SECOND_NS
 FAULTS_LEAST = 5
-"""So many faults in a window, and half of its outcomes, spend the budget."""
+"""The error budget is spent at this many faults in a window, if they are half of its outcomes."""
 COMPARED_LEAST = 3
-"""Outcomes of other peers without which there is nothing to compare with."""
+"""The minimum number of outcomes at other peers that a comparison needs."""
 PAUSE_FIRST_NS = SECOND_NS
 PAUSE_MOST_NS = 30 * SECOND_NS
 PROBE_NS = 5 * SECOND_NS
-"""How long a half-open peer that was given slots may take to show how it does."""
+"""How long a half-open peer that has been given a slot has to finish its probe."""
 
 Key = tuple[str, str, bytes]
-"""Skill, version, peer."""
+"""The skill, its version and the peer."""
 
 
 class Breaker:
-    """The recent outcomes of one skill at one peer, and whether it is asked.
+    """The recent outcomes of one skill at one peer, and whether that peer is given tasks.
 
     Attributes:
-        is_barred: the peer is not to be invited.
-        until: when an open breaker is half open, and a probe given up.
-        half_since: when it became half open: what began before is no probe.
+        is_barred: Whether the peer must not be invited to bid.
+        until: When an open breaker becomes half-open, or when a probe times out.
+        half_since: When it became half-open. An attempt that started earlier is not a probe.
     """
 
     __slots__ = (
@@ -60,7 +61,7 @@ class Breaker:
         self.state = CLOSED
         self.is_barred = False
         self.told = (CLOSED, False)
-        """State and `is_barred` as the others know them."""
+        """The state and `is_barred` as they were last reported."""
         self.pause = PAUSE_FIRST_NS
         self.until = NEVER
         self.half_since = 0
@@ -69,7 +70,7 @@ class Breaker:
         self._since = 0
 
     def count(self, kind: int, count: int, now: int) -> None:
-        """Takes outcomes: 0 good, 1 of a handler that failed, 2 of a worker that ended."""
+        """Count outcomes of one kind: `GOOD`, `FAILED` (a handler) or `ENDED` (a worker crash)."""
         if now - self._since >= WINDOW_NS // 2:
             is_old = now - self._since >= WINDOW_NS
             self._older = [0, 0, 0] if is_old else self._recent
@@ -78,7 +79,7 @@ class Breaker:
         self._recent[kind] = max(0, self._recent[kind] + count)
 
     def sums(self, now: int) -> tuple[int, int, int]:
-        """Good, failed and ended in the window."""
+        """Return the numbers of successes, handler failures and worker crashes in the window."""
         age = now - self._since
         if age >= WINDOW_NS:
             return 0, 0, 0
@@ -87,7 +88,7 @@ class Breaker:
         return good, failed, ended
 
     def forget(self) -> None:
-        """Starts to count anew."""
+        """Reset the counts."""
         self._recent, self._older = [0, 0, 0], [0, 0, 0]
 
 
@@ -95,16 +96,16 @@ GOOD, FAILED, ENDED = 0, 1, 2
 
 
 class Breakers:
-    """The breakers of one custodian.
+    """The circuit breakers of one custodian.
 
     Attributes:
-        changed: breakers that changed their state since the last look.
+        changed: The breakers whose state has changed and has not been reported yet.
     """
 
     def __init__(self) -> None:
         self._breakers: dict[Key, Breaker] = {}
         self._of_skill: dict[tuple[str, str], dict[Breaker, None]] = {}
-        """Those of one skill in one version, which are compared."""
+        """The breakers by skill and version. Those in one group are compared with each other."""
         self._timed: dict[Breaker, None] = {}
         self.changed: dict[Breaker, None] = {}
 
@@ -112,7 +113,7 @@ class Breakers:
         return iter(self._breakers.values())
 
     def of(self, key: Key) -> Breaker:
-        """The breaker of a skill at a peer."""
+        """Return the breaker of a skill at a peer, creating it if necessary."""
         breaker = self._breakers.get(key)
         if breaker is None:
             if len(self._breakers) >= BREAKERS_LIMIT:
@@ -135,13 +136,13 @@ class Breakers:
     # Outcomes.
 
     def succeeded(self, breaker: Breaker, count: int, now: int) -> None:
-        """Attempts gave results."""
+        """Record successful attempts, and close the breaker if it is half-open."""
         breaker.count(GOOD, count, now)
         if breaker.state == HALF_OPEN:
             self._close(breaker)
 
     def failed(self, breaker: Breaker, has_ended: bool, started: int, now: int) -> None:
-        """An attempt failed; `has_ended` where its worker process did with it."""
+        """Record a failed attempt. `has_ended` says that its worker process crashed."""
         breaker.count(ENDED if has_ended else FAILED, 1, now)
         if breaker.state == HALF_OPEN and started >= breaker.half_since:
             if has_ended or self._do_better(breaker, now):
@@ -153,15 +154,15 @@ class Breakers:
             self._open(breaker, now)
 
     def excused(self, breaker: Breaker, now: int) -> None:
-        """A worker ended by the fault of its task after all."""
+        """Take back a worker crash that has turned out to be the fault of its task."""
         breaker.count(ENDED, -1, now)
 
     def faults(self, breaker: Breaker, now: int) -> tuple[int, int]:
-        """How many of the outcomes in the window are the peer's fault, and how many there are."""
+        """Return the number of the peer's faults in the window, and the number of its outcomes."""
         return _judged(breaker.sums(now), self._others(breaker, now))
 
     def all_faults(self, now: int) -> Iterator[tuple[Breaker, int, int]]:
-        """The same of every breaker."""
+        """Yield every breaker with the two numbers that `faults` returns for it."""
         for alike in self._of_skill.values():
             sums = [each.sums(now) for each in alike]
             bad, total = sum(each[1] + each[2] for each in sums), sum(map(sum, sums))
@@ -170,7 +171,7 @@ class Breakers:
                 yield breaker, *_judged(own, others)
 
     def _others(self, breaker: Breaker, now: int) -> tuple[int, int]:
-        """How many of the outcomes at the other peers were no results, and how many there are."""
+        """Return the numbers of failures and of all outcomes at the other peers."""
         bad = total = 0
         for each in self._of_skill.get(breaker.key[:2], ()):
             if each is not breaker:
@@ -180,7 +181,7 @@ class Breakers:
         return bad, total
 
     def _do_better(self, breaker: Breaker, now: int) -> bool:
-        """Whether the others fail less than half as often as one that only fails."""
+        """Return whether the other peers fail in less than half of their attempts."""
         return _judged((0, 1, 0), self._others(breaker, now))[0] > 0
 
     def _is_spent(self, breaker: Breaker, now: int) -> bool:
@@ -206,7 +207,7 @@ class Breakers:
         self.changed[breaker] = None
 
     def probing(self, breaker: Breaker, now: int) -> None:
-        """A half-open peer has a slot: no other is sought there until its probe has ended."""
+        """Bar a half-open peer that has been given a slot, until its probe ends or times out."""
         if breaker.state == HALF_OPEN:
             breaker.is_barred = True
             breaker.until = now + PROBE_NS
@@ -214,14 +215,14 @@ class Breakers:
             self.changed[breaker] = None
 
     def wake(self, now: int) -> None:
-        """Opens half what was open long enough; lets probes be repeated."""
+        """Make breakers half-open whose pause is over or whose probe has timed out."""
         for breaker in [each for each in self._timed if each.until <= now]:
             if breaker.state == OPEN:
                 breaker.half_since = now
             self._half_open(breaker)
 
     def _half_open(self, breaker: Breaker) -> None:
-        """A probe may go there, or another one."""
+        """Allow a probe at the peer."""
         breaker.state = HALF_OPEN
         breaker.is_barred = False
         breaker.until = NEVER
@@ -229,13 +230,13 @@ class Breakers:
         self.changed[breaker] = None
 
     def deadline(self) -> int:
-        """When `wake` is wanted."""
+        """Return when `wake` should be called next."""
         if not self._timed:
             return NEVER
         return min(breaker.until for breaker in self._timed)
 
     def check(self) -> None:
-        """Asserts that what is shut is looked at again."""
+        """Check the invariant in the module docstring."""
         assert len(self._breakers) <= BREAKERS_LIMIT, "breakers-end: too many"
         grouped = sum(map(len, self._of_skill.values()))
         assert grouped == len(self._breakers), "breakers-end: compared and forgotten"
@@ -247,16 +248,16 @@ class Breakers:
 
 
 def _judged(own: tuple[int, int, int], others: tuple[int, int]) -> tuple[int, int]:
-    """How many outcomes are a peer's fault, and how many there are.
+    """Return the number of outcomes that are a peer's fault, and the number of all its outcomes.
 
     Args:
-        own: good, failed and ended there.
-        others: no results, and all outcomes, elsewhere.
+        own: The successes, handler failures and worker crashes at this peer.
+        others: The failures and all outcomes at the other peers.
     """
     good, failed, ended = own
     total = good + failed + ended
     if others[1] < COMPARED_LEAST:
         return ended, total
-    # Where others fail half as often as this one, or more, it is the tasks.
+    # If the other peers fail at least half as often as this one, the tasks are to blame.
     is_worse = (failed + ended) * others[1] > 2 * others[0] * total
     return (failed + ended if is_worse else 0), total

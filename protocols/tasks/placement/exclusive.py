@@ -1,16 +1,17 @@
-"""Exclusive tasks wait here for their key, and join their queue when the log has granted it.
+"""Exclusive tasks wait here until the ordered log grants the lease of their key.
 
-An exclusive task has no attempt without a lease of the ordered log, and each attempt has a lease,
-and so a fencing token, of its own. Of the tasks of a key one at a time has it; the others wait.
-A lease is given back when the end of its attempt is known; otherwise it ends by itself.
+No attempt at an exclusive task starts without a lease. Each attempt has its own lease, and
+therefore its own fencing token. Only one task of a key holds the lease at a time, and the others
+wait. A lease is released when its attempt is known to have ended. Otherwise it expires.
 
-A workflow that is suspended keeps its key and its token, as it would in memory. Its lease is then
-renewed for longer and less often, and is renewed for the usual time before its handler runs again.
-It lets go of the key only for a task below it, which it would otherwise wait for in vain.
+A suspended workflow keeps its key and its token, as it would if it stayed in memory. Its lease is
+then renewed less often and for longer, and is renewed for the usual time before the handler runs
+again. The workflow gives up the key only for a descendant that needs it, because the two would
+otherwise deadlock.
 
 Invariants:
-    one-holder: of the tasks of a key, at most one has, or asks for, its lease.
-    bounded-leases: leases asked for and held have a limit.
+    one-holder: at most one task of a key holds or requests its lease.
+    bounded-leases: the number of leases that are requested or held is bounded.
 """
 
 from collections import OrderedDict, deque
@@ -48,17 +49,17 @@ from protocols.tasks.state.task import (
 )
 
 LEASE_AGAIN_NS = SECOND_NS
-"""A question that nobody answered is asked again, and others are asked."""
+"""After this long, an unanswered request is sent again, to other electors."""
 LEASE_PREFIX = "tasks/"
 RELEASES_LIMIT = 1024
 RELEASE_TRIES = 5
 
 
 class Exclusion:
-    """The keys of one custodian's exclusive tasks.
+    """The leases of one custodian's exclusive tasks.
 
     Attributes:
-        due: when `wake` is wanted.
+        due: When `wake` should be called next.
     """
 
     def __init__(
@@ -70,7 +71,7 @@ class Exclusion:
         outbox: TaskOutbox,
         tasks: Mapping[str, Task],
     ) -> None:
-        """Takes who asks; `boot` and `drawn` keep holders apart over restarts and old disks."""
+        """Name the lease holder. `boot` and `drawn` keep it unique over restarts and old disks."""
         self._dirty = dirty
         self._outbox = outbox
         self._tasks = tasks
@@ -78,22 +79,23 @@ class Exclusion:
         self._counter = 0
         self._queues: dict[str, deque[Task]] = {}
         self._wanting: dict[str, None] = {}
-        """Keys that tasks wait for while no task here has them."""
+        """The keys that tasks are waiting for and whose lease may have to be requested."""
         self._active: dict[str, Lease] = {}
         self._suspended = 0
-        """How many of those are held for suspended workflows."""
+        """How many of the active leases are held for suspended workflows."""
         self._asked: dict[int, Lease] = {}
         self._releases: OrderedDict[int, tuple[str, int, int, int]] = OrderedDict()
-        """Leases to be given back, until that is answered: name, token, when again, tries left."""
+        """Releases that have not been answered yet: the name, the token, the time of the next try,
+        and the number of tries left."""
         self._lapsing: OrderedDict[tuple[str, int], tuple[str, int]] = OrderedDict()
         self._unsure: dict[tuple[bytes, int], int] = {}
-        """Batches of results, and how many in each are not confirmed yet."""
+        """For each batch of results, how many of its results the log has not confirmed yet."""
         self.due = NEVER
 
-    # Tasks come and go.
+    # Tasks.
 
     def enter(self, task: Task, is_first: bool = False) -> None:
-        """A task is to be run: it joins its queue, or waits here for its key."""
+        """Queue a task that is ready to run, or make it wait here for its key."""
         name = lease_name(task)
         if task.lease is not None:
             self._resume(task.lease)
@@ -110,7 +112,7 @@ class Exclusion:
             task.pool.queue.push(task)
 
     def _lend(self, name: str, task: Task) -> None:
-        """A workflow lets go of its key, while it is suspended, for a task below that needs it."""
+        """Make a workflow give up its key while it is suspended, if a descendant needs the key."""
         lease = self._active.get(name)
         above = None if lease is None else self._tasks.get(task.envelope.parent)
         while lease is not None and above is not None and above is not lease.task:
@@ -125,7 +127,7 @@ class Exclusion:
                 self._release(name, lease.token)
 
     def _resume(self, lease: Lease) -> None:
-        """A suspended workflow is to run: it waits until the log confirms its lease."""
+        """Make a workflow that is resuming wait until the log has confirmed its lease."""
         assert lease.is_suspended, "one-holder: it has a lease"
         lease.is_suspended = False
         self._suspended -= 1
@@ -137,13 +139,13 @@ class Exclusion:
         lease.request = lease.due = self.due = 0
 
     def purge(self, task: Task) -> None:
-        """Take a task that has ended out of its key's queue now, because it is about to go on."""
+        """Remove an ended task from its key's queue now, because it is about to be redriven."""
         queue = self._queues.get(lease_name(task))
         while queue is not None and task in queue:
             queue.remove(task)
 
     def leave(self, task: Task) -> bool:
-        """A task without an attempt out is settled; answers whether it was waiting here."""
+        """Remove a task with no running attempt, and return whether it was waiting here."""
         was_aside = task.is_aside
         if was_aside:
             task.is_aside = False
@@ -156,7 +158,7 @@ class Exclusion:
         return was_aside
 
     def may_run(self, task: Task, now: Now) -> bool:
-        """Whether an exclusive task may go to a slot now; one whose lease ran out waits anew."""
+        """Return whether a task may take a slot now. If its lease has expired, it waits again."""
         lease = task.lease
         if lease is not None and lease.state == HELD and now.monotonic_ns < lease.until:
             return True
@@ -167,12 +169,15 @@ class Exclusion:
         return False
 
     def begun(self, task: Task, attempt: Attempt) -> None:
-        """An attempt goes out under the task's lease."""
+        """Give a new attempt the fencing token of its task's lease."""
         if task.lease is not None:
             attempt.token = task.lease.token
 
     def ended(self, task: Task, attempt: Attempt) -> None:
-        """An attempt is out no more; `attempt.is_over` where it runs nowhere for certain."""
+        """Handle the end of an attempt. The lease is released only if `attempt.is_over`.
+
+        That flag means that the attempt is certainly not running anywhere.
+        """
         lease = task.lease
         if lease is None:
             return
@@ -190,20 +195,20 @@ class Exclusion:
             self._lapsing.popitem(last=False)
 
     def heard_end(self, task: str, number: int) -> None:
-        """An attempt that was given up has ended after all: its key is free."""
+        """Release the lease of an abandoned attempt that is now known to have ended."""
         lapsing = self._lapsing.pop((task, number), None)
         if lapsing is not None:
             self._release(*lapsing)
 
     def left(self, task: Task) -> None:
-        """Another peer keeps a task now: whether its lease goes on, and its result counts."""
+        """Forget a task that is no longer led here. Its new leader decides on lease and result."""
         for attempt in task.history:
             self._lapsing.pop((task.id, attempt.number), None)
         lease = task.lease
         if lease is None:
             return
         if lease.pending is not None:
-            # Never acknowledged here: that one has to have it, too.
+            # Do not acknowledge the result, because the new leader needs it too.
             self._unsure.pop((lease.pending.link, lease.pending.batch), None)
             lease.pending = None
         self._drop(lease)
@@ -211,9 +216,10 @@ class Exclusion:
             self._release(lease.name, lease.token)
 
     def restored(self, task: Task, attempt: Attempt, now: int) -> bool:
-        """An attempt of an earlier life may still run: its lease is asked for more time.
+        """Restore and renew the lease of an attempt from before a restart or a failover.
 
-        False where another attempt here has had a later lease of the same key.
+        Returns:
+            False if another attempt here has had a later lease of the same key.
         """
         before = self._active.get(lease_name(task))
         if before is not None and before.token > attempt.token:
@@ -232,7 +238,7 @@ class Exclusion:
     # Results.
 
     def confirm(self, task: Task, pending: Pending, now: Now) -> None:
-        """A result came: it counts if the log says that the lease is still held."""
+        """Renew the lease of a result's attempt. The result is valid only if that succeeds."""
         lease = task.lease
         assert lease is not None, "one-holder: an exclusive attempt without a lease"
         if lease.state == CONFIRMING:
@@ -243,7 +249,7 @@ class Exclusion:
         self._ask(lease, RENEW, now)
 
     def is_unsure(self, link: bytes, batch: int) -> bool:
-        """Whether a batch of results must not be acknowledged yet."""
+        """Return whether a batch of results must not be acknowledged yet."""
         return (link, batch) in self._unsure
 
     def _drop(self, lease: Lease) -> None:
@@ -263,7 +269,7 @@ class Exclusion:
             elif not left:
                 self._outbox.send(batch[0], ResultsAck((batch[1],)))
 
-    # Asking the log.
+    # Requests to the log.
 
     def _ask(self, lease: Lease, verb: str, now: Now) -> None:
         self._asked.pop(lease.request, None)
@@ -290,7 +296,7 @@ class Exclusion:
             self._releases.popitem(last=False)
 
     def end_step(self, now: Now) -> None:
-        """Asks for keys that tasks wait for, and gives back what is to be given back."""
+        """Request the keys that tasks are waiting for, and send the releases that are due."""
         if self._releases and self.due <= now.monotonic_ns:
             self._give_back(now)
         if not self._wanting:
@@ -332,9 +338,11 @@ class Exclusion:
     # The log's answers.
 
     def told(self, command: LeaseTold, now: Now) -> Lease | None:
-        """The log's answer; returns a lease whose attempt is to be looked at.
+        """Handle an answer from the log.
 
-        That is one whose result counts now (`CONFIRMING`, and granted), or that is lost.
+        Returns:
+            The lease, if the caller has to act on its attempt: either the result is now confirmed
+                (the state is `CONFIRMING` and the renewal was granted), or the lease is lost.
         """
         if self._releases.pop(command.request, None) is not None:
             return None
@@ -367,7 +375,7 @@ class Exclusion:
         return None
 
     def _came_late(self, command: LeaseTold) -> None:
-        """A lease was granted that nobody wants any more, or that was granted twice."""
+        """Release a lease that was granted twice, or that no task wants any more."""
         lease = self._active.get(command.name)
         is_ours = lease is not None and lease.token == command.token
         if command.verb == ACQUIRE and command.is_done and not is_ours:
@@ -383,7 +391,7 @@ class Exclusion:
         lease.granted(command.token, command.ends_ms, now)
         lease.why = ""
         if lease.until <= now.monotonic_ns:
-            # By this clock it has ended already: better wait than run on it.
+            # By this peer's clock the lease has already expired, so it is safer to wait.
             lease.why = f"a lease of {lease.name!r} that has not ended by this peer's clock"
             self._release(lease.name, lease.token)
             lease.token, lease.due = 0, now.monotonic_ns + HELD_MOST_NS
@@ -391,7 +399,7 @@ class Exclusion:
         self._admit(lease)
 
     def _admit(self, lease: Lease) -> None:
-        """The lease is held: its task joins its queue, unless it is suspended."""
+        """Mark a lease as held, and queue its task unless that is suspended."""
         task = lease.task
         lease.state = HELD
         if lease.is_suspended:
@@ -404,10 +412,10 @@ class Exclusion:
         task.pool.queue.push(task)
         self._dirty[task.pool] = None
 
-    # Time.
+    # Timers.
 
     def wake(self, now: Now) -> list[Lease]:
-        """Asks again, and for more time; returns leases of attempts that ran out."""
+        """Repeat requests, renew leases, and return the expired leases of running attempts."""
         mono = now.monotonic_ns
         if self.due > mono:
             return []
@@ -433,7 +441,7 @@ class Exclusion:
         self.due = least
 
     def check(self) -> None:
-        """Asserts what is said on top."""
+        """Check the invariants listed in the module docstring."""
         assert len(self._active) <= LEASES_LIMIT + SUSPENDED_LIMIT, "bounded-leases"
         assert len(self._lapsing) <= LAPSING_LIMIT, "bounded-leases"
         for name, lease in self._active.items():
@@ -445,18 +453,18 @@ class Exclusion:
 
 
 def lease_name(task: Task) -> str:
-    """The lease that an attempt at a task needs; "" for a task that is not exclusive."""
+    """Return the name of the lease that a task needs, or "" if the task is not exclusive."""
     key = task.envelope.exclusive
     return "" if key is None else LEASE_PREFIX + (key or task.id)
 
 
 def is_between_steps(task: Task) -> bool:
-    """Whether a workflow's last attempt ended by its suspension."""
+    """Return whether a workflow's last attempt ended because it was suspended."""
     return bool(task.history) and task.history[-1].status == AWAY
 
 
 def waits_for(task: Task) -> str:
-    """What an exclusive task waits for before it joins its queue; "" where it does not."""
+    """Describe what an exclusive task is waiting for before it is queued, or return ""."""
     if not task.is_aside or task.envelope.exclusive is None:
         return ""
     name = lease_name(task)

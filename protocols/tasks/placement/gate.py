@@ -1,10 +1,11 @@
-"""Where tasks with bounds wait before they join their queue, so that waiting takes no slot.
+"""The gate, where tasks with bounds wait before they are queued, so that waiting takes no slot.
 
-The gate only notes which tasks came, went or changed. `limits/gatekeeper.py` looks at these when
-the step ends, and lets them through. Tasks without bounds, nearly all, pass at once.
+The gate only records which tasks have arrived, left or changed. At the end of the step,
+`limits/gatekeeper.py` checks those tasks and admits them. Most tasks have no bounds and pass at
+once.
 
 Invariants:
-    held-aside: a task at the gate is accepted, and in no queue.
+    held-aside: a task at the gate is in the state accepted, and is in no queue.
 """
 
 from typing import Any
@@ -29,9 +30,9 @@ class Gate:
     """The tasks of one custodian that have bounds or accounts.
 
     Attributes:
-        held: those that wait here.
-        touched: those to be looked at.
-        turn_ends: until when a task may use its turn under a rate limit.
+        held: The tasks that are waiting here.
+        touched: The tasks that the gatekeeper has to check.
+        turn_ends: For each task that has a turn under a rate limit, when that turn expires.
     """
 
     def __init__(
@@ -46,7 +47,7 @@ class Gate:
         self.turn_ends: dict[Task, int] = {}
 
     def enter(self, task: Task, is_first: bool = False) -> None:
-        """A task is to be run."""
+        """Hold a task that is ready to run if it has bounds, and otherwise pass it on."""
         if task.envelope.bounds is None:
             self._exclusion.enter(task, is_first)
             return
@@ -55,19 +56,19 @@ class Gate:
         self.held[task] = self.touched[task] = None
 
     def touch(self, task: Task) -> None:
-        """A task, or the attempt at it, has begun, paused or ended."""
+        """Have a task checked, because it or its attempt has started, paused or ended."""
         if task.envelope.bounds is not None or task.account != UNUSED:
             self.touched[task] = None
 
     def open(self, task: Task) -> None:
-        """A task may join its queue."""
+        """Let a task through the gate."""
         self._let_go(task)
         task.waits_for = ""
         self._exclusion.enter(task, task.attempts > 0)
         self._dirty[task.pool] = None
 
     def put_off(self, task: Task) -> None:
-        """A task waits for a time, as one does for its next attempt."""
+        """Make a task wait for a later time, as a task does between retries."""
         self._let_go(task)
         task.move(WAITING)
         task.pool.delayed += 1
@@ -78,7 +79,7 @@ class Gate:
         task.pool.aside -= 1
 
     def may_run(self, task: Task, now: Now) -> bool:
-        """Whether a task may be given to a slot now; one whose turn has passed waits anew."""
+        """Return whether a task may take a slot now. If its turn has expired, it waits again."""
         if task.envelope.bounds is not None:
             self.touched[task] = None
             if self.turn_ends.get(task, NEVER) < now.monotonic_ns:
@@ -88,21 +89,21 @@ class Gate:
         return task.envelope.exclusive is None or self._exclusion.may_run(task, now)
 
     def keeps(self, task: Task) -> bool:
-        """Whether a task goes on, and does so here."""
+        """Return whether a task is still open and still led by this peer."""
         return task.state in UNDECIDED
 
     def note(self, task: Task, **changes: Any) -> None:
-        """Changes a task's account; that is written with this step."""
+        """Change a task's account. The change is written with this step."""
         task.account = msgspec.structs.replace(task.account, **changes)
         self._unwritten[task] = None
 
     def note_limited(self, task: Task, waited_ms: int) -> None:
-        """A task has waited so long for a rate limit, until now."""
+        """Record that a task has just finished waiting this long for a rate limit."""
         self.note(task, limited_ms=task.account.limited_ms + waited_ms)
         self._outbox.emit(TaskLimited(task.id, waited_ms))
 
     def write(self) -> None:
-        """Records the accounts that have changed."""
+        """Store the changed accounts: in the journal for local tasks, and otherwise as rows."""
         if not self._unwritten:
             return
         accounts = [(t.id, t.account) for t in self._unwritten if t.partition == LOCAL]
@@ -113,7 +114,7 @@ class Gate:
         self._unwritten.clear()
 
     def check(self) -> None:
-        """Asserts what is said on top."""
+        """Check the invariant in the module docstring."""
         for task in self.held:
             if task not in self.touched:
                 assert task.state == ACCEPTED, f"held-aside: it is {task.state}"
@@ -121,7 +122,10 @@ class Gate:
 
 
 class Request:
-    """What a running attempt waits for. It is sent again until it is answered, and is no step."""
+    """A request of a running attempt, for a reservation or a turn.
+
+    The worker repeats it until it is answered. It is not recorded as a step.
+    """
 
     def __init__(
         self, task: Task, link: bytes, message: StepsWanted, outbox: CustodianOutbox
@@ -135,17 +139,17 @@ class Request:
 
     @property
     def is_live(self) -> bool:
-        """Whether its attempt is still the one that is out."""
+        """Whether the attempt that asked is still the task's current attempt."""
         return self.task.current is self._attempt
 
     def answer(self, value: object = None) -> None:
-        """It has what it wanted."""
+        """Grant the request."""
         step = self.step
         told = StepTold(step.place, step.kind, step.label, DONE, msgspec.Raw(encode(value)))
         self._tell(StepsTold(self.task.id, *self.key[1:], (told,)))
 
     def refuse(self, kind: str, message: str) -> None:
-        """It never will."""
+        """Refuse the request."""
         self._tell(StepsTold(self.task.id, *self.key[1:], (), kind, message))
 
     def _tell(self, told: StepsTold) -> None:

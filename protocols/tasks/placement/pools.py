@@ -1,27 +1,27 @@
-"""Where tasks are placed: one `Pool` for each skill and strategy, and what it asks of others.
+"""The pools in which tasks are placed, one for each skill and strategy, and their demand.
 
-Strategy ``auction``: demand is stated per skill and not per task: again when it grows,
-and lower when slots have been idle for a while. A pool for one peer (``direct``) has
-slots of its own, and asks nobody.
+With the strategy ``auction``, demand is stated for each skill and not for each task. It is raised
+when it grows, and lowered when slots have been idle for a while. A pool for one named peer
+(``direct``) has its own slots and needs no auction.
 
-Strategy ``least_loaded``: no auction; of two peers sampled, the less loaded takes the task.
-The power of two choices (M. Mitzenmacher, 2001): nearly as even as asking everyone,
-and what is known of loads may be a little old without all running to the same peer.
+With ``least_loaded`` there is no auction either. Two peers are sampled, and the less loaded one
+takes the task. This is the power of two choices (M. Mitzenmacher, 2001): the result is nearly as
+even as if every peer were asked, and slightly stale loads do not send all tasks to the same peer.
 
-Strategy ``board``, the custodian's side: work is offered by a mark, and claimed by marks.
-See docs/protocols/tasks.md, "Claimed from the blackboard". A pool has one offer: it says
-under a number how many places are wanted in all; claims under that number say how many
-each peer has claimed in all. So both only grow, what is lost or doubled on the way does
-no harm, and a new number begins anew where nothing has come of the last one.
+With ``board``, work is offered and claimed through entries on the blackboard. This module has the
+leader's side; see docs/protocols/tasks.md, "Claimed from the blackboard". A pool has one offer,
+which has a number and says how many places are wanted in total under that number. Each claim says
+how many places its peer has claimed in total under that number. Because these are totals, lost or
+duplicated entries do no harm. If an offer gets no result, it is posted again under a new number.
 
     nothing waits ──task──► posted ──a claim──► deciding ──claim_window_ns──► tasks go out
                               ▲  └─repost_ns─► posted under a new number         │
                               └────────────── more waits than was asked for ◄────┘
 
-Who gets what is deterministic over what was claimed: whoever has seen the same claims names
-the same winners, in whatever order they came. The least loaded come first, equals by lot, and
-each is given a place in turn, so that equals share evenly. Nobody is given more than it
-claimed, and all together no more than is offered; a claimed place takes one task, and is gone.
+The winners depend only on the set of claims, not on the order in which they arrived. Claimers are
+ranked by load, with ties broken by a hash, and are given one place each in turn, so that equally
+loaded peers share evenly. No peer gets more than it claimed, and the total is at most what was
+offered. A claimed place is used for one task only.
 """
 
 import hashlib
@@ -51,17 +51,17 @@ from protocols.tasks.records import Envelope
 from protocols.tasks.state.task import SETTLED, WAITING, Task
 
 MICROSECONDS = 1_000
-"""In a millisecond, the unit of advertised loads."""
+"""The microseconds in a millisecond, which is the unit of advertised loads."""
 NUMBER_BITS = 48
 LEAST_LOADED, BOARD = "least_loaded", "board"
 DECISIONS_LIMIT = 1024
-"""Decisions on claims that are remembered, for `mesh why`."""
+"""How many decisions on claims are remembered for `mesh why`."""
 POOLS_LIMIT = 1024
-"""Pools beyond which empty ones are forgotten, with what is known of their peers' pace."""
+"""From this many pools on, empty ones are evicted, together with their measured durations."""
 
 
 class Pools:
-    """Pools by skill, version and peer."""
+    """The pools of one custodian, by skill, version, peer, labels and strategy."""
 
     def __init__(
         self,
@@ -80,14 +80,14 @@ class Pools:
         self._rng = rng
         self._pools: dict[Key, Pool] = {}
         self._timed: dict[Pool, None] = {}
-        """Pools that want to be looked at again."""
+        """The pools that have a timer set."""
         self.dirty: dict[Pool, None] = {}
-        """Pools to be looked at when the step ends."""
+        """The pools that have to be checked at the end of the step."""
         self.decisions: dict[str, ClaimsDecided] = {}
-        """What came of claims, by the lots that attempts name; the oldest make room."""
+        """The decisions on claims, by the lot that attempts name. The oldest are evicted first."""
 
     def of(self, envelope: Envelope) -> Pool:
-        """The pool for tasks with this envelope."""
+        """Return the pool for tasks with this envelope."""
         strategy = envelope.strategy
         placing = strategy if strategy in (LEAST_LOADED, BOARD) else ""
         return self.get(envelope.skill, envelope.version, envelope.to, envelope.requires, placing)
@@ -100,7 +100,7 @@ class Pools:
         requires: tuple[str, ...] = (),
         placing: str = "",
     ) -> Pool:
-        """The pool for a skill, perhaps at one peer, or at peers with certain labels."""
+        """Return or create the pool for a skill, optionally for one peer or for certain labels."""
         key = (skill, version, to, requires, placing)
         pool = self._pools.get(key)
         if pool is None:
@@ -121,11 +121,14 @@ class Pools:
         return Pool(key, target_us, breakers, self._me)
 
     def spread(self) -> list[Pool]:
-        """Pools with work that no auction places: who can take it may have changed."""
+        """Return the ``least_loaded`` and ``board`` pools that have queued tasks.
+
+        They have to be checked again when the hosts of their skills may have changed.
+        """
         return [pool for pool in self._pools.values() if pool.placing and len(pool.queue)]
 
     def like(self, task: Task) -> Pool:
-        """The pool for a task whose own may have been forgotten."""
+        """Return the current pool for a task whose own pool may have been evicted."""
         return self.get(*task.pool.key)
 
     def _forget_empty(self) -> None:
@@ -134,17 +137,17 @@ class Pools:
                 del self._pools[key]
 
     def touch(self, pool: Pool) -> None:
-        """Something changed at a pool; it is looked at when the step ends."""
+        """Mark a pool as changed, so that it is checked at the end of the step."""
         self.dirty[pool] = None
 
     def all(self) -> list[Pool]:
-        """Every pool."""
+        """Return every pool."""
         return list(self._pools.values())
 
-    # Slots come and go.
+    # Winning and losing slots.
 
     def held(self, command: SlotsWon, now: int) -> Pool:
-        """The auction won slots. Of a peer that has to prove itself, one is enough."""
+        """Add the slots that an auction has won. At a half-open peer, keep only one."""
         pool = self.get(command.skill, command.version, b"", command.requires)
         if command.slots > 0:
             slots = pool.hold(command.lot, command.bidder, command.slots, command.completion_us)
@@ -161,7 +164,7 @@ class Pools:
         return pool
 
     def shut(self, key: BreakerKey) -> list[Pool]:
-        """A breaker opened: its slots go back, and what runs there is run to its end."""
+        """Give back the slots of a breaker that has opened. Running attempts may finish."""
         skill, version, peer = key
         found = [
             pool
@@ -174,7 +177,7 @@ class Pools:
         return found
 
     def gone(self, command: SlotsLost) -> None:
-        """Slots are lost; what runs there goes on unless its peer is gone."""
+        """Drop lost slots. Their attempts keep running unless the peer is gone."""
         for pool in self._pools.values():
             slots = pool.slots.get((command.lot, command.bidder))
             if slots is not None and command.slots > 0 and not pool.has_no_lots:
@@ -182,7 +185,7 @@ class Pools:
                 return
 
     def recalled(self, command: SlotsRecalled) -> Pool | None:
-        """Others wait: slots are to be given back when what runs there has ended."""
+        """Give back slots that others are waiting for, once their attempts have ended."""
         for pool in self._pools.values():
             slots = pool.slots.get((command.lot, command.bidder))
             if slots is not None and command.slots > 0 and not pool.has_no_lots:
@@ -195,47 +198,47 @@ class Pools:
         return None
 
     def _pay(self, pool: Pool) -> None:
-        """Gives back the slots that are owed, as far as they have fallen free."""
+        """Give back the recalled slots that have become free."""
         for slots in tuple(pool.owing):
             if slots.has_let_go:
                 self._give_back(pool, slots, slots.owed)
 
     def give_up(self, pool: Pool, lot: str, peer: bytes) -> None:
-        """The worker's peer would not serve these slots."""
+        """Give back slots that the worker's peer has refused to serve."""
         slots = pool.slots.get((lot, peer))
         if slots is not None and not pool.has_no_lots:
             self._give_back(pool, slots, slots.count)
 
     def peer_up(self, peer: bytes) -> list[Pool]:
-        """Direct pools for the peer have their slots again; returns those with work for it."""
+        """Restore a peer's direct slots, and return the pools that may have work for it."""
         found = [pool for pool in self._pools.values() if pool.to == peer and len(pool.queue)]
         for pool in found:
             self.open_direct(pool)
         return [*found, *self.spread()]
 
     def peer_down(self, peer: bytes) -> None:
-        """All slots at a peer are gone."""
+        """Drop all slots at a peer."""
         for pool in self._pools.values():
             for slots in [each for each in pool.slots.values() if each.peer == peer]:
                 pool.drop(slots, slots.count)
             pool.paces.pop(peer, None)
 
     def loaded(self, peer: bytes) -> None:
-        """A peer said what it has to do: what is out there now is part of that."""
+        """Note that a peer's newly advertised load includes the attempts that it has now."""
         for pool in self._pools.values():
             slots = pool.slots.get(("", peer)) if pool.placing == LEAST_LOADED else None
             if slots is not None:
                 slots.told = len(slots.running)
 
     def open_direct(self, pool: Pool) -> None:
-        """Gives a direct pool its slots, if it has none."""
+        """Give a direct pool its slots if it has none."""
         if pool.to and not pool.slots:
             pool.hold("", pool.to, DIRECT_SLOTS, 0)
 
     # Demand.
 
     def settle_demand(self, pool: Pool, now: int) -> None:
-        """States a demand that grew, and begins to watch for idle slots."""
+        """Announce a pool's demand if it has grown, and start the timer for idle slots."""
         if pool.has_no_lots:
             if isinstance(pool, BoardPool):
                 self._offer(pool, now)
@@ -251,7 +254,7 @@ class Pools:
         self._time(pool)
 
     def claimed(self, claim: ClaimSeen, now: int) -> Pool | None:
-        """A peer claims work of one of these pools; returns that pool."""
+        """Pass a claim to the pool whose offer it is for, and return that pool."""
         for pool in self._pools.values():
             if isinstance(pool, BoardPool) and pool.tag == claim.tag:
                 pool.claimed(claim, now)
@@ -285,18 +288,18 @@ class Pools:
         self._outbox.emit(SlotsReturned(slots.lot, slots.peer, count))
 
     def vacate(self, slots: Slots, count: int) -> None:
-        """Gives back slots that have nothing to run, as far as these have not."""
+        """Give back up to `count` slots, as far as they are idle."""
         pool = slots.pool
         idle = slots.count - len(slots.running)
         count = min(count, idle)
         if pool.has_no_lots or count <= 0 or pool.slots.get((slots.lot, slots.peer)) is not slots:
             return
-        # The lower demand goes first, or the auction would seek at once what comes back.
+        # Lower the demand first, or the auction would at once try to replace the returned slots.
         self._ask(pool, min(pool.asked, max(pool.demand(self._parameters.units), 0)))
         self._give_back(pool, slots, count)
 
     def wake(self, now: int) -> None:
-        """Looks again at pools whose time has come."""
+        """Handle the pools whose timers are due."""
         for pool in tuple(self._timed):
             if pool.again_at <= now:
                 pool.again_at = NEVER
@@ -307,7 +310,7 @@ class Pools:
                 self.touch(pool)
 
     def _look_for_idle(self, pool: Pool, now: int) -> None:
-        """Returns the slots that nothing was put into since the last look."""
+        """Give back the slots that have not been used since the last check."""
         if len(pool.queue) and not pool.is_saturated:
             for slots in pool.slots.values():
                 slots.peak = slots.count
@@ -329,7 +332,7 @@ class Pools:
             self._timed.pop(pool, None)
 
     def deadline(self) -> int:
-        """When `wake` is wanted."""
+        """Return when `wake` should be called next."""
         least = NEVER
         for pool in self._timed:
             if pool.check_at < least:
@@ -339,7 +342,7 @@ class Pools:
         return least
 
     def check(self, tasks: Iterable[Task]) -> None:
-        """Asserts that every pool counts right what these tasks, all there are, do at it."""
+        """Check the counters of every pool against `tasks`, which must be all tasks."""
         pools = self.all()
         parked, running, delayed, aside = (dict.fromkeys(pools, 0) for _ in range(4))
         for task in tasks:
@@ -361,7 +364,7 @@ class Pools:
 
 
 class LeastLoadedPool(Pool):
-    """One skill's queue for this strategy, with a few slots of its own at each host."""
+    """The pool of one skill for ``least_loaded``. It assumes a few slots at each host."""
 
     def __init__(
         self,
@@ -376,7 +379,7 @@ class LeastLoadedPool(Pool):
         self._rng = rng
 
     def fill(self, now: int) -> Iterator[tuple[Slots, list[Task]]]:
-        """Yields tasks for peers, as the load decides; the caller binds them before going on."""
+        """Yield tasks for peers by load. The caller must bind each batch before taking the next."""
         self.again_at = NEVER
         if not len(self.queue):
             return
@@ -403,7 +406,7 @@ class LeastLoadedPool(Pool):
         yield from chosen.items()
 
     def _rooms(self, now: int) -> dict[Slots, int]:
-        """How many more tasks each host that can work may have."""
+        """Return how many more tasks each healthy host may be given."""
         rooms: dict[Slots, int] = {}
         for peer in self._catalogue.able(self.skill, self.version, self.requires):
             slots = self.slots.get(("", peer)) or self.hold("", peer, DIRECT_SLOTS, 0)
@@ -413,7 +416,7 @@ class LeastLoadedPool(Pool):
         return rooms
 
     def _idle(self) -> list[Slots]:
-        """Hosts that have nothing to do, as far as is known."""
+        """Return the slots of the hosts that are idle, as far as this peer knows."""
         hosts = self._catalogue.able(self.skill, self.version, self.requires)
         rested = [self.slots.get(("", peer)) for peer in hosts if not self._catalogue.load_of(peer)]
         return [
@@ -423,7 +426,7 @@ class LeastLoadedPool(Pool):
         ]
 
     def _begun(self, slots: Slots) -> int:
-        """One at least: how many slots a peer has nobody says."""
+        """Return 1, the minimum, because peers do not advertise how many slots they have."""
         return 1
 
     def _choose(
@@ -445,11 +448,11 @@ class LeastLoadedPool(Pool):
     def _weight(
         self, slots: Slots, task: Task, chosen: dict[Slots, list[Task]]
     ) -> tuple[float, int]:
-        """What a peer said that it has to do, and what it was sent from here since.
+        """Estimate a peer's load from its advertised load and the tasks sent to it since.
 
-        What was out there when it spoke it has counted itself; of what has ended since, it
-        may not have spoken again. And the number alone where nothing is known of how long
-        the tasks take.
+        The advertised load already includes the attempts that the peer had at that time, but may
+        not reflect those that have ended since. The second value, the number of attempts, decides
+        when the duration of the tasks is not known.
         """
         out = len(slots.running) + len(chosen.get(slots, ()))
         expected_us = slots.expected_us(task.weight_us)
@@ -458,7 +461,7 @@ class LeastLoadedPool(Pool):
 
 
 class Claim(NamedTuple):
-    """A peer says that it has places for so many tasks, and how much it has to do, in ms."""
+    """A peer's claim: how many tasks it has places for, and its load in milliseconds."""
 
     peer: bytes
     places: int
@@ -466,7 +469,7 @@ class Claim(NamedTuple):
 
 
 class BoardPool(Pool):
-    """One skill's queue for this strategy, and its offer."""
+    """The pool of one skill for ``board``, with its offer."""
 
     def __init__(
         self,
@@ -478,7 +481,7 @@ class BoardPool(Pool):
         rng: random.Random,
         tell: Callable[[ClaimsDecided], None],
     ) -> None:
-        """Takes whom this is for, and `tell`, which hears of decisions before tasks go out."""
+        """Create the pool. `tell` is called with each decision before its tasks are sent."""
         super().__init__(key, parameters.target_us, breakers)
         self._me = me
         self._parameters = parameters
@@ -487,21 +490,21 @@ class BoardPool(Pool):
         self.tag = tag_of(key)
         self.number = 0
         self.units = 0
-        """Places asked for under the number, in all."""
+        """The total number of places requested under the current offer number."""
         self._claims: dict[bytes, Claim] = {}
-        """By claimer, what it claimed under the number in all; hosts alone, so bounded."""
+        """Each claimer's total under that number. Only hosts count, so this is bounded."""
         self._settled: dict[bytes, int] = {}
-        """How many of those places were decided on, given or not."""
+        """How many of each claimer's places have been decided on, whether won or not."""
         self._decide_at = NEVER
         self._repost_at = NEVER
         self._pause_ns = parameters.repost_ns
         self._decisions = 0
         self._tell = tell
 
-    # Claims come, and are decided on.
+    # Claims and decisions.
 
     def claimed(self, claim: ClaimSeen, now: int) -> None:
-        """A mark of somebody who has places."""
+        """Record the claim of a peer that has free places."""
         if claim.number != self.number or not 0 < claim.places <= PLACES_LIMIT:
             return
         hosts = self._catalogue.able(self.skill, self.version, self.requires)
@@ -539,7 +542,7 @@ class BoardPool(Pool):
         self._tell(ClaimsDecided(lot, self.skill, self.version, told))
 
     def _allowed(self, peer: bytes) -> int:
-        """What a peer may be given at once: one task where it has to prove itself."""
+        """Return how many tasks a peer may be given at once. A half-open peer gets one."""
         breaker = self.breaker_of(peer)
         if breaker.state == CLOSED:
             return OFFER_UNITS_LIMIT
@@ -549,7 +552,7 @@ class BoardPool(Pool):
     # Binding.
 
     def fill(self, now: int) -> Iterator[tuple[Slots, list[Task]]]:
-        """Yields tasks for those that claimed places; the caller binds them before going on."""
+        """Yield tasks for claimers. The caller must bind each batch before taking the next."""
         self.again_at = NEVER
         self.avoiding = 0
         self.spend()
@@ -562,11 +565,11 @@ class BoardPool(Pool):
         self.spend()
 
     def _is_worth(self, slots: Slots, now: int) -> bool:
-        """Whoever claims is free now; nobody is waited for."""
+        """Return True, because a claimer is free now and no faster slot is worth waiting for."""
         return True
 
     def spend(self) -> None:
-        """Places whose task has ended, or that no task came for, are no more."""
+        """Drop the places whose task has ended or that got no task."""
         for slots in list(self.slots.values()):
             idle = slots.count - len(slots.running)
             if idle > 0:
@@ -575,11 +578,11 @@ class BoardPool(Pool):
     # The offer.
 
     def offer(self, now: int) -> OfferPosted | None:
-        """The mark to leave now, or None where the last one says it; and when to look again."""
+        """Return the offer to post, or None if the last one still holds, and set the timer."""
         self.spend()
         wanted = min(self._waiting, OFFER_UNITS_LIMIT)
         if not wanted:
-            # Nothing is left for those that claimed and were not decided on.
+            # No task is left for the claims that have not been decided on.
             self._settled.update((peer, claim.places) for peer, claim in self._claims.items())
         settled = sum(self._settled.values())
         is_open = self.units - settled
@@ -587,7 +590,7 @@ class BoardPool(Pool):
         if not wanted:
             self._decide_at = self._repost_at = NEVER
             if is_open > 0:
-                self.units = settled  # so nobody claims any more
+                self.units = settled  # This stops further claims.
                 posted = self._mark(now)
         elif not self.number or self._repost_at <= now:
             self._begin(wanted, now)
@@ -603,11 +606,11 @@ class BoardPool(Pool):
 
     @property
     def _waiting(self) -> int:
-        """Tasks that may go out: children alone, where too many are parked."""
+        """The number of tasks that may be sent. If too many are parked, only children count."""
         return self.queue.children if self.is_saturated else len(self.queue)
 
     def _begin(self, units: int, now: int) -> None:
-        """A new number: what was claimed under the last one is void."""
+        """Start a new offer number, which voids all claims under the previous one."""
         self.number = self._rng.getrandbits(NUMBER_BITS) or 1
         self.units = units
         self._claims.clear()
@@ -625,7 +628,7 @@ class BoardPool(Pool):
 
 
 def winners(offer: str, claims: Iterable[Claim], units: int) -> dict[bytes, int]:
-    """How many tasks each claimer is given, the first winner first; losers are left out."""
+    """Return how many tasks each claimer gets, in order of rank. Losers are left out."""
     ranked = sorted(claims, key=lambda claim: (claim.load_ms, _drawn(offer, claim.peer)))
     given: dict[bytes, int] = {}
     left = units
@@ -646,7 +649,7 @@ def _drawn(offer: str, peer: bytes) -> bytes:
 
 
 def tag_of(key: Key) -> str:
-    """The name of a pool's offer, the same after a restart."""
+    """Return the name of a pool's offer, which stays the same after a restart."""
     state = hashlib.blake2b(digest_size=8, person=b"mesh offer")
     for text in (key[0], key[1], *key[3]):
         state.update(len(text.encode()).to_bytes(4, "big") + text.encode())

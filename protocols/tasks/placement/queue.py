@@ -1,15 +1,14 @@
-"""Tasks of one skill that wait for a slot, in the order in which they get one.
+"""The tasks of one skill that are waiting for a slot, in the order in which they get one.
 
-First those that lost their peer, then by priority, depth (children first, so
-that parents can end), and then fairly between submitters. A higher
-priority does not starve a lower one: of so many tasks that leave while others
-wait below, one is taken from below. Settled tasks are passed over when they are
-met, not searched for.
+Tasks that lost their peer come first. The others are ordered by priority, then by depth (children
+first, so that their parents can finish), and then fairly between submitters. A higher priority does
+not starve a lower one: while lower priorities are waiting, one in every `AGEING` tasks is taken
+from them. Tasks that have ended are removed lazily, when they reach the head.
 
-Each submitter has a lane at each priority; the lanes take turns, a task each (round
-robin). In a lane the longest go first, where the caller gave estimates, then the oldest.
-Nobody who queues ten thousand tasks keeps another's single call waiting for more than the
-tasks that already run.
+Each submitter has a lane at each priority, and the lanes are served round-robin, one task at a
+time. Within a lane, the longest tasks go first if the caller gave estimates, and then the oldest.
+So a submitter who queues ten thousand tasks delays someone else's single call only by the tasks
+that are already running.
 """
 
 import bisect
@@ -21,40 +20,41 @@ from protocols.tasks.state.task import ACCEPTED, Task
 
 Rank = tuple[int, int, int]
 STALE_LIMIT = 1024
-"""Settled tasks that are left in a queue before it is swept."""
+"""How many ended tasks may stay in a queue before it is swept."""
 AGEING = 16
-"""Of so many tasks that leave while lower priorities wait, one is of these, in turn."""
+"""While lower priorities are waiting, one in this many tasks is taken from them, from each in
+turn."""
 Heap = list[tuple[Rank, int, Task]]
 
 
 class Queue:
-    """Waiting tasks. `len` counts those that really wait."""
+    """A queue of tasks. `len` does not count ended tasks that have not been removed yet."""
 
     def __init__(self) -> None:
         self._front: deque[Task] = deque()
         self._levels: dict[int, Lanes] = {}
-        """By priority; none of them is empty."""
+        """The lanes by priority. No level is empty."""
         self._ranks: list[int] = []
-        """The priorities negated, in order: the highest first."""
+        """The negated priorities in sorted order, so the highest comes first."""
         self._below: Heap = []
         self._order = 0
         self._count = 0
         self._stale = 0
         self._passed = 0
-        """Tasks that left while lower priorities waited."""
+        """How many tasks have been taken while lower priorities were waiting."""
         self.children = 0
-        """Those of them that another task waits for; they are in the heap `_below`."""
+        """How many queued tasks are children of other tasks. They are in the heap `_below`."""
 
     def __len__(self) -> int:
         return self._count
 
     @property
     def kept(self) -> int:
-        """Tasks in memory, settled ones included."""
+        """The number of tasks in memory, including those that have ended."""
         return len(self._front) + len(self._below) + sum(map(len, self._levels.values()))
 
     def push(self, task: Task) -> None:
-        """A task joins by its priority, depth and submitter."""
+        """Add a task according to its priority, depth and submitter."""
         self._count += 1
         self._order += 1
         envelope = task.envelope
@@ -69,7 +69,7 @@ class Queue:
         level.push(task, self._order)
 
     def push_front(self, task: Task) -> None:
-        """A task that had a slot already goes before all others; a child, before its like."""
+        """Put a task that lost its slot at the front, or a child before those of equal rank."""
         self._count += 1
         if task.envelope.depth:
             self._push_child_first(task)
@@ -77,7 +77,7 @@ class Queue:
             self._front.append(task)
 
     def put_back(self, tasks: list[Task]) -> None:
-        """Tasks that were popped and could not be used keep their place at the head."""
+        """Put tasks that were popped but could not be used back at the head, in order."""
         self._count += len(tasks)
         for task in reversed(tasks):
             if task.envelope.depth:
@@ -91,21 +91,21 @@ class Queue:
         heapq.heappush(self._below, (rank_of(task), -self._order, task))
 
     def forget(self, task: Task) -> None:
-        """A waiting task is about to be settled; it is passed over when it is met."""
+        """Stop counting a queued task that is about to end. It is removed lazily."""
         self._leaves(task)
         self._stale += 1
         if not self._count or (self._stale > STALE_LIMIT and self._stale > self._count):
             self._sweep(lambda each: each.state == ACCEPTED and each is not task)
 
     def purge(self, leaving: Collection[Task] = ()) -> None:
-        """Take these waiting tasks out now, and with them all that would be passed over."""
+        """Remove these queued tasks now, together with all tasks that have ended."""
         for task in leaving:
             self._leaves(task)
         if leaving or self._stale:
             self._sweep(lambda each: each.state == ACCEPTED and each not in leaving)
 
     def pop(self, only_children: bool = False) -> Task | None:
-        """The next task, or None."""
+        """Remove and return the next task, or None."""
         while self.children if only_children else self._count:
             task = heapq.heappop(self._below)[2] if only_children else self._pop_any()
             if task.state == ACCEPTED:
@@ -115,7 +115,7 @@ class Queue:
         return None
 
     def first(self) -> Task | None:
-        """The next task, left where it is; None where that takes more than a look."""
+        """Return the next task without removing it, or None if that would take a search."""
         heads = list(self._front)[:1]
         if self._below:
             heads.append(self._below[0][2])
@@ -124,7 +124,7 @@ class Queue:
         return next((task for task in heads if task.state == ACCEPTED), None)
 
     def upcoming(self) -> Iterator[Task]:
-        """All waiting tasks, in order; to be asked for when they are few."""
+        """Iterate over all queued tasks in order. This copies the queue, so it suits short ones."""
         copy = Queue()
         copy.__dict__.update(self.__dict__)
         copy._front = self._front.copy()
@@ -172,7 +172,7 @@ class Queue:
 
 
 class Lane:
-    """What one submitter has waiting at one priority."""
+    """The queued tasks of one submitter at one priority."""
 
     __slots__ = ("plain", "submitter", "weighed")
 
@@ -182,21 +182,21 @@ class Lane:
         self.weighed: list[tuple[int, int, Task]] = []
 
     def head(self) -> Task:
-        """Whose turn it is in this lane."""
+        """Return the next task without removing it."""
         return self.weighed[0][2] if self.weighed else self.plain[0]
 
     def pop(self) -> Task:
-        """Takes the head out."""
+        """Remove and return the next task."""
         return heapq.heappop(self.weighed)[2] if self.weighed else self.plain.popleft()
 
     def copy(self) -> "Lane":
-        """The same tasks in another lane."""
+        """Return a copy of the lane."""
         made = Lane(self.submitter)
         made.plain, made.weighed = self.plain.copy(), self.weighed.copy()
         return made
 
     def kept(self, is_wanted: Callable[[Task], bool]) -> "Lane":
-        """Only some of the tasks, in another lane."""
+        """Return a copy with only the tasks for which `is_wanted` is true."""
         made = Lane(self.submitter)
         made.plain = deque(filter(is_wanted, self.plain))
         made.weighed = [entry for entry in self.weighed if is_wanted(entry[2])]
@@ -208,7 +208,7 @@ class Lane:
 
 
 class Lanes:
-    """The lanes of one priority; none of them is empty."""
+    """The lanes of one priority. No lane is empty."""
 
     def __init__(self) -> None:
         self._lanes: dict[str, Lane] = {}
@@ -221,7 +221,7 @@ class Lanes:
         return bool(self._turns)
 
     def push(self, task: Task, order: int) -> None:
-        """A task joins its submitter's lane; a new lane has its turn after all others."""
+        """Add a task to its submitter's lane. A new lane is served after all others."""
         submitter = task.envelope.submitter
         lane = self._lanes.get(submitter)
         if lane is None:
@@ -233,7 +233,7 @@ class Lanes:
             lane.plain.append(task)
 
     def pop(self) -> Task:
-        """The next task. One that has settled meanwhile takes no turn."""
+        """Remove and return the next task. A task that has ended does not use its lane's turn."""
         lane = self._turns[0]
         task = lane.pop()
         if not len(lane):
@@ -244,15 +244,15 @@ class Lanes:
         return task
 
     def head(self) -> Task:
-        """The next task, left where it is."""
+        """Return the next task without removing it."""
         return self._turns[0].head()
 
     def copy(self) -> "Lanes":
-        """The same tasks and turns."""
+        """Return a copy with the same tasks and the same order of lanes."""
         return self._of(lane.copy() for lane in self._turns)
 
     def kept(self, is_wanted: Callable[[Task], bool]) -> "Lanes":
-        """Only some of the tasks, in the same turns."""
+        """Return a copy with only the wanted tasks, and the same order of lanes."""
         kept = [lane.kept(is_wanted) for lane in self._turns]
         return self._of(lane for lane in kept if len(lane))
 
@@ -265,5 +265,5 @@ class Lanes:
 
 
 def rank_of(task: Task) -> Rank:
-    """Of a child; the smaller, the sooner."""
+    """Return the sort key of a child task. A smaller key runs sooner."""
     return (-task.envelope.priority, -task.envelope.depth, -task.weight_us)

@@ -1,7 +1,8 @@
-"""Which slot gets which task: late binding, windows, and who is kept out of the tail.
+"""Decides which slot gets which task: late binding, send windows and the tail rule.
 
-A `Pool` is one skill (or one skill at one peer, for strategy ``direct``): its
-queue of tasks, and the slots held for it. Pure: it decides, `lifecycle/attempts.py` acts.
+A `Pool` holds the queue of one skill (or of one skill at one peer, for the strategy ``direct``) and
+the slots that are held for it. It only decides; `lifecycle/attempts.py` carries out the decisions.
+The tail rule keeps the last tasks of a queue away from slow slots.
 
 Invariants:
     slots-add-up: every attempt that occupies a slot is counted at that slot, and at no other.
@@ -19,23 +20,23 @@ from protocols.tasks.skills import KnownSkill
 from protocols.tasks.state.task import Task
 
 Key = tuple[str, str, bytes, tuple[str, ...], str]
-"""Skill, version, the one peer for ``direct`` (else empty), the labels asked for, and the
-strategy where it places tasks by itself: ``least_loaded`` or ``board`` (else empty)."""
+"""The skill, its version, the peer for ``direct`` (otherwise empty), the required labels, and the
+strategy if it is ``least_loaded`` or ``board`` (otherwise empty)."""
 
 MEMORY = 32
-"""Samples after which the mean moves by 1/32 with each further one."""
+"""After this many samples, the mean becomes a moving average with a weight of 1/32 per sample."""
 ROUND_TRIP_FIRST_US = 1_000.0
 ROUND_TRIP_MOST_US = 250_000.0
 AHEAD_MOST = 4
-"""Long attempts that a slot has out at most."""
+"""The maximum number of long attempts that are outstanding at one slot."""
 PLENTY = 2
-"""Binding a long one ahead is harmless while a slot can expect to get more than so many."""
+"""A long task is sent ahead only while the slot can expect more than this many further tasks."""
 HANDING_US = 200.0
-"""The most that handing a job to a worker process, and its end back, is taken to last."""
+"""The assumed maximum time to hand a job to a worker process and get its outcome back."""
 
 
 class Pace:
-    """Means for one peer and one skill."""
+    """The mean durations that were measured for one skill at one peer."""
 
     __slots__ = ("_weighed", "_weighed_us", "interval_us", "mean_us", "round_trip_us", "samples")
 
@@ -48,13 +49,13 @@ class Pace:
         self._weighed_us = 0.0
 
     def observe(self, count: int, elapsed_us: int) -> None:
-        """Takes the sum of the durations of `count` tasks."""
+        """Record the total duration of `count` tasks."""
         self.samples = min(self.samples + count, 1 << 30)
         share = min(1.0, count / min(self.samples, MEMORY))
         self.mean_us += (elapsed_us / count - self.mean_us) * share
 
     def observe_weight(self, weight_us: int, elapsed_us: int) -> None:
-        """Takes a caller's estimate beside the truth."""
+        """Record a caller's estimate together with the measured duration."""
         if self._weighed > weight_us * 4 * MEMORY:
             self._weighed /= 2
             self._weighed_us /= 2
@@ -62,41 +63,42 @@ class Pace:
         self._weighed_us += elapsed_us
 
     def observe_interval(self, interval_us: float) -> None:
-        """Takes the time between results of a slot that was never idle."""
+        """Record the time between two results of a slot that was never idle."""
         if not self.interval_us:
             self.interval_us = interval_us
         self.interval_us += (interval_us - self.interval_us) / 8
 
     def observe_round_trip(self, round_trip_us: float) -> None:
-        """Takes what a lone attempt lasted beyond its own duration."""
+        """Record how much longer a single attempt took than its handler did."""
         bounded = min(max(round_trip_us, 0.0), ROUND_TRIP_MOST_US)
         self.round_trip_us += (bounded - self.round_trip_us) / 8
 
     def expected_us(self, weight_us: int) -> float:
-        """How long a task lasts here; 0 where nothing is known."""
+        """Return the expected duration of a task at this peer, or 0 if it is not known."""
         if weight_us and self._weighed:
             return weight_us * self._weighed_us / self._weighed
         return self.mean_us
 
     def window(self, target_us: int, left: float) -> int:
-        """How many attempts a slot should have out; 1 where nothing is known.
+        """Return how many attempts a slot should have outstanding, or 1 without measurements.
 
         Args:
-            target_us: the work that a slot is given at once.
-            left: how many of the tasks in the queue the slot can expect to get.
+            target_us: How much work a slot is given at once.
+            left: How many of the queued tasks the slot can expect to get.
         """
         if not self.samples:
             return 1
-        # What a slot is slower than its handler, up to what handing a job over takes. All
-        # beyond is the wait for a busy machine, this one perhaps, and smaller batches
-        # would make it busier.
+        # Count the slot's overhead over its handler, but only up to `HANDING_US`. Anything beyond
+        # that is time spent waiting for a busy machine, possibly this one, and smaller batches
+        # would make that machine busier.
         service_us = max(self.mean_us, min(self.interval_us, self.mean_us + HANDING_US), 1.0)
         window = -int(-(target_us + self.round_trip_us) // service_us)
         if window > 2 or service_us < target_us:
             return window
-        # Long enough to go one by one: one more ahead hides the round trip where it would
-        # cost above two per cent, as long as the end is far. Round trips of busy machines
-        # vary by several times, and some tasks are short: then it takes more than one.
+        # The tasks are long enough to be sent one by one. Sending one ahead hides the round trip,
+        # which is worthwhile if that costs over two per cent and many tasks are left. It can take
+        # more than one, because round trips between busy machines vary severalfold and some tasks
+        # are short.
         if left <= PLENTY or self.round_trip_us * 50 <= service_us:
             return 1
         ahead = 2 + int(self.round_trip_us * 8 / service_us)
@@ -104,24 +106,25 @@ class Pace:
 
 
 TAIL_PER_SLOT = 4
-"""The tail begins when so many tasks a slot are left."""
+"""The tail rule applies when at most this many tasks per slot are left."""
 FAR = 1 << 30
-"""Tasks that a slot can expect to get where their end is not in sight."""
+"""The number of tasks that a slot is assumed to get while the end of the queue is far away."""
 TAIL_LOOK_LIMIT = 64
-"""Tasks, and busy slots, that one tail estimate looks at."""
+"""The maximum number of tasks, and of busy slots, that one tail estimate considers."""
 DIRECT_SLOTS = 4
 ROUND_TRIP_BORNE_US = 8_000
-"""The most that one way to a peer and back is taken to last, before its slots count as slow."""
+"""The longest round trip that is allowed for when deciding whether a peer's slots are slow."""
 RECLAIMED_NS = SECOND_NS
-"""So long an attempt that was asked back is on its way; then it is asked for again."""
+"""How long to wait for an attempt that was reclaimed before reclaiming it again."""
 SUSPECT_PAUSE_NS = 50 * MILLISECOND_NS
-"""How soon a suspect of poison that found another one at a peer is offered again."""
+"""How soon a suspected poison task is tried again after it found another suspect at a peer."""
 
 
 class Slots:
-    """Slots of one lot at one peer.
+    """The slots of one lot at one peer.
 
-    `running` are attempts that occupy them; `owed` slots take nothing more, and go back.
+    `running` holds the tasks that occupy them. `owed` counts the slots that have been recalled,
+    which take no further task and are given back.
     """
 
     __slots__ = (
@@ -155,87 +158,87 @@ class Slots:
         self.pace = pace
         self.running: dict[Task, None] = {}
         self.told = 0
-        """How many were running when the peer said last what it has to do."""
+        """How many attempts were running when the peer last advertised its load."""
         self.window = 1
         self.peak = 0
         self.answered_at = 0
         self.heard_at = 0
-        """When an attempt ended here, or the first of those that run was sent."""
+        """When an attempt last ended here, or when the first of the running ones was sent."""
         self.observed_at = 0
 
     @property
     def has_let_go(self) -> bool:
-        """What runs fits the slots that are not owed."""
+        """Whether the running attempts fit into the slots that have not been recalled."""
         return len(self.running) <= (self.count - self.owed) * self.window
 
     @property
     def slow_at(self) -> int:
-        """From when on what runs here takes longer than anybody should wait behind it."""
+        """The time from which these slots count as slow, so that no task should wait at them."""
         way_us = 2 * min(self.pace.round_trip_us, ROUND_TRIP_BORNE_US)
         return self.heard_at + int(self.pool.target_us + way_us) * MICROSECOND_NS
 
     def expected_us(self, weight_us: int) -> float:
-        """How long a task would last here: measured, else claimed; 0 where unknown."""
+        """Return a task's expected duration here: as measured, or else as bid, or else 0."""
         return self.pace.expected_us(weight_us) or float(self.claimed_us)
 
     def answer_us(self) -> float:
-        """How long until the result of a task would be back from here."""
+        """Return the expected time until a new task's result would be back from here."""
         turns = 1 + len(self.running) // self.count
         return turns * self.expected_us(0) + (0.0 if self.is_home else self.pace.round_trip_us)
 
     def grow(self, target_us: int) -> None:
-        """Results came: the window may double, up to what the pace allows."""
+        """Double the window after results have arrived, up to what the measured pace allows."""
         self.window = min(max(self.window * 2, 2), self.pace.window(target_us, FAR), BATCH_LIMIT)
 
 
 class Pool:
-    """One skill's queue, slots and demand."""
+    """The queue, the slots and the demand of one skill."""
 
     def __init__(self, key: Key, target_us: int, breakers: Breakers, home: bytes = b"") -> None:
         self.key = key
         self.home = home
-        """The peer that this is at: the way to its own slots takes no time."""
+        """This peer. Its own slots have no round trip."""
         self.skill, self.version, self.to, self.requires, self.placing = key
         self.queue = Queue()
         self.slots: dict[tuple[str, bytes], Slots] = {}
         self.paces: dict[bytes, Pace] = {}
         self.free: dict[Slots, None] = {}
-        """Slots that may have room."""
+        """The slots that may have room."""
         self.owing: dict[Slots, None] = {}
-        """Slots of which some are to be given back."""
+        """The slots of which some have been recalled."""
         self.total = 0
         self.running = 0
-        """Attempts out that are not parked, those without slots of ours included."""
+        """The outstanding attempts that are not parked, including those that hold no slot."""
         self.parked = 0
         self.delayed = 0
         self.aside = 0
-        """Exclusive tasks that wait for their key."""
+        """The tasks that are waiting at the gate or for their exclusive key."""
         self.avoiding = 0
-        """Idle slots that the tasks of the queue avoid: others are wanted beside them."""
+        """Idle slots that the queued tasks avoid. Other slots are requested in addition."""
         self.asked = 0
         self.known: KnownSkill | None = None
-        """The skill as it was when a task was accepted last; None after a restart."""
+        """The skill as it was when a task was last accepted, or None after a restart."""
         self.check_at = NEVER
-        """When to look for idle slots."""
+        """When to check for idle slots."""
         self.again_at = NEVER
-        """When to try again to bind what was held back."""
+        """When to try again to bind the tasks that were held back."""
         self.target_us = target_us
         self._breakers = breakers
 
     @property
     def has_no_lots(self) -> bool:
-        """Its slots are its own: no auction gave them, and none takes them back."""
+        """Whether the pool makes its own slots, so that no auction grants or recalls them."""
         return bool(self.to or self.placing)
 
     # Slots.
 
     def breaker_of(self, peer: bytes) -> Breaker:
-        """The breaker of a peer; who names a peer (``direct``) is not kept from it."""
+        """Return a peer's breaker. A ``direct`` pool gets a new one, so it is never barred."""
         key = (self.skill, self.version, peer)
         return Breaker(key) if self.to else self._breakers.of(key)
 
     def hold(self, lot: str, peer: bytes, count: int, claimed_us: int) -> Slots:
-        """More slots are held."""
+        """Add slots to those that are held."""
         slots = self.slots.get((lot, peer))
         if slots is None:
             pace = self.paces.setdefault(peer, Pace())
@@ -249,7 +252,7 @@ class Pool:
         return slots
 
     def drop(self, slots: Slots, count: int) -> None:
-        """Slots are held no more; what runs there goes on without."""
+        """Give up slots. Their attempts keep running without a slot."""
         assert 0 < count <= slots.count, "slots-add-up: only slots that are held are given up"
         slots.count -= count
         self.total -= count
@@ -267,14 +270,14 @@ class Pool:
     # Demand.
 
     def demand(self, most: int) -> int:
-        """How many slots could be filled now."""
+        """Return how many slots could be filled now, up to `most`."""
         if not len(self.queue):
             self.avoiding = 0
         waiting = self.queue.children if self.is_saturated else len(self.queue)
         return min(most, waiting + self.running + self.avoiding)
 
     def avoided(self, now: int) -> tuple[bytes, ...]:
-        """The peers that every task of the queue avoids: a slot there would be of no use."""
+        """Return the peers that every queued task avoids, where a slot would be useless."""
         first = self.queue.first()
         if first is None or not first.avoid or len(self.queue) > TAIL_LOOK_LIMIT:
             return ()
@@ -283,28 +286,31 @@ class Pool:
 
     @property
     def is_saturated(self) -> bool:
-        """So many tasks are parked that only children may start."""
+        """Whether so many tasks are parked that only children may start."""
         return self.parked > PARKED_PER_SLOT * self.total + PARKED_SPARE
 
     @property
     def is_empty(self) -> bool:
-        """Nothing is known here that would be missed."""
+        """Whether the pool has no tasks and no slots, so that it can be evicted."""
         waiting = len(self.queue) + self.delayed + self.aside
         return not (waiting or self.running or self.parked or self.slots)
 
     def has_idle(self) -> bool:
-        """Whether a slot has nothing to run."""
+        """Return whether any slot has nothing to run."""
         return any(len(slots.running) < slots.count for slots in self.free)
 
     def estimate_us(self) -> int:
-        """The expected duration of one task, over all peers; 0 where unknown."""
+        """Return the expected duration of a task, averaged over peers, or 0 if it is not known."""
         known = [pace.mean_us for pace in self.paces.values() if pace.samples]
         return int(sum(known) / len(known)) if known else 0
 
     # Binding.
 
     def fill(self, now: int) -> Iterator[tuple[Slots, list[Task]]]:
-        """Yields tasks for slots, soonest back first; the caller binds them before going on."""
+        """Yield tasks for slots, starting with the slot whose result would be back soonest.
+
+        The caller must bind each batch before taking the next.
+        """
         self.again_at = NEVER
         self.avoiding = 0
         if not len(self.queue) or not self.free:
@@ -319,7 +325,7 @@ class Pool:
             if room <= 0:
                 del self.free[slots]
                 continue
-            # A refill is worth a message when it is a good part of the window.
+            # A refill is worth a message only if it is at least a quarter of the window.
             if slots.window >= 8 and 0 < room < slots.window * slots.count // 4:
                 continue
             tasks = self._take(slots, self._share(slots, room), now)
@@ -328,7 +334,7 @@ class Pool:
 
     def _room(self, slots: Slots, now: int) -> int:
         if slots.breaker.state != CLOSED:
-            # A probe goes alone; what is open gives its slots back.
+            # A half-open peer runs one probe at a time, and an open one gives its slots back.
             return 1 - len(slots.running) if slots.breaker.state == HALF_OPEN else 0
         if len(slots.running) >= slots.count and now >= slots.slow_at and not self.to:
             return 0
@@ -337,10 +343,10 @@ class Pool:
             window = min(window, slots.pace.window(self.target_us, self._left(slots)))
         return (slots.count - slots.owed) * window - len(slots.running)
 
-    # What was bound ahead comes back.
+    # Reclaiming tasks that were sent ahead.
 
     def behind(self, now: int) -> Iterator[tuple[Slots, list[Task]]]:
-        """Yields what waits at slots that turned out slow, where others have nothing to do."""
+        """Yield the tasks that are waiting at slow slots while other slots are idle."""
         if self.running < 2 or len(self.queue) or self.to:
             return
         idle = self._idle()
@@ -364,7 +370,7 @@ class Pool:
                 yield slots, tasks
 
     def _idle(self) -> list[Slots]:
-        """Those with a slot that has nothing to run."""
+        """Return the groups of slots that have an idle slot."""
         return [
             slots
             for slots in self.free
@@ -372,11 +378,11 @@ class Pool:
         ]
 
     def _begun(self, slots: Slots) -> int:
-        """How many attempts there have begun, as far as can be told from here: the first ones."""
+        """Estimate how many attempts have started at these slots. They are the first ones sent."""
         return slots.count
 
     def _left(self, slots: Slots) -> float:
-        """How many of the tasks in the queue a slot can expect to get: more where it is fast."""
+        """Return how many queued tasks a slot can expect to get. A fast slot gets more."""
         even = len(self.queue) / max(1, self.total)
         pace = slots.pace
         if not pace.samples or len(self.slots) > TAIL_LOOK_LIMIT:
@@ -388,7 +394,7 @@ class Pool:
         return even / (max(pace.mean_us, 1.0) * mean_rate)
 
     def _share(self, slots: Slots, room: int) -> int:
-        """At most a fair part of what is left, but no less than half a millisecond's work."""
+        """Return a batch size: a fair share of the queue, but at least 0.5 ms of work."""
         fair = -(-len(self.queue) * slots.count // self.total)
         service_us = slots.pace.mean_us
         least = int(self.target_us / 8 / max(service_us, 1.0)) if slots.pace.samples else 1
@@ -423,7 +429,10 @@ class Pool:
         return tasks
 
     def _runs_suspect(self, peer: bytes, taken: list[Task]) -> bool:
-        """Whether a suspect is at a peer: two together could not be told apart if it ends."""
+        """Return whether a peer has a suspected poison task.
+
+        If two suspects ran there together, a crash could not be attributed to either.
+        """
         return any(task.suspicions for task in taken) or any(
             task.suspicions
             for slots in self.slots.values()
@@ -435,7 +444,7 @@ class Pool:
         self.again_at = min(self.again_at, at)
 
     def _is_worth(self, slots: Slots, now: int) -> bool:
-        """Whether a task here would end before all that is left could on faster slots."""
+        """Return whether a task would end here before faster slots could finish the queue."""
         if len(self.slots) == 1 or len(self.queue) > TAIL_LOOK_LIMIT:
             return True
         tasks = self.queue.upcoming()
@@ -460,7 +469,7 @@ class Pool:
     def _faster(
         self, slots: Slots, mine: float, weight_us: int, now: int
     ) -> list[tuple[float, Slots]]:
-        """When each faster slot is expected to be free, microseconds from now."""
+        """Return when each faster slot is expected to be free, in microseconds from now."""
         ready: list[tuple[float, Slots]] = []
         for other in self.slots.values():
             if other is slots or other.expected_us(weight_us) >= mine:
@@ -470,9 +479,9 @@ class Pool:
                 assert task.current is not None, "slots-add-up: a running task has an attempt"
                 expected = other.expected_us(task.weight_us)
                 elapsed = (now - task.current.started) / MICROSECOND_NS
-                # A guess without weight says little of what is left.
+                # Without the caller's estimate, the mean says little about the remaining time.
                 least = expected / 16 if task.weight_us else expected / 2
-                # One that takes far longer than it should is not worth waiting for.
+                # A task that is taking far longer than expected is not worth waiting for.
                 overrun = elapsed - 2 * expected
                 first = busy.index(min(busy))
                 busy[first] += max(expected - elapsed, least, overrun)
@@ -482,7 +491,7 @@ class Pool:
         return ready
 
     def check(self) -> None:
-        """Asserts that counts are counts."""
+        """Check the invariant in the module docstring, and the counts of slots."""
         total = 0
         for (lot, peer), slots in self.slots.items():
             total += slots.count
@@ -498,13 +507,13 @@ class Pool:
 
 
 def _gain_ns(slots: Slots, quickest_us: float) -> int:
-    """After how much silence of a slot a task that waits there would end sooner elsewhere.
+    """Return how long a slot must be silent before a task waiting there would end sooner elsewhere.
 
-    What has run for a while is taken to run for as long again.
+    This assumes that an attempt that has run for some time will run for as long again.
     """
     return int(max(0.0, quickest_us - slots.expected_us(0))) * MICROSECOND_NS
 
 
 def avoids(task: Task, peer: bytes, now: int) -> bool:
-    """Whether a task insists on another peer: it failed, or was lost, at this one."""
+    """Return whether a task avoids a peer for now, because it failed or was lost there."""
     return bool(task.avoid) and now < task.avoid_until and peer in task.avoid

@@ -1,7 +1,7 @@
-"""Gives a task another version of its skill.
+"""Moves a task to another version of its skill.
 
-That happens when a workflow continues as a new version, and when a call that was accepted while
-nobody hosted its skill finds that another version has come up instead.
+That happens when a workflow continues as new in another version, and when a call was accepted while
+no peer hosted its skill and a different version has come up since.
 """
 
 from contextlib import suppress
@@ -29,12 +29,12 @@ class Versions:
         self._outbox = outbox
 
     def envelope_for(self, task: Task, version: str) -> Envelope:
-        """The envelope that a task would have in a version, or in the `LATEST` one.
+        """Return the envelope that a task would have in a version, or in the `LATEST` one.
 
-        Options that its caller left to the skill are those of the new version.
+        Options that the caller did not set take the defaults of the new version.
 
         Raises:
-            Refused: the mesh does not know that version, or it cannot run this task.
+            Refused: The mesh does not know that version, or that version cannot run this task.
         """
         old, catalogue = task.envelope, self._catalogue
         if version == LATEST:
@@ -65,14 +65,14 @@ class Versions:
         )
 
     def move(self, task: Task, envelope: Envelope, now: Now) -> None:
-        """Give a task that is in no queue another envelope, and record that."""
+        """Give a task that is in no queue a new envelope, and record the change."""
         if envelope != task.envelope:
             self.assign(task, envelope)
             record = StepsRecorded(now.wall_ns, task.id, (), envelope=envelope)
             self._outbox.record(task, record)
 
     def assign(self, task: Task, envelope: Envelope) -> None:
-        """Give a task that is in no queue another envelope, and count it in that one's pool."""
+        """Give a task that is in no queue a new envelope, and move it to the matching pool."""
         old, new = task.pool, self._pools.of(envelope)
         task.envelope, task.pool = envelope, new
         for pool, change in ((old, -1), (new, 1)):
@@ -82,7 +82,7 @@ class Versions:
             self._pools.touch(pool)
 
     def follow_hosts(self, now: Now) -> None:
-        """Move calls that named no version, and wait for one that nobody hosts, to the latest."""
+        """Move queued calls that named no version to the latest one, if nobody hosts theirs."""
         for pool in self._pools.all():
             if not len(pool.queue) or self._catalogue.hosts(pool.skill, pool.version):
                 continue
@@ -91,7 +91,7 @@ class Versions:
             moves: dict[Task, Envelope] = {}
             for task in pool.queue.upcoming():
                 if task.envelope.is_version_open and not task.attempts:
-                    with suppress(Refused):  # It goes on waiting for the version that it has.
+                    with suppress(Refused):  # If refused, it keeps waiting for its current version.
                         moves[task] = self.envelope_for(task, LATEST)
             pool.queue.purge(moves)
             for task, envelope in moves.items():
