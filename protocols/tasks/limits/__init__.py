@@ -1,1 +1,1 @@
-"""What holds tasks back: budgets, rate limits, the cache and schedules."""
+"""The limits that hold tasks back: budgets, rate limits, the cache and schedules."""

@@ -1,13 +1,16 @@
-"""Budgets: what attempts reserve and spend is charged to their task and to all above it.
+"""Budgets: what an attempt reserves and spends is charged to its task and to all its ancestors.
 
-A run lives in one partition, so its budget is an account in the same rows as its tasks. A
-principal's is drawn from first (`principals.py`). What does not fit waits while others may settle
-for less; then it is refused, or people are asked. See docs/protocols/bounds.md.
+A run lives in one partition, so its budget is an account that is stored with its tasks. A
+principal's budget is a register, and is drawn from before a reservation is recorded
+(`principals.py`). A reservation that does not fit waits as long as others may still settle for less
+than they reserved. After that it is refused, or people are asked to raise the budget. See
+docs/protocols/bounds.md.
 
 Invariants:
-    within-budget: nothing is reserved unless it fits beside all that is spent and reserved.
-    tabs-close: only the attempt that is out, or the next one, has anything reserved; what an
-        attempt had reserved whose end nobody told is spent.
+    within-budget: an amount is reserved only if it fits in addition to everything that is already
+        spent and reserved.
+    tabs-close: only the current attempt, or the next one, holds reservations. If the end of an
+        attempt was never reported, what it had reserved counts as spent.
 """
 
 import math
@@ -56,19 +59,19 @@ from protocols.wire import encode
 EXCEEDED = "BudgetExceeded"
 ADVICE = "give it a larger one"
 SKILLS_LIMIT = 64
-"""Skills that an account tells apart; further ones count as `OTHERS`."""
+"""How many skills an account lists separately. Further ones are counted as `OTHERS`."""
 OTHERS = "…"
 LOOK_NS = 10 * SECOND_NS
-"""How often all that waits is tried again, though nothing has changed here."""
+"""How often all waiting reservations are tried again, even if nothing has changed here."""
 TICK_LEAST_NS, TICK_MOST_NS = 10 * MILLISECOND_NS, SECOND_NS
-"""How often seconds are charged while they are limited: the less is left, the more often."""
+"""The range of intervals at which a budget of seconds is charged. The less is left, the shorter."""
 YES = msgspec.Raw(encode("yes"))
 
 
 class _Want(msgspec.Struct, eq=False):
-    """What a task needs to begin an attempt, or what the `request` of a running one reserves.
+    """A reservation that a task needs to start an attempt, or that a running attempt requests.
 
-    `drawn` is what its principal's budget has granted; None before that was asked.
+    `drawn` is what the principal's budget has granted, or None before that budget was asked.
     """
 
     task: Task
@@ -80,12 +83,13 @@ class _Want(msgspec.Struct, eq=False):
 
 
 class _Spender(msgspec.Struct):
-    """What is remembered of a running attempt that has reported, beside its tab.
+    """What is remembered, in addition to its tab, about a running attempt that has sent a report.
 
     Attributes:
-        open: the reservations that it has or waits for, by its newest report.
-        is_overdrawn: it has spent beyond a budget once.
-        principal: the key as it was when it spent last; others forget that when it is idle.
+        open: The reservations that it holds or is waiting for, according to its latest report.
+        is_overdrawn: Whether it has already overspent a budget once.
+        principal: The principal's register as of its last spending. It is kept here because
+            `Registers` forgets an idle register.
     """
 
     open: frozenset[int] = frozenset()
@@ -112,27 +116,27 @@ class Budgets:
         self._attempts = attempts
         self._submissions = submissions
         self._wants: dict[object, _Want] = {}
-        """By task, or by the key of a request."""
+        """The pending reservations, by task or by the key of their request."""
         self._waiting: dict[str, deque[_Want]] = {}
-        """By the task whose budget is short, or which asks people."""
+        """The waiting reservations, by the id of the budget's task or of the question to people."""
         self._changed: dict[str, None] = {}
         self._moved_at: dict[str, int] = {}
-        """When one of those that wait for a budget went on last."""
+        """For each budget, when a reservation that was waiting for it last made progress."""
         self._questions: dict[str, str] = {}
-        """The last question about each principal's budget, which other partitions here share."""
+        """The last question about each principal's budget. All partitions led here share it."""
         self._drawing: dict[Draw, _Want] = {}
         self._answered: list[Draw] = []
         self._spenders: dict[Task, _Spender] = {}
         self._running: dict[Task, int] = {}
-        """Attempts that hold a slot, and until when that is charged."""
+        """The attempts that hold a slot, and the time up to which they have been charged."""
         self._metered_ms: dict[Task, int] = {}
-        """What the attempts that are out were charged so far."""
+        """How many milliseconds each current attempt has been charged so far."""
         self._look_at = self._tick_at = NEVER
 
-    # What is wanted.
+    # Reservations.
 
     def admits(self, task: Task, now: Now) -> bool:
-        """Whether the next attempt at a task at the gate is paid for; it is touched when it is."""
+        """Return whether a task's next attempt is paid for. If not, it is touched once it is."""
         floor = task.bounds.skill.reserve
         if task.account.tab is not None or (task.account.is_charged and floor == NOTHING):
             return True
@@ -142,10 +146,10 @@ class Budgets:
         return False
 
     def reported(self, request: Request, report: Report, now: Now) -> None:
-        """A running attempt says what it has spent, and may want more reserved.
+        """Record what a running attempt has spent, and reserve more if it asks for that.
 
         Raises:
-            Refused: too much waits; what it has spent counts all the same.
+            Refused: Too many reservations are open or waiting. The spending is still recorded.
         """
         task = request.task
         tab = _tab_of(task)
@@ -154,7 +158,7 @@ class Budgets:
             spender.open = frozenset(report.open)
             holds = {number: most for number, most in tab.holds.items() if number in spender.open}
             spent = tuple(map(max, tab.spent, report.spent))
-            # It settles no reservation, and its skill's does not cover it.
+            # Spending is unreserved if it settles no reservation and exceeds the skill's own.
             covered = tuple(map(max, tab.spent, tab.floor))
             is_unreserved = holds == tab.holds and minus(spent, covered) != NOTHING
             tab = replace(tab, reported=report.number, spent=spent, holds=holds)
@@ -171,7 +175,7 @@ class Budgets:
             self._try(want, now)
 
     def _has_run_away(self, task: Task, now: Now) -> bool:
-        """Stops an attempt that spends beyond a budget for the second time: it does not listen."""
+        """Stop an attempt that overspends a budget for the second time, and return True if so."""
         for budget, used in self._used(task):
             short = shortage_of(budget, used.raised, used.spent, NOTHING, NOTHING, False)
             if short is None:
@@ -192,19 +196,19 @@ class Budgets:
             self._look_at = min(self._look_at, now.monotonic_ns + LOOK_NS)
 
     def _obstacle(self, want: _Want, now: Now) -> str:
-        """Grants, refuses or passes on what is wanted; else returns the task to wait for."""
+        """Grant, refuse or forward a reservation and return "", or return a task to wait for."""
         task = want.task
         if not self._is_live(want):
             self._drop(want)
             if want.request is not None and want.request.is_live:
-                want.request.answer()  # nobody listens, but its peer asks until it is answered
+                want.request.answer()  # The handler no longer waits, but its peer keeps asking.
             return ""
         before = _tab_of(task)
         is_new = want.request is None and not task.account.is_charged
         if want.request is None:
             tab = replace(before, floor=want.most)
         elif want.most == NOTHING:
-            tab = before  # it asks whether there is anything left
+            tab = before  # The attempt only asks whether anything is left.
         else:
             tab = replace(before, holds={**before.holds, want.number: want.most})
         call = only(CALLS, is_new)
@@ -230,7 +234,7 @@ class Budgets:
     def _check(
         self, want: _Want, budget: Budget, need: Amounts, is_new: bool, now: Now
     ) -> str | None:
-        """None where a task's budget has room; else as `_obstacle`."""
+        """Return None if a task's budget has room, and otherwise what `_obstacle` returns."""
         payer = self._store.tasks.get(budget.payer or want.task.id)
         if payer is None:
             text = f"the budget of task {budget.payer} is gone: that ended long ago; submit it anew"
@@ -251,7 +255,11 @@ class Budgets:
             self._changed[payer.id] = None
 
     def _may_be_stuck(self, want: _Want, payer: Task, now: Now) -> bool:
-        """Whether nobody has gone on for long, and a reservation may be waiting for this one."""
+        """Return whether a reservation may be deadlocked.
+
+        That is assumed if no waiter has made progress for a long time and the task or an ancestor
+        holds a reservation, which may in turn be waiting for this one.
+        """
         since = max(want.since, self._moved_at.get(payer.id, 0))
         if now.monotonic_ns - since < PATIENCE_MS * MILLISECOND_NS:
             return False
@@ -260,7 +268,12 @@ class Budgets:
     def _at_end(
         self, want: _Want, budget: Budget, short: Shortage, need: Amounts, since: int, now: Now
     ) -> str | None:
-        """A budget is at its end. None where people allow as much again; else as `_obstacle`."""
+        """Handle an exhausted budget.
+
+        Returns:
+            None if people have allowed the same amount again, and otherwise what `_obstacle`
+                returns.
+        """
         task, unit = want.task, short.unit
         name = self._name(budget, task, short)
         advice = ADVICE if budget.principal else f"{ADVICE}, or `mesh redrive --raise-budget`"
@@ -288,7 +301,7 @@ class Budgets:
         return ""
 
     def _shared_question(self, principal: str, key: str, own: str) -> str:
-        """The id of the question that this peer has asked in any partition, or else `own`."""
+        """Return the id of this question if this peer asked it in any partition, or else `own`."""
         tasks = self._store.tasks
         asked = tasks.get(self._questions.get(principal, ""))
         if asked is not None and asked.key == key and not asked.is_unasked:
@@ -303,7 +316,7 @@ class Budgets:
             PEOPLE, msgspec.Raw(encode(Put(text, ("yes", "no")))), key=key, parent=task.id,
             traceparent=envelope.traceparent, space=envelope.space, principal=envelope.principal,
         )  # fmt: skip
-        with suppress(Refused):  # no room: it is tried again
+        with suppress(Refused):  # If there is no room, it is tried again later.
             self._submissions.call(task, (spec,), now)
 
     def _name(self, budget: Budget, task: Task, short: Shortage) -> str:
@@ -331,20 +344,20 @@ class Budgets:
     def _drop(self, want: _Want) -> None:
         del self._wants[want.task if want.request is None else want.request.key]
         if want.drawn is not None and want.drawn != NOTHING:
-            # No account has it, so no other leader can give it back.
+            # No account records this amount, so no other leader could give it back.
             self._give_back(Settlement(want.task, NOTHING, want.drawn))
 
     # Principals.
 
     def _principal(self, name: str) -> Principal:
-        """The key of a principal, which is about to be given something to propose."""
+        """Return a principal's register, and schedule a swap for it."""
         found = self._registers.find(BUDGETS_PREFIX + name, Principal)
         principal = found or Principal(name, self._answered)
         self._registers.want(principal)
         return principal
 
     def _balance(self, name: str, spender: _Spender | None) -> Balance:
-        """The newest that is known here; the key is read again."""
+        """Return the latest balance that is known here, and have the register read again."""
         known = principal = self._principal(name)
         if spender is not None:
             if not principal.time_ms and spender.principal is not None:
@@ -376,7 +389,7 @@ class Budgets:
         if not (budgets and budgets[0].principal) or (spent, released) == (NOTHING, NOTHING):
             return
         if task.state == LEFT:
-            return  # Its next leader may settle the same.
+            return  # The task's next leader may settle the same amount.
         if task.partition == LOCAL:
             self._give_back(Settlement(task, spent, released))
         else:
@@ -388,7 +401,7 @@ class Budgets:
     # Accounts.
 
     def _put(self, task: Task, tab: Tab, more: Amounts = NOTHING, drawn: Amounts = NOTHING) -> None:
-        """An attempt's tab changes; `more` is spent beside it, and `drawn` was granted for both."""
+        """Replace an attempt's tab. `more` is spent in addition, and `drawn` covers both."""
         before = _tab_of(task)
         spent = plus(minus(tab.spent, before.spent), more)
         self._gate.note(task, tab=tab)
@@ -416,12 +429,12 @@ class Budgets:
                 self._changed[each.id] = None
 
     def _charged(self, task: Task) -> dict[Task, None]:
-        """A task and those above it; its payers also where one in between is forgotten."""
+        """Return a task, its ancestors and its payers, even if a task in between is forgotten."""
         payers = [self._store.tasks.get(budget.payer) for budget in task.bounds.budgets]
         return dict.fromkeys([*self._store.lineage(task), *filter(None, payers)])
 
     def look(self, task: Task, now: Now) -> None:
-        """An attempt may have begun, paused or ended; or people may have answered."""
+        """Update an account after an attempt started, paused or ended, or people answered."""
         if task.id in self._waiting:
             self._changed[task.id] = None
         if task.current is None:
@@ -450,12 +463,12 @@ class Budgets:
     # Seconds.
 
     def _meter(self, task: Task, now: int) -> None:
-        """Charges the time for which an attempt has held its slot."""
+        """Charge the time for which an attempt has held its slot."""
         since = self._running.pop(task, now)
         elapsed_ms = (now - since) // MILLISECOND_NS
         before_ms = self._metered_ms.pop(task, 0)
         if task.state == DONE:
-            # It may have waited at its peer, behind others: that is given back.
+            # Refund the time that the attempt spent queued at its worker.
             elapsed_ms = min(elapsed_ms, math.ceil(task.elapsed_us / 1000) - before_ms)
         elif task.current is not None:
             self._metered_ms[task] = before_ms + elapsed_ms
@@ -467,7 +480,7 @@ class Budgets:
                 self._tick_at = min(self._tick_at, now + TICK_LEAST_NS)
 
     def _tick(self, now: Now) -> None:
-        """Stops attempts whose seconds are used up, unless people may allow more."""
+        """Stop the attempts whose seconds are used up, unless people may allow more."""
         timed = [task for task in self._running if _is_timed(task) and task.current is not None]
         for task in timed:
             self._meter(task, now.monotonic_ns)
@@ -483,7 +496,7 @@ class Budgets:
         self._tick_at = now.monotonic_ns + max(pause, TICK_LEAST_NS) if timed else NEVER
 
     def _used(self, task: Task) -> Iterator[tuple[Budget, Account | Balance]]:
-        """What is used of each budget that stops attempts: those that ask nobody."""
+        """Yield each budget that stops attempts instead of asking people, with its usage."""
         for budget in task.bounds.budgets:
             if budget.asks:
                 continue
@@ -500,7 +513,7 @@ class Budgets:
     # Steps.
 
     def follow(self, now: Now) -> None:
-        """Tries again what may fit by now, the oldest first."""
+        """Try again the waiting reservations that may fit now, oldest first."""
         for settlement in self._uncommitted.ready:
             self._give_back(settlement)
         self._uncommitted.ready.clear()
@@ -525,11 +538,11 @@ class Budgets:
                 self._waiting[changed] = wants
 
     def deadline(self) -> int:
-        """When `follow` is wanted."""
+        """Return when `follow` should be called next."""
         return 0 if self._changed or self._answered else min(self._look_at, self._tick_at)
 
     def check(self) -> None:
-        """Asserts that tabs close."""
+        """Check the invariant tabs-close."""
         for task in self._store.tasks.values():
             tab = task.account.tab
             if tab is not None and task not in self._gate.touched:
@@ -537,7 +550,7 @@ class Budgets:
 
 
 def _tab_of(task: Task) -> Tab:
-    """That of the attempt that is out, or of the next."""
+    """Return the tab of a task's current attempt, or of its next one."""
     if task.account.tab is not None:
         return task.account.tab
     return Tab(task.attempts + 1 if task.current is None else task.current.number)
@@ -550,6 +563,6 @@ def _is_open(task: Task, tab: Tab) -> bool:
 
 
 def _is_timed(task: Task) -> bool:
-    """Whether an attempt is stopped when its seconds are used up; undo steps never are."""
+    """Return whether an attempt stops when its seconds are used up. Undo steps never do."""
     budgets = task.bounds.budgets if task.ending is None else ()
     return any(budget.limits[SECONDS] < AMOUNT_LIMIT for budget in budgets)

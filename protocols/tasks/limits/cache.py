@@ -1,14 +1,16 @@
-"""The cache: equal calls of a skill share one execution, across the mesh, also while it runs.
+"""The result cache: equal calls of a skill share one execution across the mesh, even while it runs.
 
-A peer that has no result asks all members. One that has it says so; one that computes it has the
-asker wait; of two that ask at the same time the one with the higher id gives way (after Ricart and
-Agrawala, 1981). Who is silent is not waited for long: a cache never stops work.
+A peer without a result asks all members. A member that has the result sends it, and one that is
+computing it tells the peer to wait. If two peers ask at the same time, the one with the higher id
+yields (after Ricart and Agrawala, 1981). A silent member is not waited for long, so the cache never
+blocks work.
 
-States of a key: asking, waiting (for another peer), leading (a task here computes it).
+A key is in one of three states: asking, waiting (for another peer), or leading (a task here
+computes it). Leading a key has nothing to do with leading a partition.
 
 Invariants:
-    one-leader: of peers that hear each other, one at most leads a key.
-    bounded-cache: results take at most `CACHE_BYTES`.
+    one-leader: among peers that can reach each other, at most one leads a key.
+    bounded-cache: the results take at most `CACHE_BYTES`.
 """
 
 from collections import OrderedDict
@@ -26,18 +28,18 @@ from protocols.tasks.skills import fault_of
 from protocols.tasks.state.task import Task
 
 CACHE_BYTES = 64 * 1024 * 1024
-"""Results that a peer remembers; the one that was used longest ago makes room."""
+"""The maximum size of a peer's cached results. The least recently used one is evicted first."""
 ENTRY_BYTES = 256
 AGAIN_NS = SECOND_NS // 2
 TRIES = 4
-"""A member is asked so often; then it is not waited for until it speaks again."""
+"""A member is asked this many times. After that it is not waited for until it sends something."""
 LOOK_NS = 2 * SECOND_NS
-"""How often a peer that waits asks whether the other still computes it."""
+"""How often a waiting peer asks whether the other peer is still computing the result."""
 ASKING, WAITING, LEADING = "asking", "waiting", "leading"
 
 
 class Cached(NamedTuple):
-    """A result, and until when it may be used, by the monotonic clock."""
+    """A cached result, and when it expires by the monotonic clock."""
 
     value: msgspec.Raw
     confidence: int
@@ -45,7 +47,7 @@ class Cached(NamedTuple):
 
 
 class _Flight:
-    """A key without a result that tasks here want; the first of them is the one to compute it."""
+    """A key without a result that tasks here are waiting for. The first of them computes it."""
 
     def __init__(self) -> None:
         self.state = WAITING
@@ -53,14 +55,14 @@ class _Flight:
         self.round = self.tries = self.due = 0
         self.unanswered: dict[bytes, None] = {}
         self.followers: dict[bytes, int] = {}
-        """Peers that wait for this one, and their rounds."""
+        """The peers that are waiting for this peer's result, with the rounds of their requests."""
 
 
 class Cache:
-    """The results that one peer remembers, for all its custodians.
+    """The cached results of one peer, for all partitions that it leads and its local store.
 
     Attributes:
-        has_touched: tasks at their gates are to be looked at.
+        has_touched: Whether tasks at the gate were touched and have to be checked.
     """
 
     def __init__(self, me: bytes, boot: int, catalogue: Catalogue, outbox: TaskOutbox) -> None:
@@ -75,10 +77,10 @@ class Cache:
         self._due = NEVER
         self.has_touched = False
 
-    # For custodians.
+    # For the gatekeeper.
 
     def get(self, key: bytes, now: int) -> Cached | None:
-        """A result that may still be used."""
+        """Return the result for a key, unless there is none or it has expired."""
         found = self._results.get(key)
         if found is None or found.until <= now:
             return None
@@ -86,7 +88,7 @@ class Cache:
         return found
 
     def put(self, key: bytes, cached: Cached, now: int) -> None:
-        """There is a result: whoever waits for it has it."""
+        """Store a result, and pass it to the tasks and peers that are waiting for it."""
         self._forget(key)
         self._results[key] = cached
         self._bytes += len(cached.value) + ENTRY_BYTES
@@ -96,13 +98,16 @@ class Cache:
             self._land(key, now)
 
     def leader(self, key: bytes, task: Task, gate: Gate, now: int) -> Task | None:
-        """The task here that computes what this one wants; it is touched when that changes."""
+        """Add a task to the waiters for a key, and return the task here that computes it, if any.
+
+        The task is touched when it has a result or has to compute it.
+        """
         flight = self._flights.get(key)
         if flight is None:
             flight = self._flights[key] = _Flight()
         flight.tasks[task] = gate
         if task.current is not None and flight.state != LEADING:
-            # It was restored, and runs already.
+            # The task was restored with an attempt that is already running.
             flight.tasks, flight.state = {task: gate, **flight.tasks}, LEADING
             self._look_in(flight, now + LOOK_NS)
         elif not flight.due:
@@ -110,7 +115,7 @@ class Cache:
         return next(iter(flight.tasks)) if flight.state == LEADING else None
 
     def leave(self, key: bytes, task: Task, now: int) -> None:
-        """A task wants nothing any more: the next one computes it."""
+        """Remove a task from the waiters for a key. If it was computing, the next takes over."""
         flight = self._flights.get(key)
         if flight is None or flight.tasks.pop(task, None) is None:
             return
@@ -122,7 +127,7 @@ class Cache:
     # Between peers.
 
     def wanted(self, link: bytes, message: CacheWanted, now: int) -> None:
-        """Another peer is about to compute a key."""
+        """Answer a peer that is about to compute a key."""
         self._silent.pop(link, None)
         flight = self._flights.get(message.key)
         if flight is not None and flight.state == ASKING and link < self._me:
@@ -135,7 +140,7 @@ class Cache:
             self._outbox.send(link, CacheTold(message.key, message.round, True))
 
     def told(self, link: bytes, message: CacheTold, now: int) -> None:
-        """A member's answer; or the one that was waited for has ended."""
+        """Handle a member's answer, or its notice that the awaited computation has ended."""
         self._silent.pop(link, None)
         flight = self._flights.get(message.key)
         if flight is None or flight.round != message.round or flight.state == LEADING:
@@ -205,18 +210,18 @@ class Cache:
             self._bytes -= len(self._results.pop(key).value) + ENTRY_BYTES
 
     def member_changed(self, peer: bytes) -> None:
-        """A member has come or gone: that it was silent says nothing any more."""
+        """Forget that a member was silent, because it has joined or left."""
         self._silent.pop(peer, None)
 
-    # Time.
+    # Timers.
 
     def _look_in(self, flight: _Flight, at: int) -> None:
-        # Many are looked at together.
+        # Round the time up, so that many keys are handled in one step.
         flight.due = at + -at % (AGAIN_NS // 10)
         self._due = min(self._due, flight.due)
 
     def wake(self, now: int) -> None:
-        """Asks again, and forgets tasks that another peer leads now."""
+        """Repeat the requests that are due, and forget tasks that are no longer led here."""
         if self._due > now:
             return
         for key, flight in [each for each in self._flights.items() if each[1].due <= now]:
@@ -229,10 +234,10 @@ class Cache:
         self._due = min((flight.due for flight in self._flights.values()), default=NEVER)
 
     def deadline(self) -> int:
-        """When a step is wanted."""
+        """Return when the next step is needed."""
         return 0 if self.has_touched else self._due
 
     def check(self) -> None:
-        """Asserts that the cache is bounded."""
+        """Check the invariant bounded-cache."""
         size = sum([len(each.value) + ENTRY_BYTES for each in self._results.values()])
         assert size == self._bytes <= CACHE_BYTES, "bounded-cache"

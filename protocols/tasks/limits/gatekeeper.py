@@ -1,8 +1,9 @@
-"""Lets tasks through the gate. See docs/protocols/bounds.md.
+"""Admits tasks through the gate. See docs/protocols/bounds.md.
 
-In this order: a task's time has come, it is no loop, no equal task has or computes its result, it
-fits into its budgets, and it is its turn. A task that has to wait is touched when that may be
-over, and is asked all of it again.
+The checks run in this order: the task's start time has come, it is not part of a loop, no equal
+task has or is computing its result, it fits into its budgets, and it has a turn under its rate
+limit. A task that has to wait is touched when the wait may be over, and then goes through all
+checks again.
 """
 
 import heapq
@@ -30,14 +31,14 @@ from protocols.tasks.state.timers import STALE_LIMIT
 
 LOOP = "LoopDetected"
 COUNTS_LIMIT = 65_536
-"""Different calls that are counted; the one that was made longest ago is forgotten."""
+"""How many distinct calls are counted for loop detection. The least recent one is evicted."""
 
 
 class Gatekeeper:
-    """Holds the tasks of one custodian to their bounds.
+    """Enforces the bounds of one custodian's tasks.
 
     Attributes:
-        due: when `follow` is wanted, though nothing was touched.
+        due: When `follow` should be called even if no task was touched.
     """
 
     def __init__(
@@ -61,18 +62,18 @@ class Gatekeeper:
         self._cache = cache
         self._rates = Rates(gate, registers)
         self._counts: OrderedDict[tuple[str, bytes], int] = OrderedDict()
-        """Equal calls, by run and digest."""
+        """The number of equal calls, by run and digest."""
         self._later: list[tuple[int, int, Task]] = []
-        """Tasks that wait for the wall clock: a heap with lazy deletion."""
+        """The tasks that are waiting for a wall-clock time, in a heap with lazy deletion."""
         self._order = 0
         self.due = NEVER
 
     def wanted(self, request: Request, now: Now) -> None:
-        """A running attempt spends, reserves, or waits for a turn.
+        """Handle a running attempt's request to spend, to reserve, or to get a turn.
 
         Raises:
-            Refused: not now, or never.
-            ValueError: no peer sends that.
+            Refused: The request cannot be granted, either now or at all.
+            ValueError: The request is malformed.
         """
         body = request_of(request.step)
         self.due = 0
@@ -82,17 +83,17 @@ class Gatekeeper:
             self._rates.wanted(request, body, now.monotonic_ns)
 
     def swap(self, command: SwapRegister, now: Now) -> None:
-        """A client reads or changes a register."""
+        """Read or change a register for a client."""
         self.due = 0
         self._registers.swap(command, now.monotonic_ns)
 
     def swapped(self, answer: SwapAnswer, now: Now) -> None:
-        """The leader of a register's partition says what came of a swap."""
+        """Handle the answer to a swap from the leader of the register's partition."""
         self.due = 0
         self._registers.answered(answer, now.monotonic_ns)
 
     def follow(self, now: Now) -> None:
-        """Looks at what was touched or is due. Tasks may end by it, and others be touched."""
+        """Check the tasks that were touched or are due. This may end tasks and touch others."""
         gate, mono = self._gate, now.monotonic_ns
         while self._later and self._later[0][0] <= now.wall_ns:
             task = heapq.heappop(self._later)[2]
@@ -100,7 +101,7 @@ class Gatekeeper:
                 self._outcomes.due(task)
         self._rates.follow(mono)
         touched, gate.touched = gate.touched, {}
-        # First what has ended or runs already: it decides about those that wait.
+        # Handle ended and running tasks first, because they decide whether waiting ones can start.
         for task in touched:
             self._look(task, now)
         self._budgets.follow(now)
@@ -109,7 +110,7 @@ class Gatekeeper:
                 gate.open(task)
 
     def end_step(self, now: Now) -> None:
-        """Writes accounts, and has registers changed."""
+        """Write the changed accounts, and send the swaps that are due."""
         mono = now.monotonic_ns
         self._gate.write()
         self._registers.follow(mono)
@@ -146,7 +147,7 @@ class Gatekeeper:
         if (bounds.run or bounds.skill.cache_ms) and not task.account.digest:
             digest = call_digest(envelope.space, envelope.skill, envelope.version, task.input)
             self._gate.note(task, digest=digest)
-        # A workflow that was suspended has had its turn.
+        # A workflow that resumes after a suspension has already had its turn.
         rate = None if is_between_steps(task) else bounds.skill.rate
         return (
             (not bounds.run or self._is_no_loop(task, now))
@@ -196,7 +197,7 @@ class Gatekeeper:
         if found is not None:
             return True
         leader = self._cache.leader(key, task, self._gate, mono)
-        # One that is below the leader would wait for itself.
+        # A descendant of the task that computes the result would be waiting for itself.
         if task.attempts or leader in self._store.lineage(task):
             return True
         task.waits_for = f"the result of an equal task{'' if leader is None else f', {leader.id}'}"
@@ -213,7 +214,7 @@ class Gatekeeper:
             self._cache.leader(key, task, self._gate, mono)
 
     def check(self) -> None:
-        """Asserts what its parts promise."""
+        """Check the invariants of the gate, the registers and the budgets."""
         self._gate.check()
         self._registers.check()
         self._budgets.check()

@@ -1,7 +1,7 @@
-"""What a principal has spent and reserved, in all its runs: a register.
+"""The register that holds what a principal has spent and reserved over all its runs.
 
-It errs on one side. If the outcome of a swap is unknown, what is drawn may be drawn twice, and what
-is given back is given back at most once.
+It errs on the safe side. If the outcome of a swap is unknown, an amount may be drawn twice, but it
+is given back at most once.
 """
 
 from itertools import islice
@@ -26,17 +26,18 @@ from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.wire import encode
 
 PATIENCE_MS = 60_000
-"""Reservations of which none was settled for so long are not waited for."""
+"""If no reservation has been settled for this long, a draw stops waiting for them."""
 POLL_LEAST_MS, POLL_MOST_MS = 250, 4_000
-"""How soon it is looked whether others have settled: after as long as nobody has."""
+"""The range of intervals at which a waiting draw polls. The interval is the time since the balance
+last changed."""
 DRAWS_LIMIT = 1024
-"""Answered by one swap."""
+"""The maximum number of draws that one swap answers."""
 
 
 class Balance(msgspec.Struct, frozen=True):
-    """The value of the register; it was made at `since_ms` of its partition's time.
+    """The value of the register, which was created at `since_ms` in its partition's time.
 
-    `changed_ms` says of each unit when it was last reserved or settled.
+    `changed_ms` says for each unit when an amount was last reserved or settled.
     """
 
     spent: Amounts = NOTHING
@@ -47,7 +48,7 @@ class Balance(msgspec.Struct, frozen=True):
 
 
 class Draw(msgspec.Struct, eq=False):
-    """What a task wants reserved; once it is answered, `shortage` says why it was not."""
+    """A task's request to reserve an amount. If it is refused, `shortage` says why."""
 
     task: Task
     budget: Budget
@@ -57,7 +58,7 @@ class Draw(msgspec.Struct, eq=False):
 
 
 class Settlement(NamedTuple):
-    """A task has spent so much more, and holds `released` no longer."""
+    """A task has spent the additional amount `spent`, and no longer holds `released`."""
 
     task: Task
     spent: Amounts
@@ -65,14 +66,14 @@ class Settlement(NamedTuple):
 
 
 class Principal(Register):
-    """What one custodian wants of a principal's budget.
+    """One custodian's pending changes to a principal's budget.
 
     Attributes:
-        raised: how often people here know it to be allowed once more.
+        raised: How many times people have raised the budget, according to the answers seen here.
     """
 
     def __init__(self, name: str, answered: list[Draw]) -> None:
-        """Takes where draws go that are granted, or never will be."""
+        """Create the register. Draws that are granted or refused are appended to `answered`."""
         super().__init__(BUDGETS_PREFIX + name)
         self._answered = answered
         self.draws: dict[Draw, None] = {}
@@ -83,11 +84,11 @@ class Principal(Register):
 
     @property
     def balance(self) -> Balance:
-        """As it was told last."""
+        """The balance as it was last reported."""
         return decoded(self.value, Balance, Balance())
 
     def propose(self, time_ms: int) -> bytes:
-        """Settles first, then draws what fits."""
+        """Apply the settlements, and then the draws that fit."""
         before = self.balance
         spent, held, raised = before.spent, before.held, max(before.raised, self.raised)
         for each in self.settlements:
@@ -95,7 +96,7 @@ class Principal(Register):
         self._settled = len(self.settlements)
         self._drawn = []
         changed_ms = _stamped(before.changed_ms, minus(before.held, held), time_ms)
-        # Those that wait are passed over: one behind them may hold what they wait for.
+        # Skip the draws that have to wait, because a later one may hold what they are waiting for.
         waiting: set[tuple[Budget, Amounts, bool]] = set()
         for draw in self.draws:
             if len(self._drawn) == DRAWS_LIMIT:
@@ -115,7 +116,7 @@ class Principal(Register):
         return encode(Balance(spent, held, raised, before.since_ms or time_ms, changed_ms))
 
     def agreed(self, now: int) -> None:
-        """Answers the draws that wait no longer."""
+        """Answer the draws that the swap has decided."""
         del self.settlements[: self._settled]
         self._settled = 0
         if self.balance.raised >= self.raised:
@@ -130,14 +131,14 @@ class Principal(Register):
             self.due = min(self.due, now + min(quiet_ms, POLL_MOST_MS) * MILLISECOND_NS)
 
     def doubted(self) -> None:
-        """Of what may have been settled, repeats only the spending that no reservation covered."""
+        """Keep only the unreserved spending of the settlements that may have been applied."""
         self.settlements[: self._settled] = [
             Settlement(each.task, minus(each.spent, each.released), NOTHING)
             for each in self.settlements[: self._settled]
         ]
 
     def stalled(self, why: str) -> None:
-        """Merges the settlements of each task, so that they do not grow however long this lasts."""
+        """Merge each task's settlements, so that their number stays bounded during an outage."""
         merged: dict[Task, Settlement] = {}
         for task, spent, released in self.settlements[self._settled :]:
             _, more, freed = merged.get(task, (task, NOTHING, NOTHING))

@@ -1,11 +1,12 @@
-"""Rate limits across the mesh: a sliding window of turns, booked in a register.
+"""Rate limits across the mesh: a sliding window of turns, which are booked in a register.
 
-A turn is booked at the first time at which it fits, after all that were booked before. A custodian
-books a small share of a window at a time, and its submitters take turns, so nobody's backlog keeps
-others waiting. A turn that is not used in time is given back and booked anew.
+A turn is the permission to use an amount at a certain time. It is booked at the earliest time at
+which it fits, after all turns that were booked before it. A custodian books only a small share of a
+window at a time and serves its submitters round-robin, so one backlog does not block everyone else.
+A turn that is not used in time is given back and booked again.
 
 Invariants:
-    within-rate: the turns of any window add up to no more than the rate.
+    within-rate: the turns in any window add up to no more than the rate.
 """
 
 import heapq
@@ -28,40 +29,41 @@ from protocols.tasks.state.task import Task
 from protocols.wire import encode
 
 FRESH_MS = 250
-"""A turn is committed, and then used, within so long each; else it is booked anew."""
+"""A turn must be committed within this time, and then used within it, or it is booked again."""
 SLOWEST_MS = 8_000
-"""Where a swap or the way to a slot always takes longer, up to so much is allowed for it."""
+"""If a swap or getting a slot regularly takes longer, up to this much time is allowed for it."""
 SHARES = 16
 BOOKED_LIMIT = 256
-"""A custodian has booked one of `SHARES` of a window, and so many turns, at most."""
+"""A custodian books about 1/`SHARES` of a window ahead, and at most this many turns."""
 ENTRIES_LIMIT = 64
-"""Times in a window; beyond, the two closest count as the later one."""
+"""The maximum number of entries in a window. Beyond it, the two closest merge into the later
+one."""
 NAMES_LIMIT = 1024
-"""Registers in use at a custodian, above which handlers name no further rate limit."""
+"""With this many registers in use at a custodian, handlers cannot name a new rate limit."""
 
 Entries = Annotated[list[tuple[Amount, Amount]], msgspec.Meta(max_length=ENTRIES_LIMIT)]
-"""(the partition's time, amount), the earliest first."""
+"""Pairs of the partition's time and an amount, earliest first."""
 
 
 def span_of(rate: Rate) -> int:
-    """How long a turn counts: a little longer than its window, for work begins a little late."""
+    """Return how long a turn counts: slightly longer than its window, because work starts late."""
     return rate.window_ms + min(FRESH_MS, rate.window_ms // 20)
 
 
 def entries_of(value: bytes | None) -> Entries:
-    """The turns that the register of a rate limit holds."""
+    """Decode the turns in the register of a rate limit."""
     return decoded(value, Entries, [])
 
 
 def has_passed(key: str, value: bytes, time_ms: int) -> bool:
-    """Whether no turn in a register counts any more. Its key ends with the window."""
+    """Return whether all turns in a register have expired. The key ends with the window in ms."""
     window = key.rpartition("/")[2]
     span_ms = FRESH_MS + (int(window) if window.isascii() and window.isdigit() else 0)
     return all(at_ms + span_ms <= time_ms for at_ms, _ in entries_of(value))
 
 
 def book(entries: Entries, rate: Rate, amount: int, time_ms: int) -> int:
-    """Adds a turn, and returns its time."""
+    """Add a turn, and return its time."""
     assert amount <= rate.most, "within-rate: it never fits"
     at = max(time_ms, entries[-1][0]) if entries else time_ms
     room = rate.most - amount
@@ -85,7 +87,7 @@ def _merge(entries: Entries) -> None:
 
 
 def unbook(entries: Entries, at_ms: int, amount: int) -> None:
-    """Takes out a turn that still counts."""
+    """Remove a turn that has not expired yet."""
     for index, (then, taken) in enumerate(entries):
         if then >= at_ms:
             entries[index : index + 1] = [(then, taken - amount)] if taken > amount else []
@@ -93,7 +95,7 @@ def unbook(entries: Entries, at_ms: int, amount: int) -> None:
 
 
 class _Turn(msgspec.Struct, eq=False):
-    """A task's wait for its next attempt, or a running attempt's `request`."""
+    """A turn for a task's next attempt, or for the `request` of a running attempt."""
 
     line: "_Line"
     task: Task
@@ -107,18 +109,18 @@ class _Turn(msgspec.Struct, eq=False):
 
     @property
     def lane(self) -> Hashable:
-        """Turns of one submitter that want the same slots keep their order."""
+        """The turn's lane. Turns of one submitter that need the same slots keep their order."""
         envelope = self.task.envelope
         return envelope.submitter, envelope.priority, self.task.pool, envelope.exclusive is None
 
     @property
     def fresh_ns(self) -> int:
-        """How long it may be used: from the second miss on, twice as long each time."""
+        """How long the turn may be used. From the second miss on, this doubles with each miss."""
         return min(FRESH_MS << max(0, self.misses - 1), SLOWEST_MS) * MILLISECOND_NS
 
 
 class _Line(Register):
-    """Who waits here for one rate limit."""
+    """The register of one rate limit, with the turns that are waiting for it at this peer."""
 
     def __init__(self, key: str, name: str, span_ms: int, rates: "Rates") -> None:
         super().__init__(key)
@@ -127,17 +129,17 @@ class _Line(Register):
         self._rates = rates
         self.lanes: dict[Hashable, deque[_Turn]] = {}
         self.chosen: list[_Turn] = []
-        """Those that the next swap books; the first `_proposed` are in the one under way."""
+        """The turns that the next swap books. The first `_proposed` are in the pending swap."""
         self.booked: dict[_Turn, None] = {}
         self.slotless: dict[_Turn, None] = {}
-        """Those whose turn has passed while they waited for a slot; their lanes wait with them."""
+        """The turns that expired while their task waited for a slot. They block their lanes."""
         self.unused: list[tuple[int, int]] = []
-        """Turns to be given back; the first `_returned` are in the swap under way."""
+        """The turns to give back. The first `_returned` are in the pending swap."""
         self.late: list[tuple[int, int]] = []
-        """When turns were really used; the first `_moved` are in the swap under way."""
+        """When late turns were actually used. The first `_moved` are in the pending swap."""
         self._proposed = self._returned = self._moved = self._proposed_ms = 0
         self._took_ms = self._lead_ms = 0
-        """How far ahead turns are booked, where swaps are slow."""
+        """`_lead_ms` is how far ahead turns are booked when swaps are slow."""
 
     def propose(self, time_ms: int) -> bytes | None:
         oldest = time_ms - self._span_ms
@@ -176,14 +178,14 @@ class _Line(Register):
         turns, self.chosen = self.chosen[: self._proposed], self.chosen[self._proposed :]
         del self.unused[: self._returned], self.late[: self._moved]
         took_ms = self.time_ms - self._proposed_ms
-        # One slow swap may have waited for a failover, which says nothing about the next.
+        # A single slow swap may have waited for a failover, so it does not predict the next one.
         usual_ms, self._took_ms = min(took_ms, self._took_ms), took_ms
         self._lead_ms = min(usual_ms, SLOWEST_MS) if usual_ms > FRESH_MS else 0
         for turn in turns:
             self.booked[turn] = None
             self._rates.booked(turn, turn.at_ms - self.time_ms, now)
         if self.value is not None or self.booked or self.slotless:
-            # Whoever looks when all turns have passed deletes the key.
+            # Swap again when all turns have expired, which deletes the register.
             self.due = min(self.due, now + (self._span_ms + FRESH_MS) * MILLISECOND_NS)
 
     def doubted(self) -> None:
@@ -201,15 +203,15 @@ class Rates:
         self._gate = gate
         self._registers = registers
         self._turns: dict[object, _Turn] = {}
-        """By task, or by the key of a request."""
+        """The turns, by task or by the key of their request."""
         self._coming: list[tuple[int, int, _Turn]] = []
-        """When turns come, and when those of tasks pass."""
+        """A heap of the times at which turns start, and at which the turns of tasks expire."""
         self._order = 0
 
     def admits(self, task: Task, rate: Rate, now: int) -> bool:
-        """Whether it is the turn of a task at the gate; it is touched when it is."""
+        """Return whether a task at the gate has its turn. If not, it is touched when it does."""
         if task.history and task.history[-1].status == AWAY:
-            return True  # a workflow that goes on is no new call
+            return True  # A workflow that resumes is not a new call.
         turn = self._turns.get(task)
         if turn is None:
             skill = task.envelope.skill
@@ -226,10 +228,10 @@ class Rates:
         return False
 
     def wanted(self, request: Request, wanted: TurnWanted, now: int) -> None:
-        """A running attempt waits for a turn.
+        """Queue a running attempt's request for a turn.
 
         Raises:
-            Refused: it can have none.
+            Refused: The amount exceeds the rate, or too many requests are waiting.
         """
         if request.key in self._turns:
             return
@@ -247,7 +249,7 @@ class Rates:
         (self._again if wanted.unused_ms else self._queue)(turn)
 
     def look(self, task: Task, now: int) -> None:
-        """A task may have used its turn, or have ended without."""
+        """Finish a task's turn if the task has used it, or has ended without using it."""
         turn = self._turns.get(task)
         if turn is not None and (task.attempts > turn.attempts or not self._gate.keeps(task)):
             del self._turns[task]
@@ -255,7 +257,7 @@ class Rates:
             self._pass(turn, now if task.attempts > turn.attempts else None)
 
     def is_wanted(self, turn: _Turn) -> bool:
-        """Whether somebody still waits for a turn; a request that is not is forgotten."""
+        """Return whether a turn is still needed, and forget its request if it is not."""
         if turn.request is None:
             return self._turns.get(turn.task) is turn
         if not turn.request.is_live:
@@ -263,7 +265,7 @@ class Rates:
         return turn.request.is_live
 
     def booked(self, turn: _Turn, in_ms: int, now: int) -> None:
-        """The register has a turn, which comes in so long."""
+        """Schedule a turn that has been booked and starts in `in_ms`."""
         if in_ms < -FRESH_MS:
             self._again(turn)
         else:
@@ -274,7 +276,7 @@ class Rates:
         heapq.heappush(self._coming, (due, self._order, turn))
 
     def follow(self, now: int) -> None:
-        """Gives the turns that have come."""
+        """Grant the turns that are due."""
         while self._coming and self._coming[0][0] <= now:
             due, _, turn = heapq.heappop(self._coming)
             ends, task = due + turn.fresh_ns, turn.task
@@ -285,7 +287,7 @@ class Rates:
             elif not self.is_wanted(turn) or not self._gate.keeps(task):
                 self._pass(turn)
             elif ends < now:
-                self._again(turn)  # this process was stopped
+                self._again(turn)  # This process was paused for too long.
             else:
                 waited_ms = (now - turn.since) // MILLISECOND_NS
                 self._gate.note_limited(task, waited_ms)
@@ -299,7 +301,7 @@ class Rates:
                     self._pass(turn, now)
 
     def deadline(self) -> int:
-        """When `follow` is wanted."""
+        """Return when `follow` should be called next."""
         return self._coming[0][0] if self._coming else NEVER
 
     def _line(self, path: str, name: str, rate: Rate) -> _Line:
@@ -323,7 +325,7 @@ class Rates:
         self._registers.want(line)
 
     def _pass(self, turn: _Turn, used_at: int | None = None) -> None:
-        """A turn is over. One that was not used is given back, and a late one counts from then."""
+        """Finish a turn. Give it back if it is unused, or move it to its time of use if late."""
         line = turn.line
         if turn in line.slotless:
             del line.slotless[turn]

@@ -1,12 +1,11 @@
-"""The registers of the partitions that this peer leads. It compares, commits and answers.
+"""The leader's side of registers: it compares a swap's value, commits the change and answers.
 
-Beside the registers, a partition has two kinds of rows in the same table:
+Besides the registers, a partition has two kinds of rows in the same table:
+    clock: The last time that was sent in an answer.
+    receipts/WRITER: The number of a writer's last swap, and whether that swap succeeded.
 
-    clock            the last time that an answer has carried
-    receipts/WRITER  the number of a writer's last swap, and whether that was made
-
-A receipt is committed with its swap, so a swap that is sent again, to this leader or a later one,
-gets the same verdict and changes nothing.
+A receipt is committed together with its swap. A swap that is sent again, to this leader or to a
+later one, therefore gets the same answer and changes nothing.
 
 Invariants:
     time-goes-on: the time of a partition never goes back, and no requester's clock moves it.
@@ -34,10 +33,10 @@ NAME_BYTES = 1000
 
 
 class RegisterRows:
-    """Answers swaps for the partitions that are led here, and deletes the rows that are over.
+    """Answers swaps for the partitions that this peer leads, and deletes expired rows.
 
     Attributes:
-        due: When `sweep` is wanted.
+        due: When `sweep` should be called next.
     """
 
     def __init__(
@@ -55,11 +54,11 @@ class RegisterRows:
         self.due = NEVER
 
     def wanted(self, link: bytes, message: SwapWanted, now: Now) -> None:
-        """Make a swap if its register holds what it expects. The answer waits for the commit."""
+        """Apply a swap if the register holds the expected value. The answer awaits the commit."""
         partition = partition_of_register(message.key, self._leaders)
         rows = self._rows(partition)
         if rows is None or not message.key.startswith(REGISTER_PREFIXES):
-            return  # Its sender repeats it until it has found the leader.
+            return  # The sender repeats the swap until it has found the leader.
         name, receipt = _row_name(message.key), f"{RECEIPTS}{message.writer:x}"
         number, is_made = decoded(rows.get(receipt), tuple[int, bool], (0, False))
         if message.number < number:
@@ -78,14 +77,14 @@ class RegisterRows:
         self._outbox.send(link, SwapAnswer(message.writer, message.number, is_made, value, time_ms))
 
     def leadership_started(self, partition: int, now: int) -> None:
-        """Begin to look after the rows of a partition."""
+        """Schedule the cleanup of the rows of a partition that this peer now leads."""
         rows = self._partitions.by_number[partition].registers
         self._fresh.update(name for name in rows if name.startswith(RECEIPTS))
         if any(name.startswith((RECEIPTS, RATES_PREFIX)) for name in rows):
             self.due = min(self.due, now + RECEIPT_NS)
 
     def sweep(self, now: Now) -> None:
-        """Delete old receipts, and the rate limits whose turns have all passed."""
+        """Delete old receipts, and the rate limits whose turns have all expired."""
         if self.due > now.monotonic_ns:
             return
         self.due = NEVER
@@ -105,7 +104,11 @@ class RegisterRows:
         self._fresh.clear()
 
     def _time_ms(self, partition: int, rows: dict[str, bytes], now: Now) -> int:
-        """Return the wall clock's time, or go on at its pace from a later one that was told."""
+        """Return the partition's time, which is the wall clock unless that is behind.
+
+        If a later time has already been reported, the time advances from there with the monotonic
+        clock.
+        """
         least_ns = max(now.wall_ns, decoded(rows.get(CLOCK), Amount, 0) * MILLISECOND_NS)
         time_ns = max(least_ns, now.monotonic_ns + self._offsets.get(partition, -NEVER))
         self._offsets[partition] = time_ns - now.monotonic_ns

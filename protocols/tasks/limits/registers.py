@@ -1,14 +1,15 @@
-"""Registers: values that all peers share, which they change by compare-and-swap.
+"""Registers: values that all peers share and change by compare-and-swap.
 
-A register is a row of its key's partition (`register_rows.py`). A peer has one swap under way for
-a key, with all that it wants of it. If another peer was first, the answer has the new value, and
-this one proposes again. Time is the partition's, so a requester's clock moves nothing for others.
+A register is a row in the partition of its key (`register_rows.py`). A peer has at most one pending
+swap for each register, which carries all of its changes. If another peer was first, the answer
+contains the new value, and this peer proposes again. Times come from the partition, so a
+requester's clock does not affect other peers.
 
-A swap is sent again until it is answered, also to the next leader, which knows from its receipt
-whether it was made. Only after receipts may have been deleted is the outcome unknown.
+A swap is repeated until it is answered, if necessary by the next leader, which knows from the
+receipt whether it succeeded. The outcome is unknown only once the receipt may have been deleted.
 
 Invariants:
-    one-swap: at most one swap of a register waits for its answer here.
+    one-swap: a peer has at most one pending swap for each register.
 """
 
 import random
@@ -29,23 +30,23 @@ from protocols.tasks.parameters import NEVER
 RECEIPT_NS = 120 * SECOND_NS
 """A partition keeps the receipt of a swap for at least this long."""
 CERTAIN_NS = 100 * SECOND_NS
-"""An older swap that is answered as not made may have been made, and its receipt deleted."""
+"""If a swap older than this is answered as failed, it may have succeeded and lost its receipt."""
 PATIENCE_NS = 10 * SECOND_NS
-"""How long a swap that a client has asked for waits for its answer."""
+"""The timeout of a swap that a client has requested."""
 AGAIN_LEAST_NS, AGAIN_MOST_NS = 200 * MILLISECOND_NS, SECOND_NS
-"""A swap without an answer is sent again after half its age, within these limits."""
+"""An unanswered swap is sent again after half its age, within these limits."""
 REST_MOST_NS = 50 * MILLISECOND_NS
-"""After its swap a peer rests for one to three times as long as that took, or as this. Otherwise
-the peer that is nearest to the leader would always win."""
+"""After a successful swap, a peer pauses for one to three times the swap's duration, which counts
+as at most this long. Otherwise the peer nearest to the leader would always win."""
 IDLE_NS = 5 * SECOND_NS
-"""A register that nothing waits for is remembered for this long."""
+"""An idle register is remembered for this long."""
 
 T = TypeVar("T")
 R = TypeVar("R", bound="Register")
 
 
 def decoded(value: bytes | None, kind: Any, empty: T) -> T:
-    """Return what a row holds. Any member may have written it, so nonsense counts as nothing."""
+    """Decode a row. Any member may have written it, so an invalid value counts as `empty`."""
     try:
         return empty if value is None else msgspec.msgpack.decode(value, type=kind)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
@@ -58,12 +59,12 @@ def partition_of_register(key: str, leaders: Leaders) -> int:
 
 
 class Register(ABC):
-    """One register, as far as this peer knows it.
+    """This peer's view of one register.
 
     Attributes:
-        value: What it held at its partition's `time_ms`, which was told at `told_at`, or None.
-        due: When a swap is wanted. None is made before `rests_until`.
-        writer: Drawn for this object. Its swaps are numbered, and `number` is the last one.
+        value: Its value at the partition's `time_ms`, or None. That answer arrived at `told_at`.
+        due: When the next swap is due. No swap is made before `rests_until`.
+        writer: A random id for this object. Its swaps are numbered, and `number` is the last one.
     """
 
     def __init__(self, key: str) -> None:
@@ -73,28 +74,28 @@ class Register(ABC):
         self.due = NEVER
 
     def time_at(self, now: int) -> int:
-        """Return the partition's time, by what has passed here since it was told."""
+        """Estimate the partition's time from the last answer and the time elapsed since."""
         return self.time_ms + (now - self.told_at) // MILLISECOND_NS
 
     @abstractmethod
     def propose(self, time_ms: int) -> bytes | None:
-        """Return what it should hold in place of `value`."""
+        """Return the value that should replace `value`."""
 
     @abstractmethod
     def agreed(self, now: int) -> None:
-        """Take note that it holds what was proposed last."""
+        """Handle the success of the last proposal."""
 
     @abstractmethod
     def doubted(self) -> None:
-        """Take note that nobody can say whether the last proposal took effect."""
+        """Handle a last proposal whose outcome is unknown."""
 
     @abstractmethod
     def stalled(self, why: str) -> None:
-        """Tell those who wait what for. The last proposal may still be under way."""
+        """Record why the waiting tasks are delayed. The last proposal may still be pending."""
 
 
 class _Swap(msgspec.Struct):
-    """A swap that waits for its answer, for a register or for the request of a client."""
+    """A pending swap, made for a `Register` or for a client's request."""
 
     message: SwapWanted
     asker: Register | int
@@ -107,7 +108,7 @@ class Registers:
     """The registers that one peer uses.
 
     Attributes:
-        due: When `follow` is wanted.
+        due: When `follow` should be called next.
     """
 
     def __init__(self, leaders: Leaders, rng: random.Random, outbox: TaskOutbox) -> None:
@@ -116,7 +117,7 @@ class Registers:
         self._outbox = outbox
         self._all: dict[str, Register] = {}
         self._swaps: dict[int, _Swap] = {}
-        """By writer."""
+        """The pending swaps, by writer."""
         self.due = NEVER
 
     def __len__(self) -> int:
@@ -129,20 +130,20 @@ class Registers:
         return found if isinstance(found, kind) else None
 
     def want(self, register: Register, at: int = 0) -> None:
-        """Have a register propose something, now or at a later time."""
+        """Schedule a swap of a register, now or at a later time."""
         self._all[register.key] = register
         register.writer = register.writer or self._new_writer()
         register.due = min(register.due, at)
         self.due = min(self.due, self._next(register))
 
     def swap(self, command: SwapRegister, now: int) -> None:
-        """Make one swap for a client. `RegisterSwapped` follows."""
+        """Make one swap for a client. It is answered by `RegisterSwapped`."""
         message = SwapWanted(self._new_writer(), 1, command.key, command.expected, command.wanted)
         self._swaps[message.writer] = _Swap(message, command.request, now)
         self.due = 0
 
     def follow(self, now: int) -> None:
-        """Make the swaps that are due, and repeat those that have no answer."""
+        """Make the swaps that are due, and repeat those that have not been answered."""
         if self.due > now:
             return
         for register in [each for each in self._all.values() if self._next(each) <= now]:
@@ -156,7 +157,7 @@ class Registers:
         self.due = min(dues, default=NEVER)
 
     def answered(self, answer: SwapAnswer, now: int) -> None:
-        """Take the answer of a partition's leader."""
+        """Handle the answer of a partition's leader."""
         swap = self._swaps.get(answer.writer)
         if swap is None or swap.message.number != answer.number:
             return
@@ -184,7 +185,7 @@ class Registers:
             register.rests_until = now + AGAIN_LEAST_NS
             return
         register.due, wanted = NEVER, register.value
-        if register.time_ms:  # Otherwise it is read first.
+        if register.time_ms:  # Otherwise the register has to be read first.
             wanted = register.propose(register.time_at(now))
         register.number += 1
         message = SwapWanted(register.writer, register.number, register.key, register.value, wanted)
@@ -204,7 +205,7 @@ class Registers:
             return
         swap.due = now + AGAIN_LEAST_NS
         if leader := self._leader(message.key, now):
-            # It rests on no open commit here: see `settlements.py`.
+            # A swap depends on no pending commit of this peer: see `settlements.py`.
             self._outbox.send(leader, message, prompt=True)
             swap.due, swap.is_sent = max(swap.due, now + min(age // 2, AGAIN_MOST_NS)), True
 
@@ -223,7 +224,7 @@ class Registers:
         return 1 + self._rng.getrandbits(62)
 
     def _next(self, register: Register) -> int:
-        """Return when a register is to be looked at."""
+        """Return when a register next needs a swap, or can be forgotten."""
         if register.writer in self._swaps:
             return NEVER
         if register.due == NEVER:
@@ -231,7 +232,7 @@ class Registers:
         return max(register.due, register.rests_until)
 
     def check(self) -> None:
-        """Assert the invariant in the module's docstring."""
+        """Check the invariant in the module docstring."""
         for swap in self._swaps.values():
             if isinstance(swap.asker, Register):
                 assert self._all[swap.asker.key] is swap.asker, "one-swap: there are two"

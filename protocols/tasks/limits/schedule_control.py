@@ -1,8 +1,9 @@
 """Pauses, resumes, triggers and edits schedules.
 
-Each request is an ordinary message to the schedule's task, so it reaches the leader as any message
-does. The message's name is the action. Its effect and its id are stored together in the task's
-account before it is acknowledged, so a request that is sent again changes nothing.
+Each request is an ordinary message to the schedule's task, so it reaches the leader like any other
+message. The message's name is the action. The effect and a digest of the request are stored
+together in the task's account before the request is acknowledged, so a repeated request changes
+nothing.
 """
 
 import hashlib
@@ -32,11 +33,11 @@ from protocols.wire import encode
 
 
 class _NotYet(Exception):
-    """A request cannot be judged yet. It gets no answer, so its sender repeats it."""
+    """A request cannot be decided yet. It gets no answer, so its sender repeats it."""
 
 
 class ScheduleControl:
-    """Carries out what people ask of the schedules of one leader."""
+    """Carries out users' requests for the schedules of one leader."""
 
     def __init__(
         self,
@@ -55,7 +56,7 @@ class ScheduleControl:
         self._outbox = outbox
 
     def message(self, task: Task, link: bytes, message: MessageGiven, now: Now) -> None:
-        """Carries out a request for a schedule that has not ended, and answers its sender."""
+        """Carry out a request for a schedule that has not ended, and answer its sender."""
         taken = GivenTaken(message.request)
         try:
             self._apply(task, message, now)
@@ -69,7 +70,7 @@ class ScheduleControl:
 
     def _apply(self, task: Task, message: MessageGiven, now: Now) -> None:
         if not task.account.fired_wall_ns:
-            raise _NotYet  # it is still claiming its name
+            raise _NotYet  # The schedule is still claiming its name.
         said = encode((message.message_id, message.name)) + bytes(message.value)
         request = hashlib.blake2b(said, digest_size=8).hexdigest()
         state, schedule = state_of(task), current_schedule(task)
@@ -102,7 +103,7 @@ class ScheduleControl:
             self._outcomes.due(task)
 
     def _check_trigger(self, schedule: Schedule, state: ScheduleState, now: Now) -> None:
-        """Refuses a trigger that would start nothing."""
+        """Refuse a trigger that could not start a run."""
         if schedule.overlap == "skip" and self._firing.is_running(state):
             raise Refused(
                 "Overlap",
@@ -117,7 +118,7 @@ class ScheduleControl:
     def _edit(
         self, task: Task, schedule: Schedule, changes: msgspec.Raw, now: Now
     ) -> tuple[bytes, Schedule]:
-        """Returns all edits so far with these changes, and the schedule that results."""
+        """Return the earlier edits merged with these changes, and the resulting schedule."""
         edits = edited(state_of(task).edits or encode({}), bytes(changes))
         if len(edits) > ANSWER_LIMIT:
             raise Refused("TooLarge", f"the edits of a schedule have at most {ANSWER_LIMIT} bytes")
@@ -125,13 +126,14 @@ class ScheduleControl:
         if (new.name, new.replaces) != (schedule.name, schedule.replaces):
             raise ValueError("a schedule cannot be renamed: remove it, and add another")
         next_after(new.cron, new.zone, now.wall_ns // SECOND_NS)
-        # Its times can be changed even while nobody hosts its skill.
+        # Check the task only if it changed, so that times can be edited while the skill has no
+        # host.
         if new.spec() != schedule.spec():
             self._check_task(new, now)
         return edits, new
 
     def _check_task(self, schedule: Schedule, now: Now) -> None:
-        """Refuses a schedule whose task would not be accepted."""
+        """Refuse a schedule whose task would not be accepted."""
         planned = self._checks.plan(SubmitTasks(0, (schedule.spec(),)), now)
         if isinstance(planned, bytes):
             self._catalogue.want(planned, now.monotonic_ns)

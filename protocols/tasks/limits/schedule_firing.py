@@ -1,14 +1,14 @@
-"""Fires schedules: the new task and the schedule's new time are rows of one commit.
+"""Fires schedules. The new task and the schedule's new time are written in one commit.
 
-The next leader has both or neither. Before its first firing a schedule claims the register of its
-name, so of two schedules with one name only one goes on.
+The next leader therefore has both or neither. Before it first fires, a schedule claims the register
+of its name, so only one of two schedules with the same name survives.
 
-The overlap policy decides about a time that comes while the previous run has not ended: the run
-starts anyway, is skipped, or joins a queue in the schedule's account. Triggered runs pass through
-the same queue, and are the only ones that start while the schedule is paused.
+The overlap policy decides what happens when a run is due while the previous one has not ended: the
+run starts anyway, is skipped, or joins a queue in the schedule's account. Triggered runs go through
+the same queue, and are the only runs that start while the schedule is paused.
 
 Invariants:
-    fired-once: a schedule fires for times after the last that it fired for, and for no others.
+    fired-once: a schedule fires only for times after the last time that it fired for.
 """
 
 from typing import Any
@@ -30,23 +30,23 @@ from protocols.tasks.state.task import FAILED, UNDECIDED, Task
 from protocols.wire import encode
 
 GRACE_NS = 60 * SECOND_NS
-"""A time is missed when it has been over for so long."""
+"""A scheduled time counts as missed once it is this far in the past."""
 CLAIM_NS = 30 * SECOND_NS
-"""A schedule that has not got its name so long after it was accepted never will."""
+"""A schedule fails if it has not claimed its name this long after it was accepted."""
 LOOK_NS = SECOND_NS // 50
 AGAIN_NS = SECOND_NS
 PAUSED_NS = 86_400 * SECOND_NS
 BURST = 100
-"""Missed times that are made up in a second."""
+"""The maximum number of missed times that are caught up in one second."""
 
 
 class _Name(Register):
-    """The register that says which task is the schedule of a name."""
+    """The register that says which task is the schedule with a given name."""
 
     def __init__(self, key: str) -> None:
         super().__init__(key)
         self.claims: dict[str, str | None] = {}
-        """Who wants the name, and in whose place."""
+        """The schedules that claim the name, each with the owner that it expects to replace."""
         self.verdicts: dict[str, bool] = {}
         self.why = "its name"
         self._proposed: list[str] = []
@@ -58,21 +58,22 @@ class _Name(Register):
         return self.value if heir is None else encode(heir)
 
     def agreed(self, now: int) -> None:
-        # The id decides: a submission whose commit was lost is accepted again at a later time.
+        # Compare only the ids. A submission whose commit was lost is accepted again with a later
+        # time.
         owner = decoded(self.value, str, "").partition(" ")[0]
         for who in self._proposed:
             self.claims.pop(who, None)
             self.verdicts[who] = owner == who.partition(" ")[0]
 
     def doubted(self) -> None:
-        """Nothing follows, because a claim can be repeated."""
+        """Do nothing, because a claim can safely be repeated."""
 
     def stalled(self, why: str) -> None:
         self.why = why
 
 
 class Firing:
-    """The schedules of one custodian."""
+    """Fires the schedules of one custodian."""
 
     def __init__(
         self,
@@ -89,7 +90,7 @@ class Firing:
         self._outcomes = outcomes
 
     def fire(self, task: Task, now: Now) -> int:
-        """Submits what is due; returns the wall time to look again, 0 where it has ended."""
+        """Submit the due runs. Return the wall time of the next check, or 0 if the task failed."""
         try:
             schedule = current_schedule(task)
             if not task.account.fired_wall_ns and not self._has_name(task, schedule, now):
@@ -107,7 +108,7 @@ class Firing:
             return _next_multiple(AGAIN_NS, now)
 
     def is_running(self, state: ScheduleState) -> bool:
-        """Whether the task that a schedule submitted last has not ended."""
+        """Return whether the task that a schedule last submitted is still open."""
         last = self._store.tasks.get(state.last_task)
         return last is not None and last.state in UNDECIDED
 
@@ -156,12 +157,12 @@ class Firing:
             elif len(state.queue) < SCHEDULE_QUEUE_LIMIT:
                 self._change(task, queue=(*state.queue, run))
             else:
-                break  # the time counts as missed until there is room
+                break  # The time counts as missed until the queue has room.
             self._gate.note(task, fired_wall_ns=due if schedule.missed == "all" else now.wall_ns)
         return _next_multiple(AGAIN_NS, now)
 
     def _start(self, task: Task, schedule: Schedule, run: QueuedRun, now: Now) -> bool:
-        """Submits the task of a run; returns False while the skill's spec is being fetched."""
+        """Submit the task of a run. Return False while the skill's spec is being fetched."""
         started = self._submissions.call(task, (schedule.run_spec(task, run),), now)
         if started is not None:
             self._gate.note(task, fired=task.account.fired + 1)
@@ -173,7 +174,7 @@ class Firing:
 
 
 def _next_due(task: Task, schedule: Schedule, now: Now) -> int:
-    """The first time that a schedule has not dealt with yet."""
+    """Return the first scheduled time that has not been handled yet."""
     after = task.account.fired_wall_ns
     if schedule.missed == "skip":
         after = max(after, now.wall_ns - GRACE_NS)
@@ -183,5 +184,8 @@ def _next_due(task: Task, schedule: Schedule, now: Now) -> int:
 
 
 def _next_multiple(period_ns: int, now: Now) -> int:
-    """When to look again. A request leaves an extra timer behind; at round times they merge."""
+    """Return the next wall time that is a multiple of a period.
+
+    Each request to a schedule leaves an extra timer behind. Timers at round times merge.
+    """
     return now.wall_ns - now.wall_ns % period_ns + period_ns

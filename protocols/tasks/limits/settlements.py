@@ -1,10 +1,10 @@
-"""Holds back what is given back to a principal's budget until the task's account is committed.
+"""Delays refunds to a principal's budget until the task's account is committed.
 
 If a settlement reached the principal's register and the commit was then lost, the next leader would
 find the reservation still open, and give it back a second time.
 
 Invariants:
-    given-back-once: a settlement leaves only after the commit that closes its reservation.
+    given-back-once: a settlement is sent only after the commit that closes its reservation.
 """
 
 from collections import deque
@@ -15,27 +15,27 @@ from protocols.tasks.state.commit_outbox import CustodianOutbox
 
 
 class UncommittedSettlements:
-    """The settlements of one peer that wait for commits.
+    """The settlements of one peer that are waiting for commits.
 
     Attributes:
-        ready: The settlements whose commits have been reported. Whoever takes them clears it.
+        ready: The settlements whose commits have been reported. The consumer clears this list.
     """
 
     def __init__(self, outbox: CustodianOutbox) -> None:
         self._outbox = outbox
         self.ready: list[Settlement] = []
         self._new: list[tuple[int, Settlement]] = []
-        """Those of this step, with their partitions."""
+        """The settlements of this step, with their partitions."""
         self._waiting: dict[int, deque[tuple[int, Settlement]]] = {}
-        """By partition, with the numbers of their commits."""
+        """The settlements of earlier steps by partition, with the numbers of their commits."""
 
     def add(self, settlement: Settlement) -> None:
-        """Take a settlement of a replicated task whose account this step changes."""
+        """Add a settlement of a replicated task whose account changes in this step."""
         assert settlement.task.partition != LOCAL, "given-back-once: no commit will follow"
         self._new.append((settlement.task.partition, settlement))
 
     def written(self) -> None:
-        """Take note that this step's commits have been made."""
+        """Attach this step's settlements to the commits that the step has just made."""
         for partition, settlement in self._new:
             waiting = self._waiting.setdefault(partition, deque())
             waiting.append((self._outbox.last(partition), settlement))
