@@ -1,1 +1,1 @@
-"""The worker's half: the attempts that this peer runs for leaders."""
+"""The worker's side: the attempts that this peer runs for leaders."""

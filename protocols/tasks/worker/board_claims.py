@@ -1,12 +1,12 @@
-"""Strategy ``board``, the worker's side: a peer with a free place claims what others offer.
+"""The worker's side of the strategy ``board``: a peer with a free place claims offered work.
 
-It waits a random while first, the longer the busier it is, and sees meanwhile whether
-others have claimed all that is wanted; so a claim is mostly the only one. It has no
-right to anything: what it gets, its custodian decides, and sends (`placement/pools.py`).
+The peer first waits for a random time, which is longer the busier it is, and meanwhile sees whether
+others have claimed everything. So there is usually only one claim. A claim gives no right to a
+task: the leader decides who gets what, and sends it (`placement/pools.py`).
 
 Invariants:
-    claims-within-offers: no more is claimed than was free here, nor than the offer left open;
-        offers and claimers are bounded.
+    claims-within-offers: a peer claims no more places than it has free, and no more than the offer
+        has left. The numbers of offers and claimers are bounded.
 """
 
 import random
@@ -29,34 +29,34 @@ from protocols.tasks.worker.jobs import Occupancy
 from protocols.tasks.worker.worker import Worker
 
 BUSIEST = 3
-"""A busy peer waits up to 1 + so many times as long as an idle one."""
+"""A fully busy peer waits up to 1 + this many times as long as an idle one."""
 
 
 class _Offer:
-    """What one custodian offers of one skill."""
+    """One leader's offer for one skill."""
 
     def __init__(self, seen: OfferSeen, now: int) -> None:
         self.seen = seen
         self.seen_at = now
         self.claims: dict[bytes, int] = {}
-        """Places by claimer, in all, under the offer's number."""
+        """Each claimer's total number of places under the offer's number."""
         self.due = NEVER
         self.reserved = 0
         self.reserved_until = 0
 
     @property
     def left(self) -> int:
-        """Places that nobody has claimed yet, as far as this peer sees."""
+        """The number of unclaimed places, as far as this peer knows."""
         return self.seen.units - sum(self.claims.values())
 
 
 def key_of(seen: OfferSeen) -> tuple[str, str]:
-    """Skill and version."""
+    """Return the skill and version of an offer."""
     return seen.skill, seen.version
 
 
 class Claiming:
-    """The offers that this peer sees, and its claims."""
+    """The offers that this peer has seen, and its claims."""
 
     def __init__(
         self,
@@ -76,14 +76,14 @@ class Claiming:
         self._offers: dict[tuple[bytes, str], _Offer] = {}
         self._is_changed = False
         self._occupancy: tuple[Occupancy, ...] = ()
-        """As it was at the last look."""
+        """The worker's occupancy at the last check."""
         self._look_at = NEVER
-        """When a reservation ends."""
+        """When the next reservation of places expires."""
 
-    # What is seen.
+    # Offers and claims on the blackboard.
 
     def offered(self, command: OfferSeen, now: Now) -> None:
-        """A custodian's mark, new or changed. One of a skill that is not hosted here is none."""
+        """Record a new or changed offer. An offer for a skill that is not hosted is ignored."""
         key = (command.custodian, command.tag)
         if not any((one.skill, one.version) == key_of(command) for one in self._worker.occupancy):
             self._offers.pop(key, None)
@@ -98,15 +98,15 @@ class Claiming:
             self._offers[key] = _Offer(command, mono)
             return
         offer.seen, offer.seen_at = command, mono
-        # It has decided on what was claimed before: what has not come by now does not come.
+        # The leader has decided on the earlier claims, so no more jobs will come for them.
         offer.reserved = 0
 
     def gone(self, command: OfferGone) -> None:
-        """A custodian offers nothing any more."""
+        """Forget an offer that has been withdrawn."""
         self._offers.pop((command.custodian, command.tag), None)
 
     def claimed(self, command: ClaimSeen) -> None:
-        """A peer has claimed something; this one's own, after a restart."""
+        """Record a claim. After a restart, it may be one of this peer's own."""
         offer = self._offers.get((command.custodian, command.tag))
         if offer is None or offer.seen.number != command.number:
             return
@@ -118,22 +118,22 @@ class Claiming:
             offer.claims[command.claimer] = max(before, command.places)
 
     def peer_down(self, peer: bytes) -> None:
-        """A member is gone, and nobody needs work of what it offered."""
+        """Forget the offers of a member that is gone."""
         for key in [key for key in self._offers if key[0] == peer]:
             del self._offers[key]
 
     def assigned(self, link: bytes, message: Assign) -> None:
-        """Jobs came: what was reserved for them is taken."""
+        """Reduce the reserved places by the number of jobs that have arrived."""
         for (custodian, _), offer in self._offers.items():
             seen = offer.seen
             if custodian == link and key_of(seen) == (message.skill, message.version):
                 self._is_changed = True
                 offer.reserved = max(0, offer.reserved - len(message.jobs))
 
-    # What is claimed.
+    # This peer's claims.
 
     def look(self, now: int) -> None:
-        """Plans claims for what is free here and open there."""
+        """Schedule a claim for each offer that has places left and that this peer has room for."""
         if not self._offers:
             return
         occupancy = self._worker.occupancy
@@ -154,7 +154,7 @@ class Claiming:
                 offer.due = now + self._rng.randrange(spread_ns * (1 + self._busyness(offer)))
 
     def wake(self, now: int) -> None:
-        """Claims what is due."""
+        """Make the claims that are due."""
         for (custodian, tag), offer in self._offers.items():
             if offer.due > now:
                 continue
@@ -172,7 +172,7 @@ class Claiming:
                 self._outbox.emit(claim)
 
     def _free(self, offer: _Offer, now: int) -> int:
-        """Places for tasks of an offer that nothing runs in, waits for or is reserved for."""
+        """Return how many places for an offer's tasks are neither occupied nor reserved."""
         seen = offer.seen
         if self._worker.is_draining or self._me in seen.avoid:
             return 0
@@ -199,7 +199,7 @@ class Claiming:
         return 0, 0
 
     def deadline(self) -> int:
-        """When `wake` is wanted, or a look: where a reservation ends."""
+        """Return when the next claim is due or the next reservation expires."""
         least = self._look_at if self._offers else NEVER
         for offer in self._offers.values():
             if offer.due < least:
@@ -207,7 +207,7 @@ class Claiming:
         return least
 
     def check(self) -> None:
-        """Asserts the bounds."""
+        """Check that the numbers of offers and claimers are within their limits."""
         assert len(self._offers) <= OFFERS_LIMIT, "claims-within-offers: too many offers"
         for offer in self._offers.values():
             assert len(offer.claims) <= CLAIMERS_LIMIT + 1, "claims-within-offers: claimers"

@@ -1,11 +1,11 @@
-"""Results until their custodian has them, and what was acknowledged lately.
+"""Keeps results until their leader acknowledges them, and remembers recently acknowledged ones.
 
-Nothing here is on disk: what is lost with this process, the custodian runs
-again. Kept results are bounded; the oldest go first.
+Nothing here is stored on disk. If a result is lost with this process, the leader runs the task
+again. The kept results are bounded, and the oldest are dropped first.
 
 Invariants:
-    results-until-acknowledged: a result is kept, and sent again, until its custodian acknowledges
-        it; counts and bytes are sums.
+    results-until-acknowledged: a result is kept and retransmitted until its leader acknowledges it,
+        and the recorded count and size match the kept results.
 """
 
 from collections import OrderedDict
@@ -27,7 +27,7 @@ OUTCOME_BYTES = 96
 
 
 class _Batch:
-    """Results sent together, not acknowledged yet."""
+    """Results that were sent together and have not been acknowledged yet."""
 
     __slots__ = ("born", "custodian", "next_at", "number", "outcomes", "pause", "size", "waited")
 
@@ -51,13 +51,13 @@ class _Batch:
 
 
 class Delivery:
-    """Sends results, again and again until they are acknowledged."""
+    """Sends results, and retransmits them until they are acknowledged."""
 
     def __init__(self, boot: int, parameters: TaskParameters, outbox: TaskOutbox) -> None:
         self._parameters = parameters
         self._outbox = outbox
-        # Numbers grow over restarts, so that a late acknowledgement of an
-        # earlier process cannot be taken for one of ours.
+        # Numbers keep growing over restarts, so that a late acknowledgement for an earlier process
+        # cannot be mistaken for one of this process.
         self._counter = boot << 32
         self._batches: dict[int, _Batch] = {}
         self._count = 0
@@ -65,10 +65,10 @@ class Delivery:
         self._again_at = NEVER
         self._undeliverable: list[tuple[bytes, Outcome]] = []
         self._recent: OrderedDict[tuple[bytes, str, int], tuple[Outcome, int]] = OrderedDict()
-        """Acknowledged outcomes, and when they were first sent."""
+        """The acknowledged outcomes, with the time at which each was first sent."""
 
     def send(self, custodian: bytes, outcomes: list[Outcome], now: Now) -> None:
-        """Sends how attempts ended, in batches of a size that travels whole."""
+        """Send outcomes, in batches that are small enough not to be fragmented."""
         if custodian in self._outbox.forsaken:
             self._undeliverable += [(custodian, outcome) for outcome in outcomes]
             return
@@ -102,7 +102,7 @@ class Delivery:
         self._outbox.send(batch.custodian, Results(batch.number, batch.outcomes))
 
     def drop_beyond_limits(self, now: int) -> list[tuple[bytes, Outcome]]:
-        """Drops the oldest results beyond count, bytes and age, and names them."""
+        """Drop and return the oldest results that exceed the limits on count, size and age."""
         dropped, self._undeliverable = self._undeliverable, []
         oldest = now - self._parameters.results_age_ns
         while self._batches:
@@ -123,14 +123,14 @@ class Delivery:
         self._bytes -= batch.size
 
     def forsake(self, custodian: bytes) -> list[Outcome]:
-        """Nobody may be told how these ended; returns what was in them."""
+        """Drop and return the outcomes for a leader that has been revoked."""
         batches = [batch for batch in self._batches.values() if batch.custodian == custodian]
         for batch in batches:
             self._remove(batch)
         return [outcome for batch in batches for outcome in batch.outcomes]
 
     def acknowledged(self, custodian: bytes, numbers: tuple[int, ...]) -> list[Outcome]:
-        """The custodian has these; returns what was in them, which may be let go."""
+        """Remove the batches that a leader has acknowledged, and return their outcomes."""
         done: list[Outcome] = []
         recent = self._recent
         for number in numbers:
@@ -147,7 +147,7 @@ class Delivery:
         return done
 
     def take_back(self, custodian: bytes, attempts: Container[tuple[str, int]]) -> list[Outcome]:
-        """Takes the results of these attempts out of their batches: another peer wants them."""
+        """Remove and return the results of these attempts, which a new leader has adopted."""
         taken: list[Outcome] = []
         for batch in [each for each in self._batches.values() if each.custodian == custodian]:
             mine = [each for each in batch.outcomes if (each.task, each.attempt) in attempts]
@@ -165,15 +165,15 @@ class Delivery:
         return taken
 
     def is_unheeded(self, custodian: bytes, for_ns: int) -> bool:
-        """Whether all that a custodian has not acknowledged has been sent to it for this long."""
+        """Return whether all of a leader's unacknowledged results have been retried this long."""
         batches = self._batches.values()
         return all(batch.waited > for_ns for batch in batches if batch.custodian == custodian)
 
     def recent(self, custodian: bytes, task: str, attempt: int, now: int) -> Outcome | None:
-        """How an attempt ended whose result was acknowledged lately.
+        """Return the outcome of an attempt whose result was acknowledged recently.
 
-        An older result is not returned, because its task may have been forgotten, and its key
-        may name another task by now.
+        An older result is not returned, because its task may have been forgotten, and its key may
+        name another task by now.
         """
         found = self._recent.get((custodian, task, attempt))
         if found is None or now - found[1] >= min(RECENT_NS, self._parameters.settled_age_ns):
@@ -181,7 +181,7 @@ class Delivery:
         return found[0]
 
     def hurry(self, custodian: bytes, now: int) -> None:
-        """The custodian is back, or asks: what it has not acknowledged goes out again."""
+        """Retransmit a leader's unacknowledged results now, because it is back or has asked."""
         for batch in self._batches.values():
             if batch.custodian == custodian:
                 batch.pause = batch.waited = 0
@@ -189,7 +189,7 @@ class Delivery:
                 self._again_at = min(self._again_at, now)
 
     def wake(self, now: int) -> None:
-        """Sends again what is due."""
+        """Retransmit the batches that are due."""
         if self._again_at > now:
             return
         least = NEVER
@@ -204,11 +204,11 @@ class Delivery:
         self._again_at = least
 
     def deadline(self) -> int:
-        """When `wake` is wanted."""
+        """Return when `wake` should be called next."""
         return self._again_at if self._batches else NEVER
 
     def check(self) -> None:
-        """Asserts that counts are counts."""
+        """Check that the recorded count and size match the kept results."""
         assert self._count == sum(len(b.outcomes) for b in self._batches.values()), (
             "results-until-acknowledged: the count is wrong"
         )

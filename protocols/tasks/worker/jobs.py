@@ -1,12 +1,12 @@
-"""The jobs that a worker holds for custodians, and how many of a skill run at once.
+"""The jobs that a worker holds for leaders, and how many jobs of a skill run at once.
 
-States of a job: queued, running, parked, returning (it wants its place again),
-ended (until its result is acknowledged).
+A job is queued, running, parked, returning (waiting to get its place back), or ended (until its
+result is acknowledged).
 
 Invariants:
-    within-capacity: no more jobs of a skill have begun than it has slots. Of jobs under a
-        millisecond a chunk more may be with the agents, of jobs under 50 ms one more; a job that
-        wants its place back goes before those that were not handed over.
+    within-capacity: no more jobs of a skill have started than it has slots. The agents may be
+        handed a whole chunk of jobs that take under a millisecond, or one extra job if they take
+        under 50 ms. A returning job goes before those that have not been handed over.
 """
 
 from collections import deque
@@ -27,15 +27,15 @@ from protocols.tasks.skills import SkillSpec
 QUEUED, HANDED, PARKED, RETURNING, ENDED = "queued", "running", "parked", "returning", "ended"
 SHORT_US = 1_000
 SPARE_US = 50_000
-"""Of jobs shorter than this one more is with the agents than may run, so that the
-way to them and back costs no slot its time."""
+"""If jobs are shorter than this, the agents are handed one more than can run, so that no slot is
+idle during the round trip to them."""
 MEMORY = 16
 
 
 class Occupancy(NamedTuple):
-    """How busy a skill is here: slots there are, jobs in them, jobs that wait.
+    """How busy a skill is at this peer: its slots, and its running and waiting jobs.
 
-    Of short jobs more are with the agents than there are slots: those wait too.
+    The agents may hold more short jobs than there are slots. The extra ones count as waiting.
     """
 
     skill: str
@@ -46,7 +46,7 @@ class Occupancy(NamedTuple):
 
 
 class HeldJob:
-    """One attempt that this peer holds for a custodian."""
+    """One attempt that this peer holds for a leader."""
 
     __slots__ = (
         "custodian", "deadline", "due", "handed_at", "hosted", "is_begun", "is_direct",
@@ -65,22 +65,22 @@ class HeldJob:
     ) -> None:
         now = at.monotonic_ns
         self.custodian = custodian
-        """The peer that it reports to, which changes when another one adopts it."""
+        """The leader that the job reports to. It changes when a new leader adopts the job."""
         self.origin = custodian
-        """The peer that sent it, under whose name the agents know it."""
+        """The leader that sent the job. The agents know the job under this peer's id."""
         self.term = job.term
         self.key = key
         self.job: Job | None = job
         self.hosted = hosted
         self.lot = lot
-        """Whose slot it holds; "" where it holds none: it came without, or the lot has ended."""
+        """The lot whose slot the job holds, or "" if it came without one or the lot has ended."""
         self.is_direct = not lot
         self.size = len(job.input)
         self.deadline = now + job.deadline_ms * MILLISECOND_NS if job.deadline_ms else NEVER
         self.lease_until = lease_until(job.lease_ends_ms, at) if job.fencing_token else NEVER
-        """When an exclusive attempt has to have stopped."""
+        """When an exclusive attempt must have stopped."""
         self.time_up = NEVER
-        """When the deadline or the timeout comes; the lease may end before."""
+        """When the deadline or the timeout is reached. The lease may end earlier."""
         self.due = NEVER
         self.taken_at = now
         self.handed_at = 0
@@ -103,17 +103,17 @@ class Hosted:
         self.spec = spec
         self.slots = slots
         self.is_sick = False
-        """Its agent cannot work now: what runs goes on, and nothing new is taken."""
+        """Whether its agent is unhealthy. Running jobs continue, and no new ones are accepted."""
         self.queue: deque[HeldJob] = deque()
         self.returning: deque[HeldJob] = deque()
         self.running = 0
         self.direct = 0
         self.slotless = 0
-        """Jobs without a slot that run, or want to."""
+        """The number of jobs without a slot that are running or waiting to run."""
         self.mean_us = 0.0
         self.samples = 0
         self.timed: dict[HeldJob, None] = {}
-        """Jobs that have begun and must end in time."""
+        """The started jobs that have a timeout, a deadline or a lease."""
         self.due = NEVER
         self.observed_at = 0
         self.told_queued = 0
@@ -124,12 +124,12 @@ class Hosted:
 
     @property
     def offered(self) -> int:
-        """How many slots others may be told of."""
+        """The number of slots that may be offered to other peers."""
         return 0 if self.is_sick else self.slots
 
     @property
     def limit(self) -> int:
-        """How many jobs may be with the agents at once."""
+        """How many jobs the agents may hold at once."""
         if self.samples and self.mean_us < SHORT_US and self.slots:
             return max(self.slots, CHUNK_LIMIT)
         if self.samples and self.mean_us < SPARE_US and self.slots:
@@ -138,17 +138,17 @@ class Hosted:
 
     @property
     def direct_limit(self) -> int:
-        """How many jobs that came without a lot may be held."""
+        """How many jobs without a lot may be held."""
         return max(DIRECT_QUEUE_PER_SLOT * self.slots + DIRECT_QUEUE_SPARE, self.limit)
 
     @property
     def slots_taken(self) -> int:
-        """Slots that no bid may offer. Jobs under a millisecond are over before a bid is."""
+        """The slots that a bid must not offer. Jobs under a millisecond end too soon to count."""
         return 0 if self.samples and self.mean_us < SHORT_US else self.slotless
 
     @property
     def queued(self) -> int:
-        """Jobs assigned and not ended, parked ones aside."""
+        """The number of jobs that are assigned and have not ended, except parked ones."""
         return len(self.queue) + self.running + len(self.returning)
 
     @property
@@ -160,32 +160,32 @@ class Hosted:
         )
 
     def take(self, job: HeldJob) -> None:
-        """A job comes."""
+        """Queue a new job."""
         self.queue.append(job)
         if job.is_direct:
             self.direct += 1
             self.slotless += 1
 
     def orphan(self, job: HeldJob) -> None:
-        """The lot of a job has ended, or has no slot for it any more."""
+        """Detach a job from its lot, which has ended or no longer has a slot for it."""
         job.lot = ""
         if job.state not in (PARKED, ENDED):
             self.slotless += 1
 
     def park(self, job: HeldJob) -> None:
-        """A running job gives its place back while it waits for a child."""
+        """Free the place of a running job while it waits for a child."""
         self.pause(job)
         job.state = PARKED
         self.slotless -= not job.lot
 
     def come_back(self, job: HeldJob) -> None:
-        """A parked job wants its place again."""
+        """Queue a parked job to get its place back."""
         job.state = RETURNING
         self.returning.append(job)
         self.slotless += not job.lot
 
     def hand(self, job: HeldJob, now: int) -> None:
-        """A job goes to the agents."""
+        """Hand a job to the agents."""
         assert self.running < self.limit, "within-capacity: no place is free"
         job.state = HANDED
         job.handed_at = now
@@ -194,10 +194,10 @@ class Hosted:
         self.begin(now)
 
     def begin(self, now: int) -> None:
-        """As many handed jobs as there are slots are taken to have begun, in order.
+        """Mark handed jobs as started, in order, until every slot is in use.
 
-        Agents run what they are handed in this order, so the time of a job does
-        not count while those before it in its chunk run.
+        The agents run jobs in the order in which they were handed over, so a job's timeout does not
+        run while it waits behind others in its chunk.
         """
         while self._begun < self.slots and self._handed:
             job = self._handed.popleft()
@@ -212,7 +212,7 @@ class Hosted:
             self.time(job)
 
     def time(self, job: HeldJob) -> None:
-        """A job began, or has its lease for longer."""
+        """Set the timer of a job that has started, or whose lease has been extended."""
         if not job.is_begun and job.due == NEVER:
             return
         job.due = min(job.time_up, job.lease_until)
@@ -221,7 +221,7 @@ class Hosted:
             self.due = min(self.due, job.due)
 
     def pause(self, job: HeldJob) -> None:
-        """A running job gives its place back; it may still be timed."""
+        """Free the place of a running job. Its timer keeps running."""
         self.running -= 1
         if job.is_begun:
             self._begun -= 1
@@ -229,16 +229,16 @@ class Hosted:
 
     @property
     def may_resume(self) -> bool:
-        """Whether a job that wants its place again can have it. None is handed over before it."""
+        """Whether a returning job can have its place back. It goes before all queued jobs."""
         return bool(self.returning) and self._begun < self.slots
 
     @property
     def may_hand(self) -> bool:
-        """Whether the agents should have another job."""
+        """Whether the agents should be handed another job."""
         return bool(self.queue) and not self.returning and self.running < self.limit
 
     def resume(self, job: HeldJob) -> None:
-        """A job has its place again."""
+        """Give a returning job its place back."""
         assert self._begun < self.slots, "within-capacity: no place is free"
         job.state = HANDED
         job.is_begun = True
@@ -246,7 +246,7 @@ class Hosted:
         self.running += 1
 
     def leave(self, job: HeldJob) -> None:
-        """A job ends, wherever it stands."""
+        """End a job, whatever its state."""
         if job.state != PARKED:
             self.slotless -= not job.lot
         if job.state == HANDED:
@@ -264,13 +264,13 @@ class Hosted:
                 self.due = NEVER
 
     def observe(self, count: int, elapsed_us: int) -> None:
-        """Takes the durations of jobs that ended."""
+        """Record the total duration of `count` jobs that have ended."""
         self.samples = min(self.samples + count, 1 << 30)
         share = min(1.0, count / min(self.samples, MEMORY))
         self.mean_us += (elapsed_us / count - self.mean_us) * share
 
     def overdue(self, now: int) -> list[HeldJob]:
-        """Jobs to stop, each once."""
+        """Return the jobs whose time is up. Each job is returned only once."""
         due = [job for job in self.timed if job.due <= now]
         for job in due:
             del self.timed[job]
@@ -279,7 +279,7 @@ class Hosted:
         return due
 
     def check(self) -> None:
-        """Asserts that no more runs than may."""
+        """Check the invariant in the module docstring."""
         assert self.running >= 0, "within-capacity: fewer than none run"
         assert self._begun <= self.running, "within-capacity: more have begun than run"
         assert self.direct >= 0, "within-capacity: fewer than no direct jobs"
@@ -289,16 +289,16 @@ class Hosted:
 
 
 def lease_until(ends_ms: int, now: Now) -> int:
-    """When an attempt under a lease has to have stopped, by the monotonic clock."""
+    """Return the monotonic time by which an attempt under a lease must have stopped."""
     return now.monotonic_ns + lease_left_ns(ends_ms, now.wall_ns)
 
 
 def key_of(job: HeldJob) -> JobKey:
-    """The job's name on the wire."""
+    """Return the key that identifies a job in messages."""
     return JobKey(*job.key)
 
 
 def lease_left_ns(ends_ms: int, wall_ns: int) -> int:
-    """How long an attempt may still run by this wall clock, under a lease that ends then."""
+    """Return how long an attempt may still run under a lease that ends at `ends_ms`."""
     left = ends_ms * MILLISECOND_NS - wall_ns
     return min(left, LEASE_TTL_MS * MILLISECOND_NS) - LEASE_MARGIN_NS

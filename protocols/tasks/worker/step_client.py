@@ -1,12 +1,12 @@
-"""What jobs here have their custodians keep: children, and other steps. See docs/protocols/runs.md.
+"""Asks leaders to record the children and other steps of this peer's jobs.
 
-An errand is one question to the custodian of a job's task. It is sent until it is answered,
-which is safe: a place holds one step, however often it is asked for. Nothing of this is on
-disk; an attempt that begins again asks for the same places.
+An errand is one request to the leader of a job's task. It is repeated until it is answered. That is
+safe, because each place in a task's history holds one step, however often it is requested. Nothing
+here is stored on disk: a new attempt requests the same places again. See docs/protocols/runs.md.
 
 Invariants:
-    errands-end-with-their-attempt: nothing is asked, and nobody waits for an answer, on behalf of
-        an attempt that has ended or is being stopped.
+    errands-end-with-their-attempt: no request is sent, and no answer is awaited, for an attempt
+        that has ended or is being stopped.
 """
 
 import hashlib
@@ -65,26 +65,27 @@ from protocols.tasks.worker.jobs import HeldJob
 from protocols.wire import CountField, encode
 
 ERRANDS_LIMIT = 8192
-"""Questions without an answer, of all attempts here."""
+"""The maximum number of unanswered requests, over all attempts at this peer."""
 ERRANDS_BYTES = 64 * 1024 * 1024
-"""Bytes of them all."""
+"""The maximum total size of the requests."""
 SUBMITTED_BYTES = 12 * 1024 * 1024
-"""Inputs in one errand: it travels as one message."""
+"""The maximum size of the inputs in one request, which is sent as one message."""
 WAITING_LIMIT = 50_000
-"""Steps of one attempt that are on record and have not ended."""
+"""The maximum number of recorded steps of one attempt that have not ended."""
 OVER_LIMIT = 4096
-"""Attempts remembered that were stopped or failed: what their threads still submit is refused."""
+"""How many stopped or failed attempts are remembered, so that further submissions from their
+threads are refused."""
 LOOK_MOST_NS = 64 * 1_000_000_000
-"""How seldom it is asked whether an open step has ended, whose end nobody told."""
+"""The longest interval between polls for an open step whose end has not been reported."""
 BUSY_RETRY_NS = 100 * MILLISECOND_NS
 UNKNOWN_STEP = "UnknownStep"
 BODY_LEVELS = 2
-"""Levels that a step's body has around a value."""
+"""The levels of nesting that a step's body adds around a value."""
 LIKENESS_BYTES = 10
 FINISHED = ("ok", AWAY, ANEW)
-"""How attempts end that have not failed: what they began goes on."""
+"""The statuses of attempts that did not fail. The work that they started continues."""
 STOPPED = "Stopped"
-"""Why nothing is kept for an attempt that has ended here, or is about to."""
+"""The kind of refusal for a step of an attempt that has ended here or is being stopped."""
 
 _BODIES: dict[str, msgspec.msgpack.Decoder[Any]] = {
     CALL: msgspec.msgpack.Decoder(Call),
@@ -100,7 +101,7 @@ _step = msgspec.msgpack.Decoder(Step)
 
 
 class _Errand:
-    """A question to a custodian, by whoever gave `command` here under the number `request`."""
+    """A request to a leader, made for the local `command` with the number `request`."""
 
     __slots__ = ("command", "counted", "message", "next_at", "pause", "request", "size")
 
@@ -117,13 +118,13 @@ class _Errand:
         self.message = message
         self.size = size
         self.counted = counted
-        """Places that were counted for it, by what is counted and number."""
+        """The places that were numbered for this request, as pairs of digest and number."""
         self.next_at = 0
         self.pause = 0
 
 
 class _Asker:
-    """One attempt here, and what it has its custodian keep."""
+    """One attempt at this peer, and its requests to its leader."""
 
     __slots__ = (
         "asked", "children", "counts", "custodian", "key", "look_at", "origin", "pause", "spare",
@@ -135,19 +136,19 @@ class _Asker:
         self.key = job.key
         self.asked: dict[int, _Errand] = {}
         self.waiting: dict[str, list[_Errand]] = {}
-        """Places of steps that are on record and open, and the requests that wait for their end."""
+        """The places of recorded steps that are open, with the requests that await their end."""
         self.children: list[str] = []
-        """Those that had not ended when their custodian took them."""
+        """The children that had not ended when the leader accepted them."""
         self.counts: dict[str, int] = {}
-        """How many equal calls it has made, by what makes them equal."""
+        """How many equal calls the attempt has made, by their digest."""
         self.spare: dict[str, list[int]] = {}
-        """Numbers of calls that were refused: the next equal ones have them."""
+        """The numbers of refused calls, which the next equal calls reuse."""
         self.look_at = NEVER
         self.pause = 0
 
 
 class Errands:
-    """What the attempts at this peer want of their custodians."""
+    """The requests that the attempts at this peer send to their leaders."""
 
     def __init__(
         self, boot: int, parameters: TaskParameters, outbox: TaskOutbox, following: Following
@@ -155,7 +156,7 @@ class Errands:
         self._parameters = parameters
         self._outbox = outbox
         self._following = following
-        # Numbers grow over restarts, so that a late answer is for nobody.
+        # Numbers keep growing over restarts, so that a late answer matches no new request.
         self._counter = boot << 32
         self._askers: dict[tuple[bytes, str, int], _Asker] = {}
         self._over: OrderedDict[tuple[str, int], None] = OrderedDict()
@@ -163,15 +164,16 @@ class Errands:
         self._bytes = 0
         self._due = NEVER
 
-    # What is wanted.
+    # Requests from handlers.
 
     def submit(self, job: HeldJob, command: SubmitTasks, now: int) -> None:
-        """A handler here calls other skills: their tasks are its custodian's to keep.
+        """Ask a job's leader to accept the child tasks that its handler calls.
 
-        Answered by `ChildrenAccepted` or `SubmissionRefused`; ends come as `ChildrenSettled`.
+        The answer is `ChildrenAccepted` or `SubmissionRefused`. The children's ends are reported as
+        `ChildrenSettled`.
 
         Raises:
-            Refused: nothing has changed.
+            Refused: Nothing has changed.
         """
         specs = command.tasks
         if len(specs) > BATCH_LIMIT:
@@ -189,7 +191,7 @@ class Errands:
         for spec, call in zip(specs, calls, strict=True):
             place = spec.place
             if not place:
-                # Fresh ones are counted apart, or they would take others' numbers.
+                # Fresh calls are counted separately, or they would take the numbers of others.
                 stem = _likeness(f"{CALL}!" if spec.fresh else CALL, spec.skill, call)
                 number = _count(asker, stem)
                 counted.append((stem, number))
@@ -201,10 +203,10 @@ class Errands:
         self._want(asker, SubmitTasks, command.request, tuple(steps), size, tuple(counted), now)
 
     def keep(self, job: HeldJob, command: KeepStep, now: int) -> None:
-        """A handler here has something else kept; answered by `StepAnswered`.
+        """Ask a job's leader to record a step that is not a call. The answer is `StepAnswered`.
 
         Raises:
-            Refused: it is none that can be kept; nothing has changed.
+            Refused: The step cannot be recorded. Nothing has changed.
         """
         step = _checked(command.step)
         self._check_room(job, len(step.body))
@@ -219,10 +221,10 @@ class Errands:
         self._want(asker, KeepStep, command.request, (step,), len(step.body), counted, now)
 
     def recall(self, job: HeldJob, command: RecallSteps, now: int) -> None:
-        """A handler here wants what is on record; answered by `StepsRecalled`.
+        """Ask a job's leader for the recorded steps. The answer is `StepsRecalled`.
 
         Raises:
-            Refused: too much is asked already.
+            Refused: Too many requests are pending, or the attempt is being stopped.
         """
         self._check_room(job, 0)
         asker = self._asker(job)
@@ -265,13 +267,13 @@ class Errands:
         errand.pause = self._parameters.resend_first_ns
         errand.next_at = now + errand.pause
         self._due = min(self._due, errand.next_at)
-        # It rests on no record of this peer, so it waits for none.
+        # The request depends on no record of this peer, so it need not wait for the disk.
         self._outbox.send(asker.custodian, errand.message, prompt=True)
 
-    # What the custodian says.
+    # Answers from leaders.
 
     def told(self, link: bytes, message: StepsTold, now: int) -> None:
-        """A custodian answers, or says that steps have ended."""
+        """Handle a leader's answer, or its notice that steps have ended."""
         asker = self._askers.get((link, message.task, message.attempt))
         if asker is None:
             return
@@ -341,7 +343,7 @@ class Errands:
             asker.look_at = NEVER
 
     def _say_whole(self, asker: _Asker, now: int) -> None:
-        """The custodian's disk lost steps that it had told to be open: they are kept anew."""
+        """Request all open steps again, because the leader has lost steps that it had recorded."""
         waiting, asker.waiting, asker.look_at = asker.waiting, {}, NEVER
         for errands in waiting.values():
             for errand in errands:
@@ -361,12 +363,12 @@ class Errands:
         elif errand.command is RecallSteps:
             self._outbox.emit(StepsRecalled(errand.request, (), 0, kind, text))
 
-    # The attempt, and time.
+    # Ends of attempts, failover and timers.
 
     def over(self, job: HeldJob, status: str) -> None:
-        """An attempt has ended so, or is being stopped: whoever still waits for it is told.
+        """Refuse the pending requests of an attempt that has ended or is being stopped.
 
-        What a handler that returned had left running may still await its children.
+        If the handler returned normally, code that it left running may still await its children.
         """
         if status not in FINISHED:
             self._over[job.key] = None
@@ -387,7 +389,7 @@ class Errands:
                 self._refuse(errand, why)
 
     def is_over(self, task: str, attempt: int) -> bool:
-        """Whether an attempt here was stopped, or failed, a while ago."""
+        """Return whether an attempt at this peer was recently stopped or has recently failed."""
         return (task, attempt) in self._over
 
     def _forget(self, errand: _Errand) -> None:
@@ -395,13 +397,13 @@ class Errands:
         self._bytes -= errand.size
 
     def custodian_up(self, peer: bytes, now: int) -> None:
-        """A custodian is back: it is asked at once what it has not answered, and what is open."""
+        """Repeat at once the pending requests to a leader that is back, and poll its open steps."""
         for asker in self._askers.values():
             if asker.custodian == peer:
                 self._hurry(asker, now)
 
     def adopted(self, job: HeldJob, before: bytes, now: int) -> None:
-        """A job reports to another custodian now, which is asked at once for all that is open."""
+        """Move an adopted job's pending requests to its new leader, and repeat them at once."""
         asker = self._askers.pop((before, *job.key), None)
         if asker is not None:
             self._askers[job.custodian, *job.key] = asker
@@ -422,7 +424,7 @@ class Errands:
         self._due = min(self._due, asker.look_at)
 
     def wake(self, now: int) -> None:
-        """Asks again what is due."""
+        """Repeat the requests that are due."""
         if self._due > now:
             return
         self._due = NEVER
@@ -438,7 +440,7 @@ class Errands:
             self._due = min(self._due, asker.look_at)
 
     def _look(self, asker: _Asker, now: int) -> None:
-        """Asks for the ends of steps that nobody told; not kept, for it is asked again anyway."""
+        """Poll for the ends of open steps. The poll is periodic, so it is not tracked."""
         most = self._parameters.resend_most_ns
         asker.pause = min(max(asker.pause * 2, most), LOOK_MOST_NS)
         asker.look_at = now + asker.pause
@@ -448,11 +450,11 @@ class Errands:
             self._outbox.send(asker.custodian, StepsWanted(*asker.key, 0, steps))
 
     def deadline(self) -> int:
-        """When `wake` is wanted."""
+        """Return when `wake` should be called next."""
         return self._due if self._askers else NEVER
 
     def check(self, running: set[tuple[bytes, str, int]]) -> None:
-        """Asserts what is said on top, given the attempts that run here and are not stopped."""
+        """Check the module's invariant, given the running attempts that are not being stopped."""
         for key, asker in self._askers.items():
             assert key in running or not (asker.asked or asker.waiting), (
                 "errands-end-with-their-attempt: one is left"
@@ -471,10 +473,10 @@ class Errands:
 
 
 def _call_of(index: int, spec: TaskSpec) -> Call:
-    """A child as its custodian is told of it.
+    """Convert a child's spec to the call that is sent to the leader.
 
     Raises:
-        InputRefused: it could not be told, or not be what the wire takes.
+        InputRefused: The call is too large, or is not valid in the wire format.
     """
     if len(spec.input) > INPUT_LIMIT:
         text = f"an input of {len(spec.input)} bytes is over {INPUT_LIMIT}; pass a reference to it"
@@ -497,10 +499,10 @@ def _call_of(index: int, spec: TaskSpec) -> Call:
 
 
 def _checked(step: Step) -> Step:
-    """A step, if a custodian can be asked to keep it.
+    """Validate a step before the leader is asked to record it.
 
     Raises:
-        Refused: it cannot.
+        Refused: The step is invalid or too large.
     """
     if step.kind == CALL:
         raise Refused("InvalidStep", "a call of a skill is submitted, with its place")
@@ -522,7 +524,7 @@ def _checked(step: Step) -> Step:
 
 
 def _likeness(kind: str, name: str, body: Call | msgspec.Raw) -> str:
-    """What equal steps have in common, wherever their handler runs."""
+    """Return a digest that is the same for equal steps, on whichever peer their handler runs."""
     what: tuple[object, ...] = (kind, name, body)
     if isinstance(body, Call):
         what = (kind, name, body.version, body.key, body.to, body.requires, body.input)
@@ -530,7 +532,7 @@ def _likeness(kind: str, name: str, body: Call | msgspec.Raw) -> str:
 
 
 def _count(asker: _Asker, stem: str) -> int:
-    """Which of its equal steps an attempt asks for."""
+    """Return the next number for a step among the equal steps of an attempt."""
     spare = asker.spare.get(stem)
     if spare:
         number = heappop(spare)
@@ -543,7 +545,7 @@ def _count(asker: _Asker, stem: str) -> int:
 
 
 def child_of(step: StepTold) -> Settled:
-    """The end of a child, from the step that it is of its parent."""
+    """Return a child's end, given the step that represents it in its parent."""
     return Settled(
         step.task, step.state, step.value, step.error_kind, step.error_message, step.attempts,
         False, b"", -1, 0,

@@ -1,11 +1,12 @@
-"""Streams: the parts that a handler has yielded are read from the peer where it runs.
+"""Streams: the parts that a handler has yielded are read from the peer on which it runs.
 
-Parts are an early view of a result, which is their list. They are on no disk, except while a
-workflow is suspended: then its custodian has them. A reader's peer asks all members, and from
-then on the one that answered. A question waits there for news, `WAIT_NS` at most.
+The parts are an early view of the result, which is the list of all parts. They are kept in memory
+only, except while a workflow is suspended, when its leader stores them. A reader's peer first asks
+all members, and after that the one that answered. A request waits there for new parts, and the
+reader is answered after `WAIT_NS` at most.
 
 Invariants:
-    bounded-streams: parts, and questions that wait, have limits.
+    bounded-streams: the size of the parts and the number of waiting requests are bounded.
 """
 
 import msgspec
@@ -25,16 +26,17 @@ from protocols.tasks.worker.worker import Worker
 WAIT_NS = SECOND_NS
 LOOK_NS = WAIT_NS // 4
 STREAMS_BYTES = 64 * 1024 * 1024
-"""Parts at one peer; beyond, readers have them with the result."""
+"""The maximum size of the parts at one peer. Readers get any further parts with the result."""
 PART_BYTES = 64
 STORED_TAKE = 1 << 32
-"""The take of the parts that an attempt left when it was suspended: later than all others."""
+"""The take of the parts that a suspended attempt has stored. It is higher than any other take."""
 READERS_LIMIT = 8192
-"""Questions that wait at a peer: of its own readers, and as many of others."""
+"""The maximum number of requests that wait at a peer, from its own readers and again from
+others."""
 
 
 class _Source(msgspec.Struct):
-    """The parts of one attempt. `take` grows when its handler begins them again."""
+    """The parts of one attempt. `take` increases each time its handler restarts the stream."""
 
     attempt: int
     take: int
@@ -44,7 +46,7 @@ class _Source(msgspec.Struct):
 
 
 class Streams:
-    """What handlers at one peer have yielded, and what readers there wait for."""
+    """The parts that one peer's handlers have yielded, and the requests that wait for parts."""
 
     def __init__(
         self, me: bytes, catalogue: Catalogue, worker: Worker, store: TaskStore, outbox: TaskOutbox
@@ -57,14 +59,14 @@ class Streams:
         self._sources: dict[str, _Source] = {}
         self._bytes = 0
         self._waiting: dict[str, list[tuple[bytes, PartsWanted, int]]] = {}
-        """By task: who asked what, and until when that waits."""
+        """The waiting requests by task: the sender, the request, and when it expires."""
         self._waiting_count = 0
         self._reading: dict[int, tuple[str, int]] = {}
-        """By request: the task, and when it is answered without news."""
+        """This peer's reads by request: the task, and when the read returns without parts."""
         self.due = NEVER
 
     def add(self, command: AddPart, now: int) -> None:
-        """A handler here has yielded a part."""
+        """Store a part that a handler has yielded, and answer the waiting requests."""
         source = self._sources.get(command.task)
         if self._worker.running(command.task, command.attempt) is None:
             return
@@ -89,10 +91,10 @@ class Streams:
             self._answer(link, message, until)
 
     def read(self, command: ReadParts, now: int) -> None:
-        """Somebody here wants the next parts of a task.
+        """Request the next parts of a task for a reader at this peer.
 
         Raises:
-            Refused: too many do.
+            Refused: Too many streams are being read.
         """
         if len(self._reading) >= READERS_LIMIT:
             raise busy(f"{READERS_LIMIT} streams are read at this peer already")
@@ -104,7 +106,7 @@ class Streams:
             self._outbox.send(peer, wanted, prompt=True)
 
     def wanted(self, link: bytes, message: PartsWanted, now: int) -> None:
-        """A peer asks for parts, which may come to be here."""
+        """Answer a peer's request for parts, or keep the request in case parts arrive here."""
         self.due = min(self.due, now + LOOK_NS)
         self._answer(link, message, now + WAIT_NS + LOOK_NS)
 
@@ -130,14 +132,14 @@ class Streams:
             self._waiting.setdefault(message.task, []).append((link, message, until))
 
     def _stored(self, task_id: str) -> _Source | None:
-        """The parts of a workflow that is kept here and has no attempt out."""
+        """Return the stored parts of a workflow that is led here and has no running attempt."""
         task = self._store.tasks.get(task_id)
         if task is None or task.current is not None or task.steps is None or not task.steps.parts:
             return None
         return _Source(task.attempts, STORED_TAKE, True, list(task.steps.parts))
 
     def told(self, link: bytes, message: PartsTold) -> None:
-        """A peer has parts."""
+        """Pass the parts that a peer has sent to their reader."""
         if self._reading.get(message.request, ("",))[0] != message.task:
             return
         if any(fault_of(None, part) for part in message.parts):
@@ -152,7 +154,7 @@ class Streams:
         return source
 
     def wake(self, now: int) -> None:
-        """Forgets the parts of attempts that have ended, and ends questions without news."""
+        """Drop the parts of attempts that have ended, and expire requests that got no parts."""
         if self.due > now:
             return
         for task, source in tuple(self._sources.items()):
@@ -170,7 +172,7 @@ class Streams:
         self.due = now + LOOK_NS if self._sources or self._reading or self._waiting else NEVER
 
     def check(self) -> None:
-        """Asserts what is said on top."""
+        """Check the invariant in the module docstring."""
         size = sum([source.size for source in self._sources.values()])
         assert size == self._bytes <= STREAMS_BYTES, "bounded-streams: parts"
         assert sum(map(len, self._waiting.values())) <= READERS_LIMIT, "bounded-streams: readers"

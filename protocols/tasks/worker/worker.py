@@ -1,11 +1,14 @@
-"""The worker's half: attempts taken for custodians, run by this peer's agents.
+"""The worker: it accepts attempts from leaders and has this peer's agents run them.
 
-Nothing is persisted: an attempt that is forgotten with this process is run
-again by its custodian, which has it on disk. So nothing here waits for a disk.
+In this package, `custodian` names the peer that a job reports to. That is the leader of the task's
+partition, or the peer whose local store holds the task. Both are called the leader here.
+
+The worker stores nothing, so it never waits for a disk. If an attempt is lost with this process,
+its leader still has the task and runs it again.
 
 Invariants:
-    held-once: a worker holds an attempt once for each custodian, and lets go of it only when its
-        result is acknowledged or dropped for a named limit.
+    held-once: a worker holds an attempt at most once for each leader, and keeps its result until
+        that is acknowledged or is dropped because of a named limit.
 """
 
 from collections import OrderedDict
@@ -76,7 +79,7 @@ from protocols.tasks.worker.workload import Observing, OwnLoad
 from protocols.trace_context import is_sampled
 
 TRACE_AT = slice(3, 35)
-"""The trace id in a W3C traceparent."""
+"""The position of the trace id in a W3C traceparent."""
 TEXT_LIMIT = 4096
 UNHEEDED_NS = 5 * SECOND_NS
 """A draining peer waits this long for a leader to take the result of a replicated task."""
@@ -112,16 +115,16 @@ class Worker:
         self._answers: dict[bytes, list[Outcome]] = {}
         self._parkings: dict[tuple[bytes, bool], list[JobKey]] = {}
         self._adopted: dict[tuple[bytes, str, int], HeldJob] = {}
-        """Jobs that report to another peer than sent them, by the name that the agents know."""
+        """The jobs that another leader has adopted, by the key under which the agents know them."""
         self._fences: OrderedDict[tuple[str, int], int] = OrderedDict()
-        """The terms in which attempts were adopted lately: no earlier leader may begin them."""
+        """The terms in which attempts were recently adopted. No earlier leader may start them."""
         self.is_draining = False
 
     def owes_nothing(self, members: Container[bytes]) -> bool:
-        """Nothing runs here, and nobody who is there has a result to come.
+        """Return whether nothing runs here and no live member is waiting for a result.
 
-        Others are gone. What ended here for them they run again, should they come back. The result
-        of a replicated task is kept for a while in any case, because a new leader may adopt it.
+        Leaders that are gone are not waited for. If they come back, they run the task again. The
+        result of a replicated task is always kept for a while, because a new leader may adopt it.
         """
         for custodian, jobs in self._jobs.items():
             if any(job.state != ENDED for job in jobs.values()):
@@ -135,11 +138,11 @@ class Worker:
 
     @property
     def occupancy(self) -> tuple[Occupancy, ...]:
-        """How busy each skill is that this peer hosts, or still runs."""
+        """The occupancy of each skill that this peer hosts or is still running."""
         return tuple(hosted.occupancy for hosted in self._hosted.values())
 
     def runs(self, task: str) -> bool:
-        """Whether an attempt at this task runs here."""
+        """Return whether an attempt at this task is running here."""
         return any(
             key[0] == task and job.state != ENDED
             for jobs in self._jobs.values()
@@ -147,14 +150,14 @@ class Worker:
         )
 
     def _named(self, origin: bytes, task: str, attempt: int) -> HeldJob | None:
-        """The job that the agents know under this name."""
+        """Return the job that the agents know under this key."""
         job = self._jobs.get(origin, {}).get((task, attempt))
         if job is not None and job.origin == origin:
             return job
         return self._adopted.get((origin, task, attempt))
 
     def running(self, task: str, attempt: int) -> HeldJob | None:
-        """The attempt of that number at a task that runs here; of number 0, the newest."""
+        """Return the running attempt with this number, or the latest one if the number is 0."""
         if attempt:
             found = [jobs.get((task, attempt)) for jobs in self._jobs.values()]
         else:
@@ -164,10 +167,10 @@ class Worker:
         alive = [job for job in found if job is not None and job.state != ENDED]
         return max(alive, key=lambda job: job.key[1], default=None)
 
-    # What is hosted and granted.
+    # Hosted skills and granted slots.
 
     def host(self, command: commands.HostSkills, now: Now) -> None:
-        """Every skill that this peer hosts now."""
+        """Replace the set of skills that this peer hosts."""
         given = {(spec.name, spec.version): (spec, slots) for spec, slots in command.skills}
         sick = frozenset(command.sick)
         for key, hosted in tuple(self._hosted.items()):
@@ -186,7 +189,7 @@ class Worker:
                 self._hand_back(known, "sick")
 
     def _withdraw(self, key: tuple[str, str], hosted: Hosted) -> None:
-        """What is queued goes back; what runs, runs on."""
+        """Stop hosting a skill. Queued jobs are given back, and running jobs continue."""
         if hosted.slots and not self.is_draining:
             self._outbox.emit(CapacityChanged(*key, 0))
         hosted.slots = 0
@@ -199,11 +202,11 @@ class Worker:
             del self._hosted[key]
 
     def _hand_back(self, hosted: Hosted, reason: str) -> None:
-        """What waits here for a place is to be run elsewhere."""
+        """Give back a skill's queued jobs, so that they run elsewhere."""
         self._give_back(tuple(hosted.queue), reason)
 
     def _give_back(self, given: Iterable[HeldJob], reason: str) -> None:
-        """Jobs that have not begun are their custodians' again."""
+        """Give jobs that have not started back to their leaders."""
         keys: dict[bytes, list[JobKey]] = {}
         for job in given:
             job.hosted.leave(job)
@@ -220,7 +223,7 @@ class Worker:
                 self._outbox.send(custodian, Rejected("", part, reason))
 
     def lent(self, command: SlotsGranted) -> None:
-        """An issuer may assign so many at once; what it assigned before goes on."""
+        """Record how many slots a lot's issuer may use. Jobs that it has assigned continue."""
         key = (command.lot, command.issuer)
         if command.slots <= 0:
             self._grants.pop(key, None)
@@ -232,17 +235,17 @@ class Worker:
             self._grants[key] = command
 
     def drain(self, now: Now) -> None:
-        """Takes no new work."""
+        """Stop accepting new work."""
         if not self.is_draining:
             for key, hosted in self._hosted.items():
                 if hosted.slots:
                     self._outbox.emit(CapacityChanged(*key, 0))
         self.is_draining = True
 
-    # Assigned, cancelled, acknowledged.
+    # Messages from leaders.
 
     def assign(self, link: bytes, message: Assign, now: Now) -> None:
-        """Jobs from a custodian. Those that are held or ended already are not run again."""
+        """Accept jobs from a leader. A job that is already held or has ended is not run again."""
         grant = self._grants.get((message.lot, link)) if message.lot else None
         version = message.version or (grant.version if grant is not None else "")
         hosted = self._hosted.get((message.skill, version))
@@ -271,8 +274,8 @@ class Worker:
             elif job.is_suspect and holds_suspect((*self._jobs.values(), jobs)):
                 refused.setdefault(SUSPECT, []).append(JobKey(job.task, job.attempt))
             elif serves_others and job.attempt and self.running(*key):
-                # Two peers may have the same call on their fast paths. Handlers name their attempt
-                # by task and number alone, so this one is to come again under the next number.
+                # Two peers may have the same call on their fast paths. Handlers identify an attempt
+                # only by task and number, so this one has to be sent again with the next number.
                 refused.setdefault(RETURNED, []).append(JobKey(job.task, job.attempt))
             else:
                 held = HeldJob(link, key, job, hosted, message.lot, now)
@@ -289,10 +292,10 @@ class Worker:
             self._outbox.send(link, Rejected(message.lot, tuple(keys), why))
 
     def adopt(self, link: bytes, message: Adopt, now: Now) -> None:
-        """A new leader has taken over attempts that another one may have sent here."""
+        """Report these attempts to a new leader from now on, and tell it which are not held."""
         moved: dict[bytes, dict[tuple[str, int], HeldJob]] = {}
         missing: list[JobKey] = []
-        # A job beyond the limit would not fit into a `Beat`. The leader gives it up for lost.
+        # A job beyond the limit would not fit into a `Beat`. The leader will treat it as lost.
         room = JOBS_PER_CUSTODIAN_LIMIT - len(self._jobs.get(link, ()))
         for one in message.jobs:
             key = (one.task, one.attempt)
@@ -330,7 +333,7 @@ class Worker:
         if job.state == ENDED:
             return
         self._adopted[job.origin, *job.key] = job
-        if job.lot:  # Whoever had won its slot counts it as free.
+        if job.lot:  # The leader that won the slot now counts it as free.
             job.hosted.orphan(job)
             self._touched[job.hosted] = None
         if job.state in (PARKED, RETURNING):
@@ -338,7 +341,7 @@ class Worker:
         self._errands.adopted(job, before, now)
 
     def extended(self, link: bytes, message: Extended, now: Now) -> None:
-        """A custodian renewed leases."""
+        """Apply the lease renewals that a leader has sent."""
         jobs = self._jobs.get(link, {})
         for end in message.jobs:
             job = jobs.get((end.task, end.attempt))
@@ -347,7 +350,7 @@ class Worker:
                 job.hosted.time(job)
 
     def cancel(self, link: bytes, message: CancelJobs) -> None:
-        """The custodian wants these stopped."""
+        """Stop the jobs that a leader has cancelled."""
         jobs = self._jobs.get(link, {})
         stopped: list[HeldJob] = []
         for key in message.jobs:
@@ -364,7 +367,7 @@ class Worker:
         self._stop(stopped, "cancelled")
 
     def reclaimed(self, link: bytes, message: ReclaimJobs) -> None:
-        """Another slot is free for these: what has not begun goes back."""
+        """Give back those of the jobs that have not started, because another slot is free."""
         held = self._jobs.get(link, {})
         queued: list[HeldJob] = []
         handed: list[tuple[bytes, str, int]] = []
@@ -385,16 +388,17 @@ class Worker:
         if jobs:
             stopped = tuple((job.origin, *job.key) for job in jobs)
             self._outbox.perform(StopJobs(stopped, reason))
-        # After the word to stop: no handler shall take it for an answer, and go on.
+        # Refuse pending steps only after the stop, or a handler might take the refusal for an
+        # answer and continue.
         for job in jobs:
             self._errands.over(job, "")
 
     def acknowledged(self, link: bytes, message: ResultsAck) -> None:
-        """The custodian has these results."""
+        """Forget the jobs whose results a leader has acknowledged."""
         self._let_go(link, self._delivery.acknowledged(link, message.batches))
 
     def forsake(self, custodian: bytes) -> None:
-        """A custodian was revoked: its work stops."""
+        """Stop the jobs of a leader that has been revoked, and drop its results."""
         self._let_go(custodian, self._delivery.forsake(custodian))
         held = self._jobs.get(custodian, {}).values()
         self.cancel(custodian, CancelJobs(tuple(map(key_of, held))))
@@ -409,13 +413,13 @@ class Worker:
                 self._beat_at = NEVER
 
     def custodian_up(self, peer: bytes, now: Now) -> None:
-        """A custodian is back: it gets at once what it has not acknowledged."""
+        """Retransmit the unacknowledged results to a leader that is back."""
         self._delivery.hurry(peer, now.monotonic_ns)
 
     # The agents' side.
 
     def ended(self, command: commands.JobsEnded) -> None:
-        """Agents ended attempts."""
+        """Handle the attempts that the agents have finished or given back."""
         sums: dict[Hosted, list[int]] = {}
         returned: dict[HeldJob, None] = {}
         for custodian, outcome in command.ends:
@@ -448,7 +452,7 @@ class Worker:
         self._touched[job.hosted] = None
 
     def parked(self, command: commands.JobParked) -> None:
-        """A job awaits a child, or wants to go on."""
+        """Park a job that awaits a child, or queue it to resume."""
         job = self._named(command.custodian, command.task, command.attempt)
         if job is None:
             return
@@ -460,7 +464,7 @@ class Worker:
         self._touched[job.hosted] = None
 
     def progress(self, command: commands.JobProgress) -> None:
-        """A running handler says how far it is."""
+        """Forward a running handler's progress to its leader."""
         job = self._named(command.custodian, command.task, command.attempt)
         if job is not None:
             fraction = max(0, min(command.fraction, 1_000_000))
@@ -473,7 +477,7 @@ class Worker:
     # Steps.
 
     def end_step(self, now: Now) -> None:
-        """Starts what has a place, sends what ended, says how busy this peer is."""
+        """Start the jobs that have a place, send the outcomes, and report this peer's load."""
         mono = now.monotonic_ns
         for hosted in self._touched:
             self._start(hosted, mono)
@@ -520,14 +524,14 @@ class Worker:
             self._outbox.perform(RunJobs(tuple(runs)))
 
     def wake(self, now: Now) -> None:
-        """Stops what is overdue, beats, sends again."""
+        """Stop overdue jobs, send heartbeats, and retransmit results."""
         mono = now.monotonic_ns
         for hosted in self._hosted.values():
             if hosted.due <= mono:
                 overdue = [job for job in hosted.overdue(mono) if not job.is_stopped]
                 for job in overdue:
                     job.is_stopped = True
-                # An attempt without a lease has not failed: its custodian has it run again.
+                # An attempt whose lease has expired has not failed. Its leader runs it again.
                 lapsed = [job for job in overdue if job.lease_until <= mono]
                 self._stop([job for job in overdue if job not in lapsed], "timeout")
                 self._stop(lapsed, "cancelled")
@@ -543,7 +547,7 @@ class Worker:
         self._beat_at = now + self._parameters.beat_ns if self._jobs else NEVER
 
     def deadline(self) -> int:
-        """When `wake` is wanted."""
+        """Return when `wake` should be called next."""
         least = min(
             self._beat_at, self._delivery.deadline(), self._observing.deadline(), self._load.due
         )
@@ -553,7 +557,7 @@ class Worker:
         return least
 
     def check(self) -> None:
-        """Asserts what is said on top."""
+        """Check the invariants of the worker and its parts."""
         check_held(self._jobs, self._hosted.values(), self._bytes)
         self._errands.check(
             {
@@ -569,7 +573,7 @@ class Worker:
 def reason_against(
     hosted: Hosted | None, message: Assign, grant: SlotsGranted | None, is_draining: bool
 ) -> str:
-    """Why none of what a custodian assigns is taken; "" where nothing is against it."""
+    """Return the reason to reject a whole assignment, or "" if there is none."""
     if hosted is None or not hosted.slots:
         return "no-skill"
     if hosted.is_sick:
@@ -582,16 +586,17 @@ def reason_against(
 
 
 def is_full(hosted: Hosted, message: Assign, jobs: Sized, job: Job, size: int) -> bool:
-    """Whether a job is too much beside those of its custodian and `size` bytes of all."""
+    """Return whether a job exceeds a limit, given its leader's `jobs` and all inputs' `size`."""
     is_queue_full = not message.lot and hosted.direct >= hosted.direct_limit
     is_too_large = size + len(job.input) > JOBS_BYTES_LIMIT
     return len(jobs) >= JOBS_PER_CUSTODIAN_LIMIT or is_too_large or is_queue_full
 
 
 def holds_suspect(held: Iterable[dict[tuple[str, int], HeldJob]]) -> bool:
-    """Whether a suspect of poison is here, whoever sent it: of two nobody could tell which it was.
+    """Return whether this peer holds a suspected poison task, from any leader.
 
-    One that awaits a child does not count, or the child might never run.
+    If two suspects ran together, a crash could not be attributed to either. A suspect that awaits a
+    child does not count, or the child might never run.
     """
     return any(
         job.is_suspect and job.state not in (PARKED, ENDED)
@@ -601,7 +606,7 @@ def holds_suspect(held: Iterable[dict[tuple[str, int], HeldJob]]) -> bool:
 
 
 def _fault_of(job: Job) -> Outcome | None:
-    """How an attempt ends at once whose input no agent gets: honest custodians accept none such."""
+    """Return a rejection if a job's input is not a valid value. No correct leader sends one."""
     try:
         check_value(job.input)
     except NotAValue as error:
@@ -611,7 +616,7 @@ def _fault_of(job: Job) -> Outcome | None:
 
 
 def run_of(held: HeldJob, now: int) -> RunJob:
-    """What the agents are given, with what remains of the deadline."""
+    """Build the job that the agents are given, with the time that remains until its deadline."""
     job = held.job
     assert job is not None, "held-once: a job that has ended is run"
     deadline_ms = 0
@@ -627,7 +632,7 @@ def run_of(held: HeldJob, now: int) -> RunJob:
 
 
 def fit_to_send(job: HeldJob, outcome: Outcome) -> Outcome:
-    """How an attempt ended, as its custodian may be told."""
+    """Return an outcome that can be sent, replacing an oversized or invalid value by an error."""
     if len(outcome.value) > INPUT_LIMIT:
         text = f"a result of {len(outcome.value)} bytes is over {INPUT_LIMIT}"
         return outcome_without_value(job, "rejected", "TooLarge", text)
@@ -636,18 +641,18 @@ def fit_to_send(job: HeldJob, outcome: Outcome) -> Outcome:
     except NotAValue as error:
         return outcome_without_value(job, "rejected", "InvalidOutput", str(error))
     if not len(outcome.value):
-        # Nothing at all would break the message that it is put into.
+        # An empty value would corrupt the message that contains it.
         return msgspec.structs.replace(outcome, value=NIL)
     return outcome
 
 
 def outcome_without_value(job: HeldJob, status: str, kind: str, message: str) -> Outcome:
-    """How an attempt ended that gave no value."""
+    """Build the outcome of an attempt that produced no value."""
     return Outcome(job.key[0], job.key[1], status, NIL, 0, kind, message)
 
 
 def beat_of(boot: int, jobs: Iterable[HeldJob]) -> Beat:
-    """What a custodian is told of all that is held for it."""
+    """Build the heartbeat that lists all jobs held for one leader."""
     running: list[JobKey] = []
     parked: list[JobKey] = []
     for job in jobs:
@@ -656,11 +661,10 @@ def beat_of(boot: int, jobs: Iterable[HeldJob]) -> Beat:
 
 
 class Spending:
-    """Where attempts spent their time here, told once they have ended; `tell` closes a step.
+    """Reports where ended attempts spent their time at this peer. `tell` ends a step.
 
-    Only differences of this peer's own monotonic clock, so that they can be held
-    against what other peers measured, whose clocks differ. One event for each
-    custodian, skill and tracestate in a step.
+    It reports only durations on this peer's monotonic clock, so they can be compared with those of
+    peers whose clocks differ. A step emits one event for each leader, skill and tracestate.
     """
 
     def __init__(self, outbox: TaskOutbox) -> None:
@@ -668,14 +672,14 @@ class Spending:
         self._ended: list[tuple[HeldJob, str, str, Outcome]] = []
 
     def ended(self, held: HeldJob, outcome: Outcome) -> None:
-        """An attempt has ended; its job is still there."""
+        """Record an attempt that has ended. This must be called before `held.job` is cleared."""
         trace = state = ""
         if held.job is not None and is_sampled(held.job.traceparent):
             trace, state = held.job.traceparent[TRACE_AT], held.job.tracestate
         self._ended.append((held, trace, state, outcome))
 
     def tell(self, now: int) -> None:
-        """Tells of those that ended since the last call."""
+        """Report the attempts that have ended since the last call."""
         told: dict[tuple[bytes, str, str], list[RanAttempt]] = {}
         for held, trace, state, outcome in self._ended:
             handed = held.handed_at or now
@@ -697,7 +701,7 @@ class Spending:
 def check_held(
     held: dict[bytes, dict[tuple[str, int], HeldJob]], hosts: Iterable[Hosted], size: int
 ) -> None:
-    """Asserts that what a worker holds is held once, and that the counts are counts."""
+    """Check that each job is held once, and that the counts and sizes match the jobs."""
     running: dict[Hosted, int] = {}
     for custodian, jobs in held.items():
         assert jobs, "held-once: an empty custodian is kept"

@@ -1,13 +1,13 @@
-"""How busy this peer is, told to its auction so that its bids say the truth, and to its gossip.
+"""Reports how busy this peer is: to its auction, so that bids are accurate, and to gossip.
 
-The auction hears of each skill, on notable change only, and at most once in `observe_ns`;
-at once where jobs without a slot take more or fewer of its places.
+The auction is told about each skill, only after a significant change and at most once in
+`observe_ns`. It is told at once when the number of places taken by jobs without a slot changes.
 
-Gossip hears of the load of the whole peer, so that others leave it alone when it is busy: the
-time, in milliseconds, until what is here would be worked off: of each skill the jobs, times
-their mean duration, over its slots. Told on notable change that has lasted for `load_ns`: one
-call after the other does not make a peer look busy, and costs no event each. A peer that rests
-takes no step for it.
+Gossip is told the load of the whole peer, so that others avoid it when it is busy. The load is the
+time in milliseconds needed to finish the jobs that are here: for each skill, the number of jobs
+times their mean duration, divided by its slots. It is reported after a significant change that has
+lasted for `load_ns`. So a series of single calls does not make a peer look busy or cost an event
+each, and an idle peer needs no step for it.
 """
 
 from collections.abc import Mapping
@@ -20,7 +20,7 @@ from protocols.tasks.worker.jobs import Hosted
 
 
 class Observing:
-    """What was told last, and what is to be told soon."""
+    """Reports the workload of each skill to the auction."""
 
     def __init__(self, parameters: TaskParameters, outbox: TaskOutbox) -> None:
         self._parameters = parameters
@@ -28,14 +28,14 @@ class Observing:
         self._waiting: dict[Hosted, None] = {}
 
     def look(self, hosted: Hosted, now: int) -> None:
-        """Something changed at a skill."""
+        """Report a skill's workload, now or soon, if it has changed significantly."""
         queued, mean_us = hosted.queued, int(hosted.mean_us)
         direct = min(hosted.slots_taken, hosted.slots)
         if direct != hosted.told_direct:
             self._tell(hosted, queued, mean_us, direct, now)
             return
         moved = abs(queued - hosted.told_queued) > max(hosted.slots, hosted.told_queued // 4)
-        # Slots that idle are given to those that wait.
+        # Always report an empty queue, so that idle slots go to leaders that are waiting.
         moved = moved or (not queued and hosted.told_queued > 0)
         if not moved and 4 * abs(mean_us - hosted.told_mean_us) <= hosted.told_mean_us:
             self._waiting.pop(hosted, None)
@@ -54,32 +54,32 @@ class Observing:
         self._outbox.emit(WorkObserved(spec.name, spec.version, queued, mean_us, direct))
 
     def wake(self, now: int) -> None:
-        """Looks again at what was told too lately."""
+        """Check again the skills whose report was delayed because the last one was too recent."""
         for hosted in tuple(self._waiting):
             if hosted.observed_at <= now:
                 self.look(hosted, now)
 
     def deadline(self) -> int:
-        """When `wake` is wanted."""
+        """Return when `wake` should be called next."""
         if not self._waiting:
             return NEVER
         return min((hosted.observed_at for hosted in self._waiting), default=NEVER)
 
 
 UNKNOWN_US = 1_000_000
-"""What a job counts for where none of its skill has ended yet."""
+"""The assumed duration of a job if no job of its skill has ended yet."""
 STEP_MS = 50
-"""Changes below this, and below a quarter, are not told."""
+"""A change is reported only if it is at least this large and at least a quarter of the load."""
 MICROSECONDS = 1_000
-"""In a millisecond."""
+"""The microseconds in a millisecond."""
 LOAD_MOST_MS = 24 * 3600 * 1000
 
 
 class OwnLoad:
-    """What was told last, and since when that has not been so.
+    """Reports the load of this peer to gossip.
 
     Attributes:
-        due: when `wake` is wanted.
+        due: When `wake` should be called next.
     """
 
     def __init__(
@@ -89,7 +89,7 @@ class OwnLoad:
         outbox: TaskOutbox,
         hosted: Mapping[tuple[str, str], Hosted],
     ) -> None:
-        """Takes the skills to look at; the mapping is another's, and changes."""
+        """Watch the skills in `hosted`, which the worker owns and keeps changing."""
         self._me = me
         self._parameters = parameters
         self._outbox = outbox
@@ -98,14 +98,14 @@ class OwnLoad:
         self.due = NEVER
 
     def look(self, now: int) -> None:
-        """Something changed at a skill."""
+        """Start the timer if the load has changed significantly, and otherwise cancel it."""
         if not self._is_notable(self.load_ms):
             self.due = NEVER
         elif self.due == NEVER:
             self.due = now + self._parameters.load_ns
 
     def wake(self, now: int) -> None:
-        """Tells what has lasted."""
+        """Report the load once its change has lasted long enough."""
         if self.due <= now:
             self.due = NEVER
             self._told_ms = self.load_ms
@@ -119,7 +119,7 @@ class OwnLoad:
 
     @property
     def load_ms(self) -> int:
-        """Of now. One at least where anything is to do."""
+        """The current load in milliseconds. It is at least 1 if there is any job."""
         load_us = 0
         for hosted in self._hosted.values():
             queued = hosted.queued
