@@ -1,6 +1,7 @@
-"""Whose a cancellation is: the peer at which somebody cancels signs it, as it signs answers.
+"""Signed cancellations: the peer at which a user cancels a task signs the request.
 
-The signature is kept with the task's end. It proves the peer, which alone says who the person was.
+The signature is stored with the task's end. It proves which peer sent the request. The user's name
+rests on that peer's word alone.
 """
 
 from typing import NamedTuple
@@ -15,34 +16,34 @@ from protocols.tasks.messages import Cancelled, CancelTask
 from protocols.wire import Signed, decode_as, encode, tag_of
 
 CANCELLED = tag_of(Cancelled)
-"""Under which tag the cancelling peer signs."""
+"""The tag under which the cancelling peer signs."""
 USER_BYTES, REASON_BYTES = 128, 640
-"""Of what is signed; what is longer is cut."""
+"""The maximum sizes of the signed user name and reason. Longer texts are truncated."""
 _decoder = msgspec.msgpack.Decoder(Cancelled)
 
 
 class Cancellation(NamedTuple):
-    """Why a task is cancelled, and by whom: `by` and `signature` as `records.End` has them."""
+    """Why a task is cancelled, and by whom. `by` and `signature` are as in `records.End`."""
 
     reason: str
     by: str
     signature: bytes
     force: bool = False
-    """A workflow ends without running its undo steps."""
+    """Whether a workflow ends without running its undo steps."""
 
 
 def cancellation(keyring: Keyring, number: int, command: CancelTasks, now: Now) -> CancelTask:
-    """What this peer says to whoever keeps a task that somebody here wants cancelled."""
+    """Build the signed message that asks a task's leader to cancel it for a user of this peer."""
     user, reason = _cut(command.user, USER_BYTES), _cut(command.reason, REASON_BYTES)
     said = encode(Cancelled(command.task, user, reason, now.wall_ns // MILLISECOND_NS))
     return CancelTask(number, command.task, said, keyring.sign(CANCELLED, said), command.force)
 
 
 def judged(keyring: Keyring, link: bytes, message: CancelTask) -> Cancellation:
-    """What a peer says that wants a task cancelled.
+    """Verify a peer's request to cancel a task, and return the cancellation.
 
     Raises:
-        Malformed: it did not sign that.
+        Malformed: The peer did not sign the request, or signed it for another task.
     """
     if not keyring.verify(CANCELLED, link, message.said, message.signature):
         raise Malformed("a cancellation that it did not sign")

@@ -1,9 +1,9 @@
-"""Who hosts which skill, and what each skill is.
+"""The catalogue of skills: which peers host each skill, and its spec.
 
-Members say `name@version` with a digest; the spec behind a digest is asked for
-once, kept on disk (one's own too), and compiled when it is first needed. A custodian can
-so check inputs and outputs of skills that it does not host, also just after a restart,
-when it does not yet know of anybody who does.
+Members advertise `name@version` with the digest of its spec. Each spec is fetched once, stored on
+disk (as are this peer's own), and compiled when it is first needed. A leader can therefore validate
+the inputs and outputs of skills that it does not host, even just after a restart, when it knows of
+no host yet.
 """
 
 import difflib
@@ -33,7 +33,7 @@ _decoder = msgspec.msgpack.Decoder(SkillSpec)
 
 
 class _Wanted:
-    """A spec that is asked for."""
+    """The retry state of a spec that is being fetched."""
 
     __slots__ = ("again_at", "asked")
 
@@ -43,7 +43,7 @@ class _Wanted:
 
 
 class Catalogue:
-    """Members, their skills, and the specs."""
+    """The members, the skills that they host, and the specs of those skills."""
 
     def __init__(
         self,
@@ -58,27 +58,27 @@ class Catalogue:
         self._outbox = outbox
         self.members: dict[bytes, MemberUp] = {}
         self._loads: dict[bytes, int] = {}
-        """Of members, in milliseconds, as they said last."""
+        """The load that each member last advertised, in milliseconds."""
         self._names: dict[bytes, str] = {}
-        """Also of peers that are gone; the oldest make room."""
+        """The names of peers, including those that are gone. The oldest are evicted first."""
         self._hosts: dict[tuple[str, str], dict[bytes, bytes]] = {}
         self._own: dict[tuple[str, str], SkillSpec] = {}
         self._labels: frozenset[str] = frozenset()
         self.labels_seen: dict[str, None] = {}
-        """The labels that members have had since this peer started; the oldest make room."""
+        """The labels that members have had since this peer started, up to a limit."""
         self._sick: dict[tuple[str, str], dict[bytes, None]] = {}
         self._specs: dict[bytes, SkillSpec] = {}
         self._kept: dict[bytes, None] = {}
-        """The specs on disk."""
+        """The digests of the specs that are on disk."""
         self._latest: dict[tuple[str, str], bytes] = {}
-        """Of those, the one that came last, by skill and version."""
+        """The digest of the spec that was stored last, by skill and version."""
         self._known: dict[bytes, KnownSkill | str] = {}
         self._wanted: dict[bytes, _Wanted] = {}
 
     # Members.
 
     def up(self, member: MemberUp, now: int) -> None:
-        """A member, or what it hosts now."""
+        """Add a member, or update what it hosts."""
         if member.peer not in self.members and len(self.members) >= MEMBERS_LIMIT:
             return
         load_ms = self.load_of(member.peer)
@@ -95,23 +95,23 @@ class Catalogue:
         self._ail(member.peer, tuple(skill.key for skill in member.skills if skill.sick))
 
     def down(self, peer: bytes) -> None:
-        """A member is gone."""
+        """Remove a member."""
         self._loads.pop(peer, None)
         member = self.members.pop(peer, None)
         if member is not None:
             self._unhost(peer, tuple(skill.key for skill in member.skills))
 
     def loaded(self, command: LoadChanged) -> None:
-        """A member says how much it has to do, or this peer itself."""
+        """Record the load of a member or of this peer."""
         if command.peer in self.members or command.peer == self._me:
             self._loads[command.peer] = command.load
 
     def load_of(self, peer: bytes) -> int:
-        """What a member has to do, milliseconds, as it said last; 0 where it said nothing."""
+        """Return a member's last advertised load in milliseconds, or 0 if there is none."""
         return self._loads.get(peer, 0)
 
     def host(self, command: HostSkills) -> None:
-        """What this peer hosts itself, in all."""
+        """Replace the set of skills that this peer hosts."""
         specs = [spec for spec, _ in command.skills]
         self._labels = frozenset(command.labels)
         self._see(command.labels)
@@ -146,38 +146,38 @@ class Catalogue:
                 del self._sick[key]
 
     def is_here(self, peer: bytes) -> bool:
-        """Whether a peer is this one, or a live member."""
+        """Return whether a peer is this one or a live member."""
         return peer == self._me or peer in self.members
 
     def is_gone(self, peer: bytes) -> bool:
-        """Whether a peer was a member, and is none now."""
+        """Return whether a peer was a member and no longer is."""
         return peer in self._names and not self.is_here(peer)
 
     def name_of(self, peer: bytes) -> str:
-        """A peer's name for people."""
+        """Return the name under which a peer is shown to users."""
         return self._names.get(peer, "its custodian" if peer == self._me else text_id(peer))
 
     def away(self) -> list[str]:
-        """The names of peers that were members here, are not now, and may come back."""
+        """Return the names of former members that may come back, which revoked peers cannot."""
         absent = [peer for peer in self._names if peer not in self.members]
         return [self._names[peer] for peer in absent if peer not in self._outbox.forsaken]
 
     def everybody(self) -> tuple[bytes, ...]:
-        """This peer, and the live members."""
+        """Return this peer and the live members."""
         return (self._me, *self.members)
 
     def hosts(self, skill: str, version: str, requires: tuple[str, ...] = ()) -> list[bytes]:
-        """The live peers that host a skill and have these labels."""
+        """Return the live peers that host a skill and have these labels."""
         hosts = self._hosts.get((skill, version), ())
         return [peer for peer in hosts if not self.lacks(peer, requires)]
 
     def able(self, skill: str, version: str, requires: tuple[str, ...] = ()) -> list[bytes]:
-        """Those of the hosts whose agents can work now."""
+        """Return the hosts with these labels at which the skill is healthy."""
         sick = self._sick.get((skill, version), ())
         return [peer for peer in self.hosts(skill, version, requires) if peer not in sick]
 
     def lacks(self, peer: bytes, requires: tuple[str, ...]) -> list[str]:
-        """The labels of these that a peer does not have."""
+        """Return the required labels that a peer does not have."""
         if not requires:
             return []
         member = self.members.get(peer)
@@ -187,9 +187,9 @@ class Catalogue:
     # Skills.
 
     def newest(self, skill: str, peer: bytes = b"", requires: tuple[str, ...] = ()) -> str | None:
-        """The highest version that anyone (or `peer`) with these labels hosts, or None.
+        """Return the highest version that any peer (or `peer`) with these labels hosts, or None.
 
-        Those that can work somewhere now come before those that can nowhere.
+        A version that is healthy at some host is preferred to one that is healthy nowhere.
         """
         versions = [version for name, version in self._hosts if name == skill]
         if len(versions) == 1 and not peer and not requires and self._hosts[skill, versions[0]]:
@@ -205,21 +205,21 @@ class Catalogue:
         return max(found)[2] if found else None
 
     def near(self, skill: str) -> list[str]:
-        """Hosted skills with a name like this one."""
+        """Return up to three hosted skills with a similar name."""
         names = list(dict.fromkeys(name for name, _ in self._hosts))
         return difflib.get_close_matches(skill[:128], names, n=3)
 
     def versions(self, skill: str) -> list[str]:
-        """Every version of a skill that a live peer hosts, as ``name@version``, highest first."""
+        """Return every hosted version of a skill as ``name@version``, highest first."""
         found = [version for name, version in self._hosts if name == skill]
         return [f"{skill}@{each}" for each in sorted(found, key=version_order, reverse=True)]
 
     def names(self) -> list[str]:
-        """All hosted skills."""
+        """Return the names of all hosted skills."""
         return sorted({name for name, _ in self._hosts})
 
     def digest_of(self, skill: str, version: str, peer: bytes = b"") -> bytes | None:
-        """The digest of the spec that counts: of `peer`, else our own, else the most hosted."""
+        """Return the digest of the spec to use: `peer`'s, else this peer's, else the commonest."""
         hosts = self._hosts.get((skill, version))
         if not hosts:
             return None
@@ -231,7 +231,7 @@ class Catalogue:
         return max(sorted(dict.fromkeys(digests)), key=digests.count)
 
     def known(self, digest: bytes) -> KnownSkill | str | None:
-        """The skill behind a digest; a text where it cannot be used; None where not here yet."""
+        """Return the skill for a digest, the reason why it is unusable, or None if not fetched."""
         known = self._known.get(digest)
         if known is not None:
             return known
@@ -248,34 +248,34 @@ class Catalogue:
         return known
 
     def skill(self, name: str, version: str, peer: bytes = b"") -> KnownSkill | None:
-        """The skill as far as it is known and usable here."""
+        """Return a hosted skill if its spec has been fetched and is usable."""
         digest = self.digest_of(name, version, peer)
         known = self.known(digest) if digest is not None else None
         return known if isinstance(known, KnownSkill) else None
 
     def remembered(self, name: str, version: str) -> KnownSkill | None:
-        """The skill as it was known last, where nobody is known to host it now."""
+        """Return a skill from its last stored spec, for use when no host is known."""
         digest = self._latest.get((name, version))
         known = self.known(digest) if digest is not None else None
         return known if isinstance(known, KnownSkill) else None
 
     def last_version(self, name: str) -> str | None:
-        """The highest version of a skill that anybody was ever known to host."""
+        """Return the highest version of a skill for which a spec is stored."""
         versions = [version for each, version in self._latest if each == name]
         return max(versions, key=version_order, default=None)
 
     def spec(self, name: str, version: str) -> SkillSpec | None:
-        """What a skill is, where that is known; changes nothing."""
+        """Return a skill's spec if it is known. This changes no state."""
         digest = self.digest_of(name, version) or self._latest.get((name, version), b"")
         return self._specs.get(digest)
 
     def output_schema(self, name: str, version: str) -> bytes:
-        """The schema of a skill's results, ``{}`` where it is not known; changes nothing."""
+        """Return a skill's output schema, or ``{}`` if it is not known. This changes no state."""
         spec = self.spec(name, version)
         return b"{}" if spec is None or not spec.output_schema else spec.output_schema
 
     def fault_of_schema(self, schema: bytes) -> str:
-        """Why nothing could be checked against a schema; "" where it is a good one."""
+        """Return why a schema does not compile, or "" if it does."""
         if schema in ANYTHING:
             return ""
         try:
@@ -287,7 +287,7 @@ class Catalogue:
     # Fetching specs.
 
     def want(self, digest: bytes, now: int) -> None:
-        """Asks for a spec, unless it is here or asked for."""
+        """Request a spec, unless it is here or has already been requested."""
         if digest in self._specs or digest in self._wanted or len(self._wanted) >= SPECS_LIMIT:
             return
         self._wanted[digest] = _Wanted()
@@ -309,7 +309,7 @@ class Catalogue:
         wanted.again_at = now + pause
 
     def describe(self, link: bytes, message: DescribeSkill) -> None:
-        """A peer asks for a spec."""
+        """Answer a peer's request for a spec."""
         spec = self._specs.get(message.digest)
         if spec is not None:
             encoded = msgspec.msgpack.encode(spec)
@@ -317,7 +317,7 @@ class Catalogue:
                 self._outbox.send(link, SkillDescribed(message.digest, encoded), prompt=True)
 
     def described(self, link: bytes, message: SkillDescribed) -> bool:
-        """A spec arrives. True where it was wanted and is right."""
+        """Store a spec that has arrived. Return whether it was requested and is valid."""
         if message.digest not in self._wanted:
             return False
         try:
@@ -334,7 +334,7 @@ class Catalogue:
         return True
 
     def keep(self, spec: SkillSpec) -> None:
-        """A spec is on disk; the oldest ones that nobody hosts make room."""
+        """Add a spec that is on disk. Over the limit, evict the oldest that nobody hosts."""
         digest = spec.digest()
         self._specs[digest] = spec
         self._kept[digest] = None
@@ -353,17 +353,17 @@ class Catalogue:
             del self._latest[spec.name, spec.version]
 
     def kept(self) -> list[SkillSpec]:
-        """The specs that a snapshot keeps."""
+        """Return the specs that belong in a snapshot."""
         return [self._specs[digest] for digest in self._kept if digest in self._specs]
 
     def wake(self, now: int) -> None:
-        """Asks again for what did not come."""
+        """Repeat the requests that have not been answered."""
         due = [digest for digest, wanted in self._wanted.items() if wanted.again_at <= now]
         for digest in due[:ASKED_AT_ONCE]:
             self._ask(digest, now)
 
     def deadline(self) -> int:
-        """When `wake` is wanted."""
+        """Return when `wake` should be called next."""
         if not self._wanted:
             return NEVER
         return min(wanted.again_at for wanted in self._wanted.values())

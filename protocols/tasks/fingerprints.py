@@ -1,7 +1,7 @@
-"""The fingerprint of a task's skill and input: what must match when its key is used again.
+"""The fingerprint of a task's skill and input, which must match when its key is used again.
 
-Two inputs are the same if they decode to the same value. The order of an object's fields does
-not count; the order of a list's items does.
+Two inputs are the same if they decode to the same value. The order of an object's fields does not
+matter, but the order of a list's items does.
 """
 
 import hashlib
@@ -14,7 +14,7 @@ _encode_sorted = msgspec.msgpack.Encoder(order="deterministic").encode
 
 
 def canonical_input(task_input: msgspec.Raw) -> bytes:
-    """Encode an input again with sorted fields. Bytes that cannot be sorted stay as they are."""
+    """Encode an input again with sorted fields, or return it unchanged if that is not possible."""
     try:
         return _encode_sorted(msgspec.msgpack.decode(task_input))
     except (msgspec.MsgspecError, TypeError, ValueError, RecursionError):
@@ -22,23 +22,23 @@ def canonical_input(task_input: msgspec.Raw) -> bytes:
 
 
 def fingerprint(skill: str, task_input: msgspec.Raw) -> bytes:
-    """The fingerprint that is stored with a keyed task."""
+    """Return the fingerprint that is stored with a keyed task."""
     return _digest(skill, canonical_input(task_input))
 
 
 def matches_unsorted(
     stored: bytes, stored_input: msgspec.Raw, skill: str, task_input: msgspec.Raw
 ) -> bool:
-    """Whether a call matches a fingerprint that was taken of an input's bytes as they were sent.
+    """Return whether a call matches a fingerprint that was computed without sorting the fields.
 
     Snapshots written by earlier versions hold such fingerprints.
 
     Args:
-        stored: the fingerprint of the task that has the key.
-        stored_input: that task's input. A settled task may have dropped it, and then only
-            the same order of fields matches.
-        skill: the skill of the new call.
-        task_input: the input of the new call.
+        stored: The fingerprint of the task that has the key.
+        stored_input: That task's input. A task that has ended may have dropped it, and then only an
+            input with the same order of fields matches.
+        skill: The skill of the new call.
+        task_input: The input of the new call.
     """
     if stored == _digest(skill, task_input):
         return True

@@ -1,4 +1,4 @@
-"""The outbox of tasks: nothing is said to peers that were revoked."""
+"""The outbox of the tasks protocol, which sends nothing to revoked peers."""
 
 import msgspec
 
@@ -11,21 +11,21 @@ class TaskOutbox(outbox.Outbox):
     """Collects the effects of a step.
 
     Attributes:
-        forsaken: peers that were revoked; bounded, the first makes room.
+        forsaken: The peers that have been revoked. Over the limit, the oldest is evicted.
     """
 
     __slots__ = ("_requests", "forsaken")
 
     def __init__(self, boot: int = 0) -> None:
         super().__init__()
-        # Numbers grow over restarts, so that a late answer is for nobody.
+        # Numbers keep growing over restarts, so that a late answer matches no new request.
         self._requests = boot << 32
         self.forsaken: dict[bytes, None] = {}
 
     def send(
         self, to: bytes, message: msgspec.Struct, *, prompt: bool = False, ahead: bool = False
     ) -> None:
-        """A message to one peer, unless it was revoked."""
+        """Send a message to one peer, unless that peer has been revoked."""
         if to not in self.forsaken:
             super().send(to, message, prompt=prompt, ahead=ahead)
 
@@ -35,7 +35,7 @@ class TaskOutbox(outbox.Outbox):
         return self._requests
 
     def forsake(self, peer: bytes) -> None:
-        """From now on nothing is said to a peer."""
+        """Stop sending to a peer that has been revoked."""
         self.forsaken[peer] = None
         if len(self.forsaken) > FORSAKEN_LIMIT:
             del self.forsaken[next(iter(self.forsaken))]

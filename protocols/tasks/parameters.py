@@ -1,4 +1,4 @@
-"""What can be tuned of the tasks protocol, and the limits that cannot."""
+"""The tunable parameters and the fixed limits of the tasks protocol."""
 
 import msgspec
 
@@ -6,72 +6,75 @@ from protocols.errors import ConfigurationError
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 
 NEVER = 1 << 62
-"""A monotonic instant that does not come."""
+"""A monotonic time that is never reached."""
 
 TERM = 1
-"""The term of attempts at tasks of a local store; those of partitions are higher."""
+"""The term of attempts at tasks in a local store. The terms of partitions are higher."""
 CLOCK_LOOK_NS = 30 * SECOND_NS
-"""What is due by the wall clock is looked at so often at least: that clock may be set."""
+"""Wall-clock timers are checked at least this often, because that clock can be changed."""
 LOOKUPS_LIMIT = 1024
-"""Questions to other peers that wait for an answer."""
+"""The maximum number of lookups, and of surveys, that are waiting for other peers."""
 PARKED_SUBMISSIONS_LIMIT = 64
-"""Submissions that wait for a skill's spec."""
+"""The maximum number of submissions that are waiting for a skill's spec."""
 SPECS_LIMIT = 4096
 MEMBERS_LIMIT = 4096
 GRANTS_LIMIT = 8192
 JOBS_PER_CUSTODIAN_LIMIT = 8192
-"""Attempts that a worker holds for one custodian, as many as fit into one `Beat`."""
+"""The most attempts that a worker holds for one leader, which is what fits into one `Beat`."""
 JOBS_BYTES_LIMIT = 256 * 1024 * 1024
-"""Inputs that a worker holds for all custodians together."""
+"""The maximum total size of the inputs that a worker holds for all leaders."""
 CHUNK_LIMIT = 256
-"""Jobs shorter than a millisecond that are handed to the agents at once, per skill."""
+"""How many jobs of one skill are handed to the agents at once, if they take under a millisecond."""
 RECENT_LIMIT = 4096
-"""Acknowledged outcomes that a worker remembers, to answer a repeated `Assign`."""
+"""How many acknowledged outcomes a worker remembers, to answer a repeated `Assign`."""
 RECENT_NS = 60 * SECOND_NS
 RECENT_VALUE_LIMIT = 16 * 1024
 MESSAGE_BYTES = 48 * 1024
-"""Jobs and outcomes are packed into messages of about this size, which travel whole."""
+"""Jobs and outcomes are packed into messages of about this size, which are not fragmented."""
 INPUT_KEPT_BYTES = 4096
-"""An input up to this size stays with its task's end."""
+"""An input up to this size is kept after its task has ended."""
 HISTORY_LIMIT = 64
-"""Attempts shown in a `TaskView`, the newest."""
+"""How many of the latest attempts a `TaskView` shows."""
 WANTED_LIMIT = 1024
-"""Requests for steps that wait for a skill's spec."""
+"""The maximum number of step requests that are waiting for a skill's spec, and of those that are
+waiting for the claim of a key."""
 REQUESTS_LIMIT = 131_072
-"""Tasks and requests of attempts that wait for budgets; as many for rate limits."""
+"""The maximum number of tasks and requests that are waiting for budgets, and of those that are
+waiting for rate limits."""
 PAGE_BYTES = 1024 * 1024
-"""Steps are told in messages of about this size, or one alone."""
+"""Steps are sent in messages of about this size. A larger step is sent alone."""
 MAIL_LIMIT = 10_000
-"""Messages that wait for a task; of those that were taken, as many ids are remembered."""
+"""The maximum number of messages that are waiting for a task. The ids of as many received messages
+are remembered."""
 CHILDREN_LIMIT = 256
-"""Children shown in a `TaskView`."""
+"""How many children a `TaskView` shows."""
 UNDO_RETRIES = 3
-"""Further attempts that a workflow gets for its undo steps."""
+"""How many extra attempts a workflow gets for its undo steps."""
 STEPS_SHOWN = 256
-"""Steps shown in a `TaskView`."""
+"""How many steps a `TaskView` shows."""
 LISTED_LIMIT = 1000
-"""Tasks that a custodian tells at once."""
+"""The maximum number of tasks that one peer lists in one answer."""
 LISTED_EVERYWHERE_LIMIT = 10_000
-"""Tasks of all custodians in one `TasksListed`."""
+"""The maximum number of tasks, from all peers, in one `TasksListed`."""
 LISTED_EVERYWHERE_BYTES = 32 * 1024 * 1024
-"""Of what they tell for one, above which none is asked for more."""
+"""Once the answers for one `TasksListed` reach this size, no peer is asked for more."""
 DIRECT_QUEUE_PER_SLOT, DIRECT_QUEUE_SPARE = 4, 16
-"""A worker holds at most 4 × slots + 16 jobs of a skill that came without a lot."""
+"""A worker holds at most 4 × slots + 16 jobs of a skill that were sent without a lot."""
 OFFERS_LIMIT = 1024
-"""Offers on the blackboard that a peer looks at; the oldest make room."""
+"""How many offers on the blackboard a peer tracks. The oldest are evicted first."""
 CLAIMERS_LIMIT = 4096
 OFFER_UNITS_LIMIT = 256
-"""Places that one offer asks for beyond those that were claimed."""
+"""The most places that one offer requests in addition to those already claimed."""
 PLACES_LIMIT = 2**40
-"""Places that are claimed under one number: far above what anybody has."""
+"""The most places that can be claimed under one offer number, far more than any peer has."""
 OFFER_KEPT_NS = 15 * SECOND_NS
-"""Offers and claims end so long after they were written last: those of the dead do, too."""
+"""Offers and claims expire this long after their last write, which removes those of dead peers."""
 PARKED_PER_SLOT, PARKED_SPARE = 4, 16
-"""Parked tasks of a skill beyond which its custodian binds nothing but children."""
+"""With more than 4 × slots + 16 parked tasks of a skill, a leader starts only children."""
 
 
 class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):
-    """The numbers of the tasks protocol; see the table in docs/protocols/tasks.md."""
+    """The parameters of the tasks protocol. See the table in docs/protocols/tasks.md."""
 
     pending_tasks: int = 100_000
     pending_bytes: int = 256 * 1024 * 1024
@@ -120,10 +123,10 @@ class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):
     repost_most_ns: int = 4 * SECOND_NS
 
     def __post_init__(self) -> None:
-        """Refuses what cannot work.
+        """Validate the parameters.
 
         Raises:
-            ConfigurationError: a number is not above zero.
+            ConfigurationError: A value is not above zero.
         """
         for name in self.__struct_fields__:
             if getattr(self, name) <= 0:
@@ -131,17 +134,19 @@ class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):
 
 
 LEASE_TTL_MS = 10_000
-"""How long a lease lasts in log time, from when it was granted or renewed."""
+"""How long a lease lasts in log time after it was granted or renewed."""
 LEASE_MARGIN_NS = 2 * SECOND_NS
-"""So long before its lease ends by the wall clock an attempt is stopped: log time may be a second
-ahead of an honest clock, and another second is for clocks that differ."""
+"""An attempt is stopped this long before its lease ends by the wall clock. Log time may be one
+second ahead of a correct clock, and the other second allows for clock skew."""
 LEASES_LIMIT = 512
-"""Keys that one custodian holds, or asks for, at once; more wait their turn."""
+"""The most exclusive keys that one custodian holds or requests at once. Further keys wait."""
 SUSPENDED_TTL_MS = 60_000
-"""How long the lease of a suspended workflow lasts. No handler runs under so long a lease."""
+"""How long the lease of a suspended workflow lasts. No handler runs under a lease this long."""
 SUSPENDED_LIMIT = 2048
-"""Keys of suspended workflows that one custodian holds besides those."""
+"""How many keys of suspended workflows one custodian may hold in addition to `LEASES_LIMIT`."""
 LAPSING_LIMIT = 1024
-"""Attempts remembered whose end is not known, so that word of it frees their keys at once."""
+"""How many attempts with an unknown end are remembered, so that their keys can be released as soon
+as their end is reported."""
 EXCLUSIVE_LIMIT = 200
-"""Bytes of a key: the log grants no lease with a much longer name."""
+"""The maximum size of an exclusive key in bytes. The log grants no lease with a much longer
+name."""

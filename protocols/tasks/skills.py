@@ -1,9 +1,9 @@
-"""What a skill is: its name, schemas and limits, content-addressed by digest; and its versions.
+"""Skill specs (name, schemas and limits, addressed by digest), and the order of versions.
 
-A version is cut at its dots, and where digits meet anything else. Pieces are
-compared from the left: digits by their number, and above anything else; where one
-version ends, the other is higher if it goes on with digits, and lower if it goes on
-with anything else. So 10 is above 9, 1.2 above 1.1.9, and 2 above 2-rc1.
+A version is split at its dots and wherever digits meet other characters. The pieces are compared
+from the left. Numbers are compared by value, and rank above text. If one version ends first, the
+other is higher if it continues with a number, and lower if it continues with text. So 10 is above
+9, 1.2 is above 1.1.9, and 2 is above 2-rc1.
 """
 
 import hashlib
@@ -21,29 +21,32 @@ from protocols.wire import encode
 SKILL_SPEC_LIMIT = 48 * 1024
 FIRST_FIELDS = 7
 REQUIRES_LIMIT = 16
-"""Labels that a skill, or a call, may ask for."""
+"""The maximum number of labels that a skill or a call may require."""
 LABEL_LIMIT = 64
 
 
 class SkillSpec(msgspec.Struct, frozen=True, array_like=True):
-    """A skill as every peer must agree on it. Durations in milliseconds; 0 means none."""
+    """The definition of a skill, on which all peers must agree.
+
+    Durations are in milliseconds, and 0 means no limit.
+    """
 
     name: str
     version: str
     input_schema: bytes
-    """JSON Schema (JSON text) of the object of keyword inputs."""
+    """The JSON Schema, as JSON text, of the object that holds the keyword inputs."""
     output_schema: bytes
     timeout_ms: int = 0
     retries: int = 2
     description: str = ""
     requires: tuple[str, ...] = ()
-    """Labels that a peer must have to run it; at most `REQUIRES_LIMIT`."""
+    """The labels that a peer must have to run the skill, at most `REQUIRES_LIMIT`."""
 
     def digest(self) -> bytes:
-        """16 bytes that name this very spec.
+        """Return the 16 bytes that identify this spec.
 
-        Fields that came later count where they say something, so that a spec has the same
-        name at peers that do not know them.
+        Fields that were added later are hashed only if they are set, so that a spec has the same
+        digest at peers that do not know those fields.
         """
         fields = msgspec.structs.astuple(self)
         said = fields if self.requires else fields[:FIRST_FIELDS]
@@ -58,7 +61,7 @@ Order = tuple[tuple[int, int, str], ...]
 
 @lru_cache(VERSIONS_REMEMBERED)
 def version_order(version: str) -> Order:
-    """What versions are compared by; those that come out alike are told apart as text."""
+    """Return the sort key of a version. Versions with equal pieces are ordered as text."""
     pieces = re.findall(r"[0-9]+|[^0-9.]+", version)
     order = [
         (_NUMBER, int(piece), "") if "0" <= piece[0] <= "9" else (_TEXT, 0, piece)
@@ -74,7 +77,7 @@ ANYTHING = (b"{}", b"true")
 
 
 class KnownSkill:
-    """A spec, and its checks; None where anything is valid."""
+    """A spec with its compiled validators. A validator is None if every value is valid."""
 
     __slots__ = (
         "backoff",
@@ -87,10 +90,10 @@ class KnownSkill:
     )
 
     def __init__(self, spec: SkillSpec, compile_schema: Compile) -> None:
-        """Compiles the schemas.
+        """Compile the schemas.
 
         Raises:
-            ValueError: one of them is no JSON Schema.
+            ValueError: One of them is not a valid JSON Schema.
         """
         self.spec = spec
         self.check_input = _compiled(spec.input_schema, compile_schema)
@@ -101,16 +104,16 @@ class KnownSkill:
 
 
 KIND = b'"x-mesh"'
-"""Under which an input schema says of what kind a skill is."""
+"""The key under which an input schema holds the skill's kind and options."""
 GROWTH_LIMIT = 1_000_000
-"""Thousandths: a delay grows a thousand times at most."""
+"""The largest backoff coefficient, in thousandths: a delay grows at most a thousandfold."""
 
 
 def _kind_of(schema: bytes) -> tuple[bool, tuple[int, ...], SkillTerms]:
-    """Whether a skill is a workflow, its backoff, and what else its tasks are held to.
+    """Return whether a skill is a workflow, its retry backoff, and the bounds of its tasks.
 
     Raises:
-        ValueError: what its schema says of that makes no sense.
+        ValueError: The schema's ``x-mesh`` options are invalid.
     """
     if KIND not in schema:
         return False, (), NO_SKILL_TERMS
@@ -130,7 +133,7 @@ def _kind_of(schema: bytes) -> tuple[bool, tuple[int, ...], SkillTerms]:
 
 
 def target_of(schema: object) -> int:
-    """The latency target that an input schema names, in ms; 0 for none that makes sense."""
+    """Return the latency target of an input schema in ms, or 0 if it has no valid one."""
     match schema:
         case {"x-mesh": {"target_ms": int(target_ms)}} if 0 < target_ms <= DURATION_LIMIT_MS:
             return int(target_ms)
@@ -138,7 +141,10 @@ def target_of(schema: object) -> int:
 
 
 def fault_of_backoff(backoff: tuple[object, ...]) -> str:
-    """What is wrong with a backoff: first delay in ms, growth in thousandths, most in ms; or ""."""
+    """Return what is wrong with a backoff, or "".
+
+    A backoff is the first delay in ms, the coefficient in thousandths, and the longest delay in ms.
+    """
     match backoff:
         case (int(first), int(growth), int(most)):
             is_good = 0 < first <= most <= DURATION_LIMIT_MS and 1000 <= growth <= GROWTH_LIMIT
@@ -151,13 +157,13 @@ def _compiled(schema: bytes, compile_schema: Compile) -> Check | None:
 
 
 def fault_of(check: Check | None, value: msgspec.Raw) -> str | None:
-    """What is wrong with an encoded value, or None. Never raises."""
+    """Return what is wrong with an encoded value, or None. This never raises."""
     try:
         check_value(value)
         return None if check is None else check(msgspec.msgpack.decode(value))
     except NotAValue as error:
         return str(error)
     except TooMuchWork:
-        return None  # the agent that has the value, or had it, checks it by itself
+        return None  # The agent that receives or produced the value validates it itself.
     except (msgspec.MsgspecError, ValueError, TypeError, OverflowError, RecursionError) as error:
         return f"not a value of JSON: {error}"
