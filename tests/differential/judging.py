@@ -20,6 +20,7 @@ def judge(run, reference, conditions):
     is_poisoned = conditions.kills >= 2 and run.ending[:2] == ("dead", "PoisonTask")
     is_stopped = is_cancelled or is_poisoned
     assert is_stopped or run.ending == reference.ending
+    assert 2 * run.resumptions <= conditions.kills
     if run.refusal:
         assert any(map(_may_undo, operations_of(run.program))), run.refusal
     _replays_show_the_same(run)

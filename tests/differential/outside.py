@@ -50,6 +50,8 @@ class Outside:
     faults: list[str] = field(default_factory=list)
     """What the workflow itself found to be wrong."""
     redrives: int = 0
+    resumptions: int = 0
+    """How often its undo steps were redriven after a poison verdict."""
     refusal: str = ""
     is_cancelled: bool = False
     ending: tuple = ()

@@ -162,6 +162,9 @@ class Driver:
 
     def ended(self, number):
         run, handle = self.runs[number], self.handles[number]
+        if self.resume_undo_steps(run, handle.id):
+            self.handles[number] = self.mesh.client.handle(handle.id)
+            return
         try:
             run.ending = ("done", handle.result())
         except Refused as refused:
@@ -175,6 +178,17 @@ class Driver:
                 return
         self.tasks[number] = handle.id
         del self.handles[number]
+
+    def resume_undo_steps(self, run, task):
+        """Redrive a run whose undo steps were stopped by a poison verdict, as its error advises."""
+        error = self.mesh.client.task(task)["error"]
+        if error is None or "a redrive runs the rest" not in error["message"]:
+            return False
+        run.resumptions += 1
+        while not self.mesh.client.redrive(task)["redriven"]:
+            assert self.mesh.now < PATIENCE_S, f"the undo steps of {task} cannot be redriven"
+            self.mesh.run(1)
+        return True
 
     def redrive(self, run, task, failure):
         """End the outage that ended a run, and redrive it. Any other failure is redriven once."""

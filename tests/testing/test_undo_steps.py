@@ -371,6 +371,34 @@ def test_a_forced_cancel_ends_a_run_whose_undo_step_hangs(agent) -> None:
         assert "undo" in told["error"]["message"]
 
 
+@pytest.mark.parametrize("redriven", ["trip", "holiday"])
+def test_a_run_whose_first_undo_step_was_cut_short_never_goes_forward(agent, redriven) -> None:
+    @agent.workflow
+    async def trip(ctx: Context) -> None:
+        await ctx.step(do, "book")
+        ctx.compensate(do_slowly, "unbook")
+        await ctx.step(do_if_repaired, "pay")
+
+    @agent.workflow
+    async def holiday(ctx: Context) -> None:
+        await ctx.call(trip)
+
+    with local_mesh(agent) as mesh:
+        run = mesh.client.submit(holiday)
+        mesh.run_until(lambda: "unbook" in effects())
+        tasks = {each["skill"].partition("@")[0]: each["task"] for each in mesh.client.tasks()}
+        mesh.client.cancel(tasks["trip"], force=True)
+        ended(mesh, run)
+        repair()
+        told = mesh.client.redrive(tasks[redriven])
+        mesh.run(60)
+        if redriven == "trip":
+            assert effects() == ["book", "unbook", "unbook"]
+        else:
+            assert effects() == ["book", "unbook"]
+            assert "may have run" in told["refused"][0]["reason"]
+
+
 def test_a_run_that_is_cancelled_between_two_attempts_is_undone_without_delay(agent) -> None:
     @agent.workflow(backoff=500)
     async def trip(ctx: Context) -> None:

@@ -217,15 +217,23 @@ class Outcomes:
         )  # fmt: skip
         if task.ending is not None:
             first_line = message.partition("\n")[0]
-            self.compensated(task, f"its undo steps did not finish: {first_line}", now, attempt)
+            advice = ", and a redrive runs the rest" if kind == POISON else ""
+            trouble = f"its undo steps did not finish{advice}: {first_line}"
+            self.compensated(task, trouble, now, attempt)
         elif must_compensate(task) and kind not in CANNOT_REPLAY:
             self._compensate(task, end, attempt, now)
         else:
             self.settle(task, end, now, attempt)
 
     def _compensate(self, task: Task, end: End, attempt: Attempt | None, now: Now) -> None:
-        """A workflow is to end, and runs its undo steps first. `attempt` has just failed."""
+        """A workflow is to end, and runs its undo steps first. `attempt` has just failed.
+
+        The undo steps start without suspicions, unless the handler was convicted: finding them
+        means replaying it.
+        """
         self.update(task, now, ending=end)
+        if end.error_kind != POISON:
+            task.forgive()
         if attempt is not None:
             self._record(task, attempt)
             self.release(task)
@@ -739,12 +747,20 @@ class Outcomes:
         task.state = ACCEPTED
 
 
+class _Death(NamedTuple):
+    """The end of a peer's process, with the task that had just begun there alone, if any."""
+
+    when: int
+    peer: bytes
+    task: str
+
+
 class Suspicions:
     """What this custodian has seen of processes that ended."""
 
     def __init__(self, parameters: TaskParameters) -> None:
         self._parameters = parameters
-        self._deaths: deque[tuple[int, bytes]] = deque(maxlen=DEATHS_LIMIT)
+        self._deaths: deque[_Death] = deque(maxlen=DEATHS_LIMIT)
 
     def worker_ended(self, tasks: Sequence[Task], peer: bytes) -> Task | None:
         """A worker process ended while it ran these tasks; the one that is poison, or None.
@@ -760,24 +776,25 @@ class Suspicions:
     def peer_ended(self, tasks: Sequence[Task], peer: bytes, now: Now) -> Task | None:
         """A peer's process ended with these tasks; the one that is poison, or None.
 
-        A process may be ended by anyone, so only a task that was alone there, and
-        not for long, in a time when no others end, is a suspect.
+        A process may be ended by anyone. So a task is a suspect only if it was alone there, had
+        not run for long, had recorded no new step there, and no other process has ended lately.
         """
         mono = now.monotonic_ns
-        recent = [other for when, other in self._deaths if mono - when <= UNREST_NS]
-        self._deaths.append((mono, peer))
-        if len(tasks) != 1:
+        recent = [death for death in self._deaths if mono - death.when <= UNREST_NS]
+        task = tasks[0] if len(tasks) == 1 and self._has_just_begun(tasks[0], now) else None
+        self._deaths.append(_Death(mono, peer, "" if task is None else task.id))
+        if task is None or task.current is None or task.current.has_advanced:
             return None
-        (task,) = tasks
-        attempt = task.current
-        assert attempt is not None, "one-attempt-out: in flight without an attempt"
-        if not 0 <= now.wall_ns - attempt.started_wall <= self._parameters.poison_ns:
-            return None
-        if any(other not in (*task.suspicions, peer) for other in recent):
+        known = (*task.suspicions, peer)
+        if any(death.task != task.id and death.peer not in known for death in recent):
             return None
         is_convicted = _elsewhere(task, peer)
         _suspect(task, peer)
         return task if is_convicted else None
+
+    def _has_just_begun(self, task: Task, now: Now) -> bool:
+        assert task.current is not None, "one-attempt-out: in flight without an attempt"
+        return 0 <= now.wall_ns - task.current.started_wall <= self._parameters.poison_ns
 
 
 def _keeps_input(task: Task) -> bool:

@@ -6,6 +6,7 @@ that its finished steps do not run again. Nothing is changed here.
 
 Invariants:
     caught-stays: a redrive keeps every step that the handler has acted on.
+    undone-stays: a run never goes forward again once one of its undo steps may have run.
 """
 
 from protocols.tasks.catalogue import Catalogue
@@ -15,11 +16,13 @@ from protocols.tasks.records import KeptStep, Redriven
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.steps import Steps, is_fresh, is_undo
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNDECIDED, Task
+from protocols.tasks.state.task import CANCELLED, CRASHED, DEAD, FAILED, LOST, UNDECIDED, Task
 
 STEP_ERRORS = ("StepFailed", "TaskFailed", "Unanswered")
 """Kinds of errors that only a failed step raises."""
 ADVICE = "submit it anew"
+CUT_SHORT = (LOST, CRASHED, CANCELLED, "timeout")
+"""How an attempt ends that could not record the step which it was running."""
 
 
 class Objection(Exception):
@@ -146,7 +149,16 @@ def has_undo_left(task: Task) -> bool:
     steps, ending = task.steps, None if task.state in UNDECIDED else task.ending
     if steps is None or ending is None or steps.status.undo_failures == ():
         return False
-    return ending.state not in (DEAD, FAILED) or any(map(is_undo, steps.by_place))
+    has_begun = any(map(is_undo, steps.by_place)) or _may_have_undone(task, steps)
+    return has_begun or ending.state not in (DEAD, FAILED)
+
+
+def _may_have_undone(task: Task, steps: Steps) -> bool:
+    """Whether an attempt at the undo steps was cut short, so that one may have run unrecorded."""
+    ending = steps.status.ending
+    if ending is None or steps.status.undo_failures == ():
+        return False
+    return any(each.number > ending.attempt and each.status in CUT_SHORT for each in task.history)
 
 
 def _steps_to_retry(task: Task, steps: Steps) -> list[KeptStep]:
@@ -160,6 +172,11 @@ def _steps_to_retry(task: Task, steps: Steps) -> list[KeptStep]:
         raise Objection(
             f"its undo steps have run ({', '.join(dict.fromkeys(undone))}), so going on would "
             f"count undone work as done: {ADVICE}"
+        )
+    if _may_have_undone(task, steps):
+        raise Objection(
+            "its undo steps were cut short, and one may have run: redrive that task by itself to "
+            "finish them"
         )
     status, ending = steps.status, steps.status.ending
     attempt = task.attempt(task.decided if ending is None else ending.attempt)

@@ -88,6 +88,7 @@ class Attempt:
 
     __slots__ = (
         "ended_wall",
+        "has_advanced",
         "is_heard",
         "is_over",
         "is_parked",
@@ -122,6 +123,8 @@ class Attempt:
         self.status = ""
         self.message = ""
         self.patience = 1
+        self.has_advanced = False
+        """Its workflow has recorded a new step while it was out, as far as this leader has seen."""
         self.is_heard = False
         self.is_over = False
         """Its worker has said how it ended, or that it never began: it runs nowhere."""
@@ -272,14 +275,18 @@ class Task:
         self.state = state
 
     def advance(self, places: Iterable[str]) -> None:
-        """A workflow got further than ever: what was lost with its peers has not stopped it.
+        """Note that a workflow has recorded new steps, so earlier losses have not stopped it.
 
-        Steps that are always made anew are no sign of that.
+        Steps that are always made anew are no sign of progress.
         """
-        if not self.envelope.is_workflow or not (self.losses or self.suspicions):
-            return
-        if any("!" not in place for place in places):
-            self.losses, self.suspicions = 0, ()
+        if self.envelope.is_workflow and any("!" not in place for place in places):
+            self.forgive()
+            if self.current is not None:
+                self.current.has_advanced = True
+
+    def forgive(self) -> None:
+        """Forget what counts towards a poison verdict."""
+        self.losses, self.suspicions = 0, ()
 
     def reopen(self, deadline_wall: int, wall: int) -> None:
         """A task that had ended is as it was when it was accepted, but for its history."""

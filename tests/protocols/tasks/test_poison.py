@@ -5,9 +5,9 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import SlotsReturned
 from protocols.tasks import commands
-from protocols.tasks.messages import NIL, Assign, Job, Outcome, Results
+from protocols.tasks.messages import BEGIN, NIL, UNDO, Assign, Job, Outcome, Results, Step
 from tests.protocols.members import down
-from tests.protocols.tasks.handlers import begin, note, workflow
+from tests.protocols.tasks.handlers import Handler, begin, note, workflow
 from tests.protocols.tasks.mesh import Mesh, Peer, echo, hanging, peer_id, raw, skill, spec
 
 BRIEF = 20 * MILLISECOND_NS
@@ -220,3 +220,65 @@ def test_a_workflow_that_ends_its_workers_at_one_step_is_poison() -> None:
         end_worker(made, handler.peer, handler.task)
     made.run(10 * SECOND_NS)
     assert made["a"].view(handler.task).error_kind == "PoisonTask"
+
+
+def crash_host(made: Mesh, handler: Handler) -> None:
+    """End the process of the peer at which an attempt has just begun."""
+    made.run(BRIEF)
+    made.crash(handler.peer.name)
+    made.run(BRIEF)
+
+
+def saga() -> tuple[Mesh, Handler]:
+    """A running workflow that has said that it may have undo steps."""
+    made, handler = begin(workflow(retries=9), names="abcdefg")
+    handler.keep(Step(UNDO, BEGIN, "undo steps", NIL), note("1"))
+    return made, handler
+
+
+def test_the_end_of_a_peer_is_not_held_against_an_attempt_that_recorded_a_step() -> None:
+    made, handler = begin(workflow(retries=9), names="abcdef")
+    handler.keep(note("1"))
+    for _ in range(2):
+        crash_host(made, handler)
+        assert made["a"].view(handler.task).state != "dead"
+        handler.again()
+    handler.keep(note("1"))  # This is on record already, so it is no progress.
+    crash_host(made, handler)
+    assert made["a"].view(handler.task).error_kind == "PoisonTask"
+
+
+def test_what_was_suspected_of_a_handler_is_not_held_against_its_undo_steps() -> None:
+    made, handler = saga()
+    end_worker(made, handler.peer, handler.task)
+    handler.again()
+    handler.end("rejected", error_kind="NoRetry")
+    handler.again()
+    made.run(BRIEF)
+    end_worker(made, handler.peer, handler.task)
+    made.run(BRIEF)
+    handler.again()
+    assert made["a"].view(handler.task).ends_as == "failed"
+
+
+@pytest.mark.parametrize("end", ["cancelled", "failed", "dead"])
+def test_undo_steps_that_a_poison_verdict_stopped_are_what_a_redrive_runs(end: str) -> None:
+    made, handler = saga()
+    if end == "cancelled":
+        made["a"].command(commands.CancelTasks(1, handler.task))
+        handler.end("away", [UNDO])
+    else:
+        handler.end("rejected" if end == "failed" else "spent", error_kind="Declined")
+    for _ in range(2):
+        handler.again()
+        made.run(BRIEF)
+        end_worker(made, handler.peer, handler.task)
+        made.run(BRIEF)
+    view = made["a"].view(handler.task)
+    assert (view.state, view.has_undo_left) == (end, True)
+    assert "a redrive runs the rest" in view.error_message
+
+    # The first undo step may have had its effect, although nothing of it is on record.
+    made["a"].command(commands.RedriveTasks(2, (handler.task,)))
+    handler.again()
+    assert made["a"].view(handler.task).ends_as == end
