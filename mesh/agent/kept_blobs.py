@@ -10,7 +10,7 @@ import msgspec
 
 from mesh.agent.journal import Journal
 from mesh.local.async_blobs import AsyncBlobs
-from mesh.local.blob_requests import PATIENCE_S, BlobRef, BlobUse, Content, Progress, RefLike
+from mesh.local.blob_requests import PATIENCE_S, BlobRef, BlobUse, Content, Progress, RefLike, ref_of
 from mesh.local.board_requests import BoardAsked
 from mesh.local.errors import Refused
 
@@ -72,8 +72,9 @@ class KeptBlobs(AsyncBlobs):
     async def _read(self, name: str, ref: RefLike, read: Callable[[], Awaitable[T]]) -> T:
         found: list[T] = []
 
-        async def once() -> None:
+        async def once() -> str:
             found.append(await read())
+            return ref_of(ref).blob  # An export finds the blob by this name.
 
         await self._recorded(name, ref, once)
         if not found:

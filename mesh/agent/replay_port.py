@@ -103,8 +103,8 @@ def saved_blobs(blobs: Mapping[str, bytes]) -> Ask:
         if name not in blobs:
             raise Refused(
                 "NoHolder",
-                f"the history does not have the blob {name}: it was gone or too large when the "
-                "run was exported, or no value on record names it",
+                f"the history does not have the blob {name}: it was gone, too large or at a "
+                "peer that was away when the run was exported, or no value on record names it",
             )
         content, at = blobs[name], asked.arguments.get("offset", 0)
         data = content[at : at + asked.arguments.get("bytes", 0)]

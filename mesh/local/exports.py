@@ -16,7 +16,7 @@ from mesh.local.run_history import BLOBS_LIMIT, STEPS_LIMIT, VALUES_LIMIT, RunHi
 READS = 5
 """How often a history is read from its start, if it changes between two pages."""
 BLOB_READS = ("blobs.get", "blobs.save")
-"""The labels of the steps that read a blob. They record neither its bytes nor its name."""
+"""The labels of the steps that read a blob. They record its name; those of addc65ee do not."""
 BLOB_NAMES_LIMIT = 256
 BLOB_WAIT_S = 10.0
 _BLOB_NAME = re.compile(r"[0-9a-f]{64}")
@@ -64,14 +64,14 @@ def _read_pages(ask: Ask, task: str, *, sensitive: bool) -> RunHistory | None:
 
 
 def with_blobs(ask: Ask, history: RunHistory) -> RunHistory:
-    """A history with the blobs that its values name, if the run has read any blob.
+    """A history with the blobs that the run has read.
 
-    A name may be of a blob that is gone, or of none at all, so what cannot be had is left out. A
-    replay that needs it says so.
+    If a read has recorded no name, every value that looks like one is tried. A blob that cannot be
+    had is left out, and a replay that needs it says so.
     """
-    if not any(step.label in BLOB_READS for step in history.steps):
-        return history
-    values = (history.input, history.go_on_state, *(step.value for step in history.steps))
+    values = [step.value for step in history.steps if step.label in BLOB_READS]
+    if any(value.plain is None for value in values):
+        values += [history.input, history.go_on_state, *(step.value for step in history.steps)]
     names = dict.fromkeys(name for value in values for name in _blob_names(value.plain))
     blobs: dict[str, bytes] = {}
     room = BLOBS_LIMIT

@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 
 from mesh.local.blob_requests import PIECE
-from mesh.runtime.local_server.blobs import AWAY, PUT
+from mesh.runtime.local_server.blobs import PUT, may_come
 from mesh.testing.coroutines import VirtualEvent
 from protocols.blobs import commands, events
 from protocols.blobs.naming import Index, hashes_of, name_of
@@ -96,8 +96,7 @@ class VirtualBlobs:
         end = await self._ended(self._number, command)
         if not isinstance(end, events.BlobNotFetched):
             return
-        is_away = any(member.state in AWAY for member in self._core.gossip.members())
-        if end.kind != "HolderAway" and not (end.kind == "NoHolder" and is_away):
+        if not may_come(end.kind, holders, self._core.gossip.members()):
             raise Refused(end.kind, end.reason)
         over = VirtualEvent()
         self._after(AGAIN_S, over.set)

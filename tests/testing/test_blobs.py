@@ -48,6 +48,17 @@ def test_a_fetch_waits_for_a_holder_that_is_away() -> None:
         assert handle.result() == 300_000
 
 
+def test_a_fetch_asks_a_holder_that_came_back_while_the_others_were_asked() -> None:
+    with local_mesh() as mesh:
+        ref = mesh.connect("peer-1").blobs.put(b"x")
+        reader = mesh.connect("peer-2")
+        mesh.kill("peer-1")
+        mesh.run(20)
+        mesh.pause("peer-3", 0.5)  # So its answer comes when the holder is a member again.
+        mesh.restart("peer-1")
+        assert reader.blobs.get(ref) == b"x"
+
+
 def test_what_nobody_has_is_refused() -> None:
     with local_mesh() as mesh, pytest.raises(Refused, match="NoHolder"):
         mesh.client.blobs.get("0" * 64)

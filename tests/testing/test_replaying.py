@@ -235,6 +235,18 @@ def test_what_a_context_offers_replays_from_a_file(body, answer, tmp_path):
     assert effects == []
 
 
+def test_an_export_has_a_blob_whose_name_is_in_no_value():
+    async def reading(ctx, item):
+        return len(await ctx.blobs.get(name))
+
+    with LocalMesh(agents=agent_of(reading), seed=1) as mesh:
+        name = mesh.client.blobs.put(b"price list").blob
+        run = mesh.client.submit("order", item="tea")
+        run.result()
+        history = mesh.client.export(run.id)
+    assert replay(history, agent_of(reading)).result == len(b"price list")
+
+
 def test_a_blob_that_the_history_lacks_is_named(monkeypatch):
     monkeypatch.setattr(exports, "BLOBS_LIMIT", 1000)
     assert "does not have the blob" in differences(recorded(sharing), sharing)

@@ -10,7 +10,7 @@ Files are read and written in one thread, in the order in which it was asked for
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 from typing import Annotated, Any, NamedTuple, TypeVar
 
@@ -24,6 +24,7 @@ from mesh.storage.blobs import BlobStore, Upload
 from protocols.blobs import commands, events, jobs
 from protocols.blobs.naming import HASH_BYTES
 from protocols.errors import Refused
+from protocols.gossip.members import MemberView
 from protocols.identity import text_id
 from protocols.machine import SECOND_NS
 
@@ -342,10 +343,12 @@ class BlobService:
         """Has the core fetch it, again while nobody that is there has it and somebody is away."""
         try:
             while True:
-                end = await self._fetched(blob, at)
+                holders = self._holders(at)
+                end = await self._fetched(blob, holders)
                 if end is None:
                     return
-                if not self._may_come(end.kind) or trio.current_time() >= fetching.asked_until:
+                is_passing = may_come(end.kind, holders, self._core.gossip.members())
+                if not is_passing or trio.current_time() >= fetching.asked_until:
                     fetching.fault = end
                     return
                 await trio.sleep(AGAIN_S)
@@ -353,13 +356,7 @@ class BlobService:
             del self._fetches[blob]
             fetching.over.set()
 
-    def _may_come(self, kind: str) -> bool:
-        """Whether it may be had later: somebody that may have it is not there now."""
-        if kind == "NoHolder":
-            return any(member.state in AWAY for member in self._core.gossip.members())
-        return kind == "HolderAway"
-
-    async def _fetched(self, blob: bytes, at: str) -> Refused | None:
+    async def _fetched(self, blob: bytes, holders: tuple[bytes, ...]) -> Refused | None:
         ended = trio.Event()
         end: list[msgspec.Struct] = []
 
@@ -370,7 +367,7 @@ class BlobService:
         number = self._next()
         self._ends[number] = take
         try:
-            self._driver.submit(commands.FetchBlob(number, blob, self._holders(at)))
+            self._driver.submit(commands.FetchBlob(number, blob, holders))
         except Refused as refused:
             self._ends.pop(number)
             return refused
@@ -441,3 +438,17 @@ def _name(text: str) -> bytes:
     if len(blob) != HASH_BYTES:
         raise Refused("InvalidInput", f"{text[:80]!r} is no blob's name: 64 hexadecimal digits")
     return blob
+
+
+def may_come(kind: str, asked: Collection[bytes], members: Iterable[MemberView]) -> bool:
+    """Whether a fetch that failed with this kind is worth another try.
+
+    It is while a member may have the blob: one that is away, or one that was not asked because it
+    came back during the fetch.
+    """
+    if kind != "NoHolder":
+        return kind == "HolderAway"
+    return any(
+        member.state in AWAY or (member.state == "alive" and member.peer not in asked)
+        for member in members
+    )
