@@ -10,7 +10,15 @@ import msgspec
 
 from mesh.agent.journal import Journal
 from mesh.local.async_blobs import AsyncBlobs
-from mesh.local.blob_requests import PATIENCE_S, BlobRef, BlobUse, Content, Progress, RefLike, ref_of
+from mesh.local.blob_requests import (
+    PATIENCE_S,
+    BlobRef,
+    BlobUse,
+    Content,
+    Progress,
+    RefLike,
+    ref_of,
+)
 from mesh.local.board_requests import BoardAsked
 from mesh.local.errors import Refused
 

@@ -43,14 +43,16 @@ def failed(error: BaseException) -> Noted:
 def refused(error: Refused) -> Noted:
     """The end of what a peer refused."""
     noted = _without_value(error.kind, error.message)
-    return msgspec.structs.replace(noted, value=encode_value([error.index, error.retry_after]))
+    details = [error.index, error.retry_after, *[True] * error.outcome_unknown]
+    return msgspec.structs.replace(noted, value=encode_value(details))
 
 
 def refusal_of(step: KeptStep) -> Refused:
     """The refusal that a step recorded."""
     match decode_value(step.value):
-        case [int(index), retry_after]:
-            return Refused(step.error_kind, step.error_message, index, retry_after)
+        case [int(index), retry_after, *is_unknown]:
+            kind, message = step.error_kind, step.error_message
+            return Refused(kind, message, index, retry_after, outcome_unknown=any(is_unknown))
     return Refused(step.error_kind, step.error_message)
 
 

@@ -48,7 +48,7 @@ from mesh.local.async_blobs import AsyncBlobs
 from mesh.local.board_requests import BoardAsked
 from mesh.local.codec import encode_value
 from mesh.local.conversion import SENT, read_sent
-from mesh.local.errors import Refused
+from mesh.local.errors import UNREACHABLE, Refused, may_have_arrived, with_unknown_outcome
 from mesh.local.messages import INPUT_LIMIT, JobEnd, KeptStep, LocalJob, WorkflowReport
 from mesh.local.options import Options, milliseconds, seconds_left, timeout_ms, typed
 from mesh.local.strong_requests import Grant
@@ -213,7 +213,8 @@ class Steps(Shared):
         """Sends a message to a workflow, which has it by `receive`. It is delivered once.
 
         Raises:
-            Refused: there is no such task, or it has ended.
+            Refused: there is no such task, or it has ended. With `outcome_unknown`, no leader has
+                confirmed the message, and it may have arrived.
         """
         self._workflow("send")
         message = {"task": typed("task", task, str), "name": _message_name(name)}
@@ -222,11 +223,15 @@ class Steps(Shared):
         async def deliver() -> None:
             key = self._options.key or self._key_of(STEP.get())
             arguments = {**message, "value": value, "key": key}
+            is_unconfirmed = False
             for tries in range(1, SEND_TRIES + 1):
                 try:
                     await self._port.children.ask(BoardAsked("send", arguments, _as_it_is))
                 except Refused as error:
-                    if error.kind not in ("UnknownTask", "Unreachable") or tries == SEND_TRIES:
+                    is_unconfirmed = may_have_arrived(error, was_unconfirmed=is_unconfirmed)
+                    if error.kind not in ("UnknownTask", UNREACHABLE) or tries == SEND_TRIES:
+                        if is_unconfirmed:
+                            raise with_unknown_outcome(error) from None
                         raise
                     await self._pause(BACKOFF.pause(tries) / 2)
                 else:

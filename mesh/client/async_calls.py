@@ -26,7 +26,14 @@ from mesh.client.mapping import WINDOW, MapWindow
 from mesh.client.outcome import Outcome, outcome_of, value_of
 from mesh.local.codec import encode_arguments
 from mesh.local.deciding import Decision, decision_of, wanted
-from mesh.local.errors import ConnectionLost, NoPeer, Refused
+from mesh.local.errors import (
+    UNREACHABLE,
+    ConnectionLost,
+    NoPeer,
+    Refused,
+    may_have_arrived,
+    with_unknown_outcome,
+)
 from mesh.local.escalating import (
     PEOPLE,
     Escalate,
@@ -910,12 +917,18 @@ class AsyncCalls:
             The ``id``, the ``answer``, and ``by``: who gave it, as ``user@peer``.
 
         Raises:
-            Refused: ``AnsweredAlready``, ``QuestionEnded``, ``UnknownQuestion``, ``Unreachable``,
-                ``InvalidAnswer`` or ``NotAllowed``.
+            Refused: ``AnsweredAlready``, ``QuestionEnded``, ``UnknownQuestion``,
+                ``InvalidAnswer`` or ``NotAllowed``; or ``Unreachable`` with `outcome_unknown`,
+                after which the answer may count, and giving it again is safe.
         """
         # Sent again by way of another peer it is the same answer.
         given = {"id": id, "value": value, "key": os.urandom(8).hex()}
-        return dict(await self.ask("answer", given))
+        try:
+            return dict(await self.ask("answer", given))
+        except Refused as refused:
+            if refused.kind == UNREACHABLE:
+                raise with_unknown_outcome(refused) from None
+            raise
 
     async def send(self, id: str, name: str, value: Any = None) -> None:
         """Sends a message to a workflow, which has it by ``ctx.receive(name)``.
@@ -930,9 +943,10 @@ class AsyncCalls:
 
         Raises:
             Refused: ``UnknownTask``, ``Ended``, or ``KeyConflict`` if the key was used for a
-                message with another name or value. After ``Unreachable`` the outcome is unknown.
-                This client then uses the same key when it next sends an equal message, so that
-                it arrives once; for other clients, the error names the key.
+                message with another name or value. With `outcome_unknown`, usually as
+                ``Unreachable``, the message may still arrive. This client then uses the same key
+                when it next sends an equal message, so that it arrives once; for other clients,
+                the error names the key.
         """
         await self._deliver(id, name, value)
 
@@ -940,15 +954,21 @@ class AsyncCalls:
         """Sends a message to a task, and again with the same key if a failover gets in the way."""
         message = {"task": task, "name": name, "value": value}
         content, unconfirmed = bytes(encode_arguments(message)), self._core.unconfirmed_messages
-        key = self._options.key or unconfirmed.pop(content, "") or os.urandom(8).hex()
+        earlier = "" if self._options.key else unconfirmed.pop(content, "")
+        key = self._options.key or earlier or os.urandom(8).hex()
+        last = Refused(UNREACHABLE, "") if earlier else None
         for _ in range(DELIVERIES):
             try:
                 await self.ask("send", {**message, "key": key})
             except Refused as refused:
-                if refused.kind != "Unreachable":
+                if not may_have_arrived(refused, was_unconfirmed=last is not None):
                     raise
+                last = refused
+                if refused.kind != UNREACHABLE:
+                    break
             else:
                 return
+        assert last is not None, "every try was refused"
         if not self._options.key:
             unconfirmed[content] = key
             if len(unconfirmed) > UNCONFIRMED_LIMIT:
@@ -957,7 +977,9 @@ class AsyncCalls:
             f"the outcome is unknown, because no leader has confirmed the message to task {task}; "
             f"sending it again is safe with this client, or with the key {key!r}"
         )
-        raise Refused("Unreachable", text)
+        if last.kind != UNREACHABLE:
+            text += f" ({last.message})"
+        raise with_unknown_outcome(last, text)
 
     async def peers(self) -> list[dict[str, Any]]:
         """The peers of the mesh, as the home peer sees them."""

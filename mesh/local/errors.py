@@ -70,23 +70,53 @@ class ConnectionLost(MeshError):
 
 
 class Refused(MeshError):
-    """A request was refused, and nothing has changed, unless the kind is ``OutcomeUnknown``.
+    """A request was refused, and nothing has changed, unless `outcome_unknown` is true.
 
     Attributes:
         kind: a stable CamelCase word that scripts may match on, such as ``UnknownSkill``.
         message: what failed, why, and what to try.
         index: the offending input of a batch, or -1.
         retry_after: seconds until trying again makes sense; None where it never does.
+        outcome_unknown: the request may have had its effect, and the message says how to retry it
+            safely. That is so for the kind ``OutcomeUnknown``, and for a message or an answer that
+            no leader has confirmed, whose kind is ``Unreachable`` or that of a refused retry.
     """
 
     def __init__(
-        self, kind: str, message: str, index: int = -1, retry_after: float | None = None
+        self,
+        kind: str,
+        message: str,
+        index: int = -1,
+        retry_after: float | None = None,
+        *,
+        outcome_unknown: bool = False,
     ) -> None:
         super().__init__(f"{kind}: {message}")
         self.kind = kind
         self.message = message
         self.index = index
         self.retry_after = retry_after
+        self.outcome_unknown = outcome_unknown or kind == "OutcomeUnknown"
+
+
+UNREACHABLE = "Unreachable"
+"""How a peer answers a message or an answer that it may have passed on, but nobody confirmed."""
+
+
+def may_have_arrived(refused: Refused, *, was_unconfirmed: bool) -> bool:
+    """Whether a message may be delivered, after this refusal of the newest try to send it.
+
+    Only a leader that has looked for the message's key rules out an unconfirmed earlier try.
+    """
+    if refused.kind in ("Ended", "KeyConflict"):
+        return False
+    return was_unconfirmed or refused.kind == UNREACHABLE or refused.outcome_unknown
+
+
+def with_unknown_outcome(refused: Refused, message: str = "") -> Refused:
+    """The same refusal, marked as one after which the request may have had its effect."""
+    text = message or refused.message
+    return Refused(refused.kind, text, refused.index, refused.retry_after, outcome_unknown=True)
 
 
 class BudgetExceeded(Refused):

@@ -17,8 +17,6 @@ from tests.torture.host import Host
 
 ERRORS = (MeshError, TimeoutError)
 """What the client says that it raises."""
-OUTCOME_UNKNOWN = ("Unconfirmed", "OutcomeUnknown")
-"""The kinds of `Refused` that say that the request may have had its effect."""
 AWAIT_S = 5.0
 
 
@@ -112,7 +110,7 @@ class Clients:
         except ERRORS as error:
             request.error = getattr(error, "kind", type(error).__name__)
             request.message = str(error)[:300]
-            if isinstance(error, Refused) and error.kind not in OUTCOME_UNKNOWN:
+            if isinstance(error, Refused) and not error.outcome_unknown:
                 request.outcome = "refused"
         request.replied, request.host = time.time(), client.home or request.host
         self._recorder.write(request)
