@@ -1,13 +1,15 @@
 """The tasks of all peers, as rows for questions in SQL: what their leaders tell of them."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import msgspec
 
 from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.views import seconds
-from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
+from mesh.runtime.local_server.waits import Waits
 from protocols.tasks.commands import ListTasks
 from protocols.tasks.events import TasksListed, TaskView
 from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT
@@ -26,18 +28,13 @@ class AllTasks:
         self, driver: CommandSink, name_of: Callable[[bytes], str], waits: Waits | None = None
     ) -> None:
         """Takes the way to the core, who knows names, and how to wait."""
-        self._driver = driver
         self._name_of = name_of
-        self._waits = waits or TrioWaits()
-        self._number = FIRST_REQUEST
-        self._waiting: dict[int, tuple[Happening, list[TasksListed]]] = {}
+        self._requests = PendingRequests[TasksListed](driver, waits, FIRST_REQUEST)
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""
-        if isinstance(event, TasksListed) and event.request in self._waiting:
-            happening, told = self._waiting[event.request]
-            told.append(event)
-            happening.set()
+        if isinstance(event, TasksListed):
+            self._requests.answer(event.request, event)
 
     async def told(self) -> tuple[list[Row], list[Row], dict[str, Any]]:
         """Rows of tasks and of attempts; and what is `silent`, `unavailable` or `left` out.
@@ -45,17 +42,9 @@ class AllTasks:
         Raises:
             Refused: Busy.
         """
-        self._number += 1
-        number = self._number
-        happening, told = self._waiting[number] = (self._waits.event(), [])
-        try:
-            limit = LISTED_EVERYWHERE_LIMIT
-            self._driver.submit(ListTasks(number, limit=limit, histories=True))
-            self._driver.flush()
-            await happening.wait()
-        finally:
-            del self._waiting[number]
-        (event,) = told
+        event = await self._requests.ask(
+            partial(ListTasks, limit=LISTED_EVERYWHERE_LIMIT, histories=True)
+        )
         attempts = [row for view in event.views for row in self._attempts(view)]
         missing = {"silent": [self._name_of(peer) for peer in event.silent], "left": event.left}
         missing["unavailable"] = list(event.unavailable)

@@ -14,8 +14,9 @@ from mesh.limits import BUDGETS_PREFIX, REGISTER_PREFIXES, SCHEDULES_PREFIX
 from mesh.local.amounts import balance_of
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.strong import transaction_in
-from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
+from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
 from protocols.tasks.commands import SwapRegister
 from protocols.tasks.events import RegisterSwapped
@@ -50,10 +51,7 @@ class RegisterService:
 
     def __init__(self, driver: CommandSink, waits: Waits | None = None) -> None:
         """Takes the way to the core, and how to wait."""
-        self._driver = driver
-        self._waits = waits or TrioWaits()
-        self._number = 0
-        self._requests: dict[int, tuple[Happening, list[RegisterSwapped]]] = {}
+        self._requests = PendingRequests[RegisterSwapped](driver, waits)
 
     def verbs(self, others: dict[str, Callable[[Any], Any]]) -> dict[str, Callable[[Any], Any]]:
         """Returns the verbs of other services with its own, which go in front of ``strong``."""
@@ -64,10 +62,8 @@ class RegisterService:
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""
-        if isinstance(event, RegisterSwapped) and event.request in self._requests:
-            answered, answers = self._requests[event.request]
-            answers.append(event)
-            answered.set()
+        if isinstance(event, RegisterSwapped):
+            self._requests.answer(event.request, event)
 
     async def budget(self, arguments: Any) -> dict[str, Any]:
         """Returns what a principal has spent and reserved, before it is reset."""
@@ -120,16 +116,9 @@ class RegisterService:
     async def _swap(
         self, key: str, expected: bytes | None, wanted: bytes | None
     ) -> RegisterSwapped:
-        self._number += 1
-        number = self._number
-        answered, answers = self._requests[number] = self._waits.event(), []
-        try:
-            self._driver.submit(SwapRegister(number, key, expected, wanted))
-            self._driver.flush()
-            await answered.wait()
-        finally:
-            del self._requests[number]
-        answer = answers[0]
+        answer = await self._requests.ask(
+            lambda number: SwapRegister(number, key, expected, wanted)
+        )
         advice = "`mesh partitions` shows the leaders"
         if answer.reason == "unavailable":
             raise Refused("NoQuorum", f"{answer.text}, and nothing has changed; {advice}")

@@ -7,8 +7,9 @@ import msgspec
 
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import unavailable, unknown_task
-from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
+from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
 from protocols.tasks.commands import AskAboutRun
 from protocols.tasks.events import RunAnswered
@@ -40,11 +41,8 @@ class RunService:
         self, driver: CommandSink, name_of: Callable[[bytes], str], waits: Waits | None = None
     ) -> None:
         """Takes the way to the core, a function that names peers, and how to wait."""
-        self._driver = driver
         self._name_of = name_of
-        self._waits = waits or TrioWaits()
-        self._number = 0
-        self._requests: dict[int, tuple[Happening, list[RunAnswered]]] = {}
+        self._requests = PendingRequests[RunAnswered](driver, waits)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """What it answers, by verb."""
@@ -52,10 +50,8 @@ class RunService:
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""
-        if isinstance(event, RunAnswered) and event.request in self._requests:
-            answered, answers = self._requests[event.request]
-            answers.append(event)
-            answered.set()
+        if isinstance(event, RunAnswered):
+            self._requests.answer(event.request, event)
 
     async def export(self, arguments: Any) -> dict[str, Any]:
         """Returns one page of the history of a run."""
@@ -78,16 +74,7 @@ class RunService:
         return {"task": asked.task, "version": asked.version}
 
     async def _ask(self, wanted: ExportWanted | MoveWanted) -> RunAnswer:
-        self._number += 1
-        number = self._number
-        answered, answers = self._requests[number] = self._waits.event(), []
-        try:
-            self._driver.submit(AskAboutRun(number, wanted))
-            self._driver.flush()
-            await answered.wait()
-        finally:
-            del self._requests[number]
-        event = answers[0]
+        event = await self._requests.ask(lambda number: AskAboutRun(number, wanted))
         answer = event.answer
         if answer is None and event.unavailable:
             raise unavailable(f"task {wanted.task}", event.unavailable)
