@@ -57,14 +57,16 @@ class CoresHoldTheirInvariants:
 class NothingIsLeft:
     """After the last task has ended peers fall silent, and stop without anything undone."""
 
-    hears = (Drained, JobHanded)
+    hears = (Drained, JobHanded, PeerStarted)
 
     def __init__(self) -> None:
         self._drained: dict[str, int] = {}
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """Takes note of who has drained."""
+        """Note who has drained. A peer that is started again takes work again."""
         match event:
+            case PeerStarted():
+                self._drained.pop(peer.name, None)
             case Drained():
                 self._drained[peer.name] = event.undecided
             case JobHanded() if peer.name in self._drained:

@@ -101,6 +101,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("runs", 61002),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
+    # A peer that was drained is started again, and is given an attempt.
+    ("everything-at-once", 29944),
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
     ("everything-at-once", 1713755308),
     # An attempt that was given back before it began is sent again.
