@@ -34,6 +34,7 @@ from simulations.blob_files import BLOB_JOBS, BlobFiles
 from simulations.clock import SKEW_MOST_NS, Clocks
 from simulations.disk import Disk
 from simulations.observations import AgentsTold, DiskForgot, PeerStarted, PeerStopped
+from simulations.relaying import rewritten, unwrapped
 from simulations.store import SimulatedStore
 from simulations.store_driver import StoreDriver
 from simulations.trace import FrameArrived, RecordsWritten, kind_of
@@ -389,7 +390,8 @@ class SimulatedPeer:
             if world.tracer is not None:
                 world.note(self.name, kind_of(outward), outward)
             if type(outward) is Transmit:
-                world.overhear(self, outward.to, outward.messages)
+                for to, messages in unwrapped(self.peer, outward):
+                    world.overhear(self, to, messages)
                 self.transmit(core, outward.to, outward.messages)
                 continue
             match outward:
@@ -417,14 +419,20 @@ class SimulatedPeer:
         target = world.by_id.get(to)
         if target is None:
             return
-        if not self.may_hold_replicas:
-            messages = tuple(each for each in messages if not each.startswith(OF_PARTITIONS, 2))
-        if self.liar is not None:
-            messages = self.liar.sending(world, self, to, messages)
+        if not self.may_hold_replicas or self.liar is not None:
+            messages = self._bent(to, rewritten(self.keyring, messages, self._bent))
         writer = self.links.get(to) or self._dial(core, target)
         if writer is not None:
             for frame in writer.frames(messages):
                 world.deliver(self, target, frame)
+
+    def _bent(self, to: bytes, messages: tuple[bytes, ...]) -> tuple[bytes, ...]:
+        """Return what a liar, or a peer that may hold no replicas, says instead."""
+        if not self.may_hold_replicas:
+            messages = tuple(each for each in messages if not each.startswith(OF_PARTITIONS, 2))
+        if self.liar is not None:
+            messages = self.liar.sending(self._world, self, to, messages)
+        return messages
 
     def _dial(self, core: PeerCore, target: "SimulatedPeer") -> FrameWriter | None:
         world = self._world

@@ -11,6 +11,8 @@ from typing import Any
 import msgspec
 
 from mesh.core.bulk import KINDS as BULK_KINDS
+from mesh.core.relay_messages import ENVELOPE_LIMIT, ENVELOPE_PREFIX, Relayed, is_authentic
+from mesh.core.relay_messages import KINDS as RELAY_KINDS
 from protocols.auction.messages import KINDS as AUCTION_KINDS
 from protocols.blackboard.messages import KINDS as BOARD_KINDS
 from protocols.blobs.messages import KINDS as BLOB_KINDS
@@ -29,6 +31,8 @@ from protocols.wire import BULK_LIMIT, MESSAGE_LIMIT, Codec, Signed, Verified, t
 
 SIGNATURES_PER_SECOND = 2_000
 """Signed messages from one link that are looked at in a second; more are dropped unread."""
+ENVELOPES_PER_SECOND = 5_000
+"""The same for relayed envelopes. They count separately, so that they cannot crowd out rumours."""
 LINKS_REMEMBERED_LIMIT = 4096
 CREDENTIALS_REMEMBERED_LIMIT = 4096
 OPENED_REMEMBERED_LIMIT = 1024
@@ -57,6 +61,7 @@ PLAIN_KINDS = tuple(
         *BLOB_KINDS,
         *PARTITION_KINDS,
         *BULK_KINDS,
+        *RELAY_KINDS,
     )
     if kind not in SIGNED_KINDS
 )
@@ -106,14 +111,43 @@ class Admission:
         Raises:
             Malformed: it does not decode, its signature is wrong, or its credential is.
         """
-        message = _codec.decode(data, BULK_LIMIT if bulk else MESSAGE_LIMIT)
+        limit = BULK_LIMIT if bulk else MESSAGE_LIMIT
+        if len(data) > limit and memoryview(data)[: len(ENVELOPE_PREFIX)] == ENVELOPE_PREFIX:
+            limit = ENVELOPE_LIMIT
+        message = _codec.decode(data, limit)
         if message is None:
             return None
         if not isinstance(message, Signed):
             return Admitted(link, type(message), message)
-        if not self._within_budget(link, now):
+        if not self._within_budget(link, SIGNATURES_PER_SECOND, now):
             return None
         return self._open(message, now)
+
+    def admits_envelope(
+        self, link: bytes, envelope: Relayed, origin: MemberRecord | None, now: Now
+    ) -> bool:
+        """Return whether an envelope is from a member that could also send over a link of its own.
+
+        Args:
+            link: The peer that has brought it, which is its origin or a relay.
+            envelope: What it has brought.
+            origin: The newest record of the envelope's origin, if one is known.
+            now: The time of this step.
+
+        Raises:
+            Malformed: The signature is wrong. A relay checks it too, so the link is at fault.
+        """
+        if origin is None or self.is_deaf_to(origin.peer):
+            return False
+        if not self._within_budget(ENVELOPE_PREFIX + link, ENVELOPES_PER_SECOND, now):
+            return False
+        if not is_authentic(self._keyring, envelope):
+            raise Malformed("a wrong signature on a relayed envelope")
+        try:
+            self._check_credential(origin, now)
+        except (_Untimely, Malformed):
+            return False
+        return True
 
     def _open(self, envelope: Signed, now: Now) -> Admitted | None:
         if envelope.domain not in _signed_codec.kinds:
@@ -160,7 +194,7 @@ class Admission:
         if known[0] != record.peer:
             raise Malformed("a member record with another peer's credential")
 
-    def _within_budget(self, link: bytes, now: Now) -> bool:
+    def _within_budget(self, link: bytes, per_second: int, now: Now) -> bool:
         second = now.monotonic_ns // SECOND_NS
         begun, used = self._budgets.get(link, (second, 0))
         if begun != second:
@@ -168,7 +202,7 @@ class Admission:
         if len(self._budgets) >= LINKS_REMEMBERED_LIMIT and link not in self._budgets:
             self._budgets.pop(next(iter(self._budgets)))
         self._budgets[link] = (begun, used + 1)
-        return used < SIGNATURES_PER_SECOND
+        return used < per_second
 
 
 class _Untimely(Exception):

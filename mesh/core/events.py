@@ -9,3 +9,10 @@ class CommandRefused(msgspec.Struct, frozen=True, tag="core.command-refused"):
     machine: str
     command: str
     message: str
+
+
+class DetourChanged(msgspec.Struct, frozen=True, tag="core.detour-changed"):
+    """The messages for a member now travel through `relay`, or directly again if that is empty."""
+
+    peer: bytes
+    relay: bytes

@@ -36,6 +36,9 @@ from mesh.core.offers import marks_seen
 from mesh.core.outward import Outward, outward_of
 from mesh.core.reachability import Reachability
 from mesh.core.records import StepRecord, decode_records, encode_entries
+from mesh.core.relay import Relay
+from mesh.core.relay_messages import KINDS as RELAY_KINDS
+from mesh.core.relay_messages import Relayed
 from mesh.core.routing import (
     AUCTION,
     COMMANDS,
@@ -54,6 +57,7 @@ from protocols.blackboard.events import EntriesChanged
 from protocols.effects import Blame, Broadcast, Effect, Emit, Persist, Send
 from protocols.errors import Malformed, Refused, StorageCorrupt
 from protocols.gossip.commands import Advertise, Contact
+from protocols.gossip.events import AnsweredIndirectly
 from protocols.identity import Keyring
 from protocols.machine import NEVER, Instant, Now
 from protocols.partitions.store import Store
@@ -65,7 +69,9 @@ STEP_LIMIT = 100_000
 """Internal events and commands in one step; more can only be a loop between machines."""
 LINKS_LIMIT = 4096
 """Peers whose frame order is remembered; the one first met makes room."""
-OBSERVED = frozenset((MemberUp, MemberDown, EntriesChanged))
+OBSERVED = frozenset((MemberUp, MemberDown, EntriesChanged, AnsweredIndirectly))
+DIRECT, RELAYED, BULK = range(3)
+"""How a message has come: on its sender's link, in an envelope, or in chunks."""
 
 
 class NotRestored(StorageCorrupt):
@@ -134,6 +140,9 @@ class PeerCore:
         self.labels: tuple[str, ...] = ()
         self._orders: dict[bytes, FrameOrder] = {}
         self._bulk = BulkTraffic(boot)
+        self._relay = Relay(
+            keyring, boot, random.Random(rng.getrandbits(64)), self.gossip, self._bulk
+        )
         self._reachability = Reachability()
         self._now = Now(0, 0)
 
@@ -196,7 +205,10 @@ class PeerCore:
                 self._bulk.restart(command.peer)
                 self._enqueue(self._reachability.link_opened(command.peer))
             case LinkClosed():
-                self._enqueue(self._reachability.link_closed(command))
+                self._relay.link_closed(command.peer)
+                # A process that answers through a relay is there, whatever refuses the link.
+                if not self._relay.relay_for(command.peer):
+                    self._enqueue(self._reachability.link_closed(command))
             case _:
                 name = COMMANDS[type(command)]
                 effects = self._machines[name].submit(command, now)
@@ -230,7 +242,7 @@ class PeerCore:
         if order.epoch != known:
             self._bulk.new_link_from(link)
         for data in decoded.messages:
-            self._receive_message(link, data, now, False)
+            self._receive_message(link, data, now, DIRECT)
         self._end_step(now)
 
     def wake(self, now: Now) -> None:
@@ -240,11 +252,15 @@ class PeerCore:
             self._touch(name)
             self._absorb(name, self._machines[name].wake(now))
         self._bulk.wake(now.monotonic_ns)
+        if self._relay.due <= now.monotonic_ns:
+            self._relay.wake(now.monotonic_ns)
         self._end_step(now)
 
     def deadline(self) -> Instant | None:
         """When `wake` is wanted: the least deadline of all machines."""
         least, stalls = self._deadlines.least(), self._bulk.deadline()
+        if self._relay.due < least:
+            least = self._relay.due
         if stalls is not None and stalls < least:
             return stalls
         return least if least < NEVER else None
@@ -271,10 +287,11 @@ class PeerCore:
 
     def take_outward(self) -> list[Outward]:
         """What may leave now: transmissions first, then the rest in order."""
-        ready, bulk = self._gate.take_ready(), self._bulk
-        if not ready and not bulk.due:
+        ready, bulk, relay = self._gate.take_ready(), self._bulk, self._relay
+        if not ready and not bulk.due and not relay.is_active:
             return []
-        return outward_of(ready, self.gossip.alive, bulk, self._now.monotonic_ns)
+        outward = outward_of(ready, self.gossip.alive, bulk, self._now.monotonic_ns)
+        return relay.divert(outward) if relay.is_active else outward
 
     # Queries.
 
@@ -284,6 +301,10 @@ class PeerCore:
         if known is None or known.curve is None:
             return None
         return Contact(known.peer, known.door, known.curve, known.data_port)
+
+    def relay_for(self, peer: bytes) -> bytes:
+        """Return the member that carries the messages for a peer, or no bytes if none does."""
+        return self._relay.relay_for(peer)
 
     def hosted_skills(self) -> list[str]:
         """The skills of this peer's own agents, as ``name@version``."""
@@ -298,6 +319,7 @@ class PeerCore:
         for machine in self._machines.values():
             machine.check()
         self._deadlines.check()
+        self._relay.check()
 
     # Inside a step.
 
@@ -305,11 +327,9 @@ class PeerCore:
         """A machine takes part in the step, so its deadline may change."""
         self._gate.touched[name] = self._deadlines.stale[name] = None
 
-    def _receive_message(
-        self, link: bytes, data: bytes | msgspec.Raw, now: Now, bulk: bool
-    ) -> None:
+    def _receive_message(self, link: bytes, data: bytes | msgspec.Raw, now: Now, way: int) -> None:
         try:
-            admitted = self._admission.admit(link, data, now, bulk)
+            admitted = self._admission.admit(link, data, now, way == BULK)
         except Malformed as error:
             self._blame(link, f"malformed message: {error}")
             return
@@ -317,13 +337,56 @@ class PeerCore:
         if admitted is None or (isolated and (link in isolated or admitted.author in isolated)):
             return
         name = MACHINE_OF.get(admitted.kind)
-        if name is not None:
+        if name is None and admitted.kind in RELAY_KINDS:
+            if way == DIRECT:
+                self._receive_for_relay(link, admitted.message, now)
+        elif self._relay.origins and way == DIRECT and self._is_overtaken(link, name):
+            return
+        elif name is not None:
             self._deliver(name, link, admitted, now)
         elif admitted.kind is Credit:
             self._bulk.credit(link, admitted.message, now.monotonic_ns)
-        elif not bulk:
+        elif way != BULK:
             assert admitted.kind is Chunk, "admission knows no other kind"
             self._receive_chunk(link, admitted.message, now)
+
+    def _is_overtaken(self, link: bytes, name: str | None) -> bool:
+        """Gossip needs no order, and it brings the news that the sender has restarted."""
+        return name != GOSSIP and self._relay.is_superseded(link)
+
+    def _receive_for_relay(self, link: bytes, message: msgspec.Struct, now: Now) -> None:
+        if not isinstance(message, Relayed):
+            self._relay.receive(link, message, now.monotonic_ns)
+            return
+        origin, is_mine = message.origin, message.target == self.peer
+        # An envelope comes from its origin to a relay, and from there to its target.
+        if origin == self.peer or is_mine == (origin == link):
+            return
+        try:
+            if not self._admission.admits_envelope(
+                link, message, self.gossip.record_of(origin), now
+            ):
+                return
+        except Malformed as error:
+            self._blame(link, f"malformed message: {error}")
+            return
+        if is_mine:
+            self._open_envelope(link, message, now)
+        else:
+            self._relay.forward(message)
+
+    def _open_envelope(self, link: bytes, envelope: Relayed, now: Now) -> None:
+        origin = envelope.origin
+        was_direct = not self._relay.relay_for(origin)
+        try:
+            messages = self._relay.open(link, envelope, now.monotonic_ns)
+        except Malformed as error:
+            self._blame(origin, f"malformed message: {error}")
+            return
+        if was_direct and self._relay.relay_for(origin):
+            self._enqueue(self._reachability.link_opened(origin))
+        for data in messages:
+            self._receive_message(origin, data, now, RELAYED)
 
     def _receive_chunk(self, link: bytes, chunk: Chunk, now: Now) -> None:
         whole, credit = self._bulk.receive(link, chunk)
@@ -331,7 +394,7 @@ class PeerCore:
             self._gate.touched["core"] = None
             self._gate.add("core", Send(link, credit, prompt=True), prompt=True)
         if whole is not None:
-            self._receive_message(link, whole, now, bulk=True)
+            self._receive_message(link, whole, now, BULK)
 
     def _deliver(self, name: str, link: bytes, admitted: Admitted, now: Now) -> None:
         self._touch(name)
@@ -429,7 +492,10 @@ class PeerCore:
         """What the core itself needs to know; see `OBSERVED`."""
         self._reachability.observe(event)
         if isinstance(event, MemberDown):
+            self._relay.member_down(event.peer, self._now.monotonic_ns)
             self._bulk.forget(event.peer)
+        elif isinstance(event, AnsweredIndirectly):
+            self._relay.doubt(event.peer, event.helper, self._now.monotonic_ns)
         elif isinstance(event, EntriesChanged):
             self._enqueue((TASKS, seen) for seen in marks_seen(event, self.board))
 

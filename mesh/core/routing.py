@@ -19,6 +19,7 @@ from protocols.blobs import commands as blob_commands
 from protocols.blobs.messages import KINDS as BLOB_KINDS
 from protocols.blobs.records import RECORDS as BLOB_RECORDS
 from protocols.gossip import commands as gossip_commands
+from protocols.gossip.events import AnsweredIndirectly
 from protocols.gossip.messages import KINDS as GOSSIP_KINDS
 from protocols.gossip.records import RECORDS as GOSSIP_RECORDS
 from protocols.invitations import commands as invitation_commands
@@ -217,6 +218,7 @@ def route(event: msgspec.Struct) -> list[Routed]:
 
 INTERNAL = frozenset(
     (
+        AnsweredIndirectly,
         DepartureLearned,
         LoadChanged,
         SlotsRecalled,

@@ -8,7 +8,7 @@ from mesh.telemetry.reading import Event, LoggedEvent
 ID_SHOWN = 8
 TASKS_SHOWN = 3
 TEXT_SHOWN = 160
-PEER_KEYS = ("peer", "bidder", "issuer", "accused", "custodian", "leader")
+PEER_KEYS = ("peer", "bidder", "issuer", "accused", "custodian", "leader", "relay")
 LEFT_OUT = frozenset({"time", "event", "level"})
 
 

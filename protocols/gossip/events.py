@@ -3,6 +3,13 @@
 import msgspec
 
 
+class AnsweredIndirectly(msgspec.Struct, frozen=True, tag="gossip.answered-indirectly"):
+    """A member answered a helper's ping and not this peer's, so the link to it may be cut."""
+
+    peer: bytes
+    helper: bytes
+
+
 class PeerRevoked(msgspec.Struct, frozen=True, tag="gossip.peer-revoked"):
     """An authority ended a peer's credential; it may be this peer, or one never met.
 

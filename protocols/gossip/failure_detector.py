@@ -13,6 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from protocols.gossip.dissemination import Dissemination
+from protocols.gossip.events import AnsweredIndirectly
 from protocols.gossip.members import Member, Roster, Suspicion
 from protocols.gossip.messages import Accusation, Ack, Nack, Ping, PingRequest
 from protocols.gossip.parameters import INDIRECT_PROBES_LIMIT, GossipParameters
@@ -268,6 +269,8 @@ class Prober:
             return None
         self._probe = None
         self._health.apply(-1)
+        if link != probe.target:
+            self._outbox.emit(AnsweredIndirectly(probe.target, link))
         return probe.target
 
     def nacked(self, link: bytes, nonce: int) -> None:

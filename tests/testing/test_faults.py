@@ -7,7 +7,7 @@ import pytest
 from mesh.client import NoPeer
 from mesh.testing import LocalMesh
 from simulations.plan import PlanError
-from simulations.schedule import Crash, Cut, Pause
+from simulations.schedule import Crash, Pause
 from tests.testing.agents import diary, everybody, slow_double
 
 
@@ -120,8 +120,7 @@ def test_one_way_cuts_and_lossy_networks_lose_no_task(run_seed: int) -> None:
         mesh.duplication(0.1)
         mesh.reorder(0.1)
         mesh.delay(0.001, 0.02)
-        # While it lasts, peer-1 hears nothing of the partitions that peer-3 leads.
-        mesh.play([Cut(at_ms=0, peer="peer-3", other="peer-1", both=False, for_ms=20_000)])
+        mesh.cut("peer-3", "peer-1")
         numbers = [{"n": n, "seconds": 0.2} for n in range(30)]
         assert list(mesh.client.map(slow_double, numbers)) == [*range(0, 60, 2)]
 

@@ -2,6 +2,7 @@ import pytest
 
 from protocols.effects import Effect, Send
 from protocols.gossip.commands import LinkLost
+from protocols.gossip.events import AnsweredIndirectly
 from protocols.gossip.failure_detector import LocalHealth
 from protocols.gossip.members import observers_of
 from protocols.gossip.messages import Ack, Digest, MemberVersion, Nack, Ping, PingRequest
@@ -72,6 +73,19 @@ def test_an_ack_passed_on_by_a_helper_that_was_asked_ends_the_probe() -> None:
     request = sent(effects, PingRequest, to=helper)[0]
     one.plain(helper, Ack(request.nonce, 0))
     assert events(one.run(0.8), MemberSuspected) == []
+
+
+@pytest.mark.parametrize("is_direct", [False, True])
+def test_a_member_that_only_a_helper_reaches_is_reported(is_direct: bool) -> None:
+    one = One(members=12, parameters=PLAIN)
+    effects = until_helpers_are_asked(one)
+    helper = asked(effects)[0]
+    request = sent(effects, PingRequest, to=helper)[0]
+    target = next(n for n in range(1, 13) if peer_id(n) == request.target)
+    told = events(
+        one.plain(target if is_direct else helper, Ack(request.nonce, 0)), AnsweredIndirectly
+    )
+    assert told == ([] if is_direct else [AnsweredIndirectly(request.target, peer_id(helper))])
 
 
 def test_an_ack_from_somebody_who_was_not_asked_ends_nothing() -> None:

@@ -1,0 +1,329 @@
+"""Carries all messages for a member through a third one while the direct link is cut.
+
+See docs/protocols/relay.md. The machines know nothing of it: `Relay.divert` rewrites what leaves
+the core, and what arrives in an envelope is admitted as if its origin had sent it directly.
+
+A *detour* to a member begins when gossip reaches it only through a helper, or when the member
+probes this peer through a relay.
+
+    state      event                                              next state
+    none       one of the two reasons above                       searching
+    searching  the direct link answers a probe                    none
+    searching  a relay answers, the direct link has not for long  relaying
+    relaying   the relay is overdue, and another one answers      relaying, through that one
+    relaying   the direct link answers a probe promptly           none
+    any        no relay answers for long, or the member is down   none
+
+Invariants:
+    relayed-at-most-once: a batch is taken once at most, and only by the process that it is for.
+    relayed-in-order: a batch is never taken after a later one, nor after direct messages that were
+        sent later, and direct messages are not taken after a batch that was sent later.
+    relay-state-bounded: the detours, and the members that send through relays, have a limit.
+"""
+
+import random
+from dataclasses import dataclass
+
+import msgspec
+
+from mesh.core.bulk import BulkTraffic
+from mesh.core.events import DetourChanged
+from mesh.core.outward import Notify, Outward, Transmit
+from mesh.core.relay_messages import (
+    BODIES,
+    BODY_LIMIT,
+    Batch,
+    DetourEnded,
+    PathAnswer,
+    PathProbe,
+    Relayed,
+    Stamp,
+    envelope_for,
+    in_batches,
+)
+from protocols.gossip.gossip import Gossip
+from protocols.gossip.parameters import MEMBERS_LIMIT
+from protocols.identity import Keyring
+from protocols.machine import NEVER, SECOND_NS, Instant
+from protocols.wire import encode
+
+TICK_NS = SECOND_NS // 4
+"""Between probes while a relay is being looked for."""
+SEARCH_NS = 2 * TICK_NS
+"""The direct link has this long to answer before a relay is used."""
+PROBE_NS = SECOND_NS
+"""Between probes while the relay answers. A direct answer that takes longer ends no detour."""
+OVERDUE_NS = PROBE_NS + 2 * TICK_NS
+"""Other relays are tried when the one in use has not answered for this long."""
+GIVE_UP_NS = 4 * SECOND_NS
+CANDIDATES = 3
+"""Members that are tried as relays at a time."""
+TICKET_NS = 10 * SECOND_NS
+"""A ticket is good for this long. That is longer than a link holds a message back."""
+QUIET_NS = 2 * SECOND_NS
+"""After a detour, the member's probes start no new one for this long, or two would never stop."""
+PROCESS_BITS = 62
+
+
+@dataclass(slots=True)
+class Detour:
+    """The way to one member whose direct link is in doubt.
+
+    Attributes:
+        candidate: The member that is tried first as a relay.
+        answered_at: When the newest probe was sent that a relay has answered, or `begun_at`.
+        relay: The member that carries the messages, or no bytes while they still go directly.
+        ticket: The target's stamp from that answer.
+        is_broken: The link to the relay has closed since.
+    """
+
+    candidate: bytes
+    begun_at: Instant
+    answered_at: Instant
+    probed_at: Instant
+    relay: bytes = b""
+    ticket: Stamp | None = None
+    is_broken: bool = False
+
+    def needs_relay(self, now: Instant) -> bool:
+        """Return whether it has no relay, or one that may have failed."""
+        return not self.relay or self.is_broken or now - self.answered_at >= OVERDUE_NS
+
+
+@dataclass(slots=True)
+class Origin:
+    """How far the batches of one member have been taken.
+
+    Attributes:
+        position: The time of the newest batch's ticket, and its sequence number.
+        boot: The boot that sends through a relay, or None once it has returned to the direct link.
+    """
+
+    position: tuple[Instant, int]
+    boot: int | None
+
+
+class Relay:
+    """This peer's three roles: the origin of envelopes, their relay, and their target.
+
+    Attributes:
+        due: When `wake` is wanted, or `NEVER`.
+        is_active: Whether `divert` has anything to do.
+        origins: The members that have sent batches recently.
+    """
+
+    def __init__(
+        self, keyring: Keyring, boot: int, rng: random.Random, gossip: Gossip, bulk: BulkTraffic
+    ) -> None:
+        """Take the peer's identity, its view of the members, and its long messages."""
+        self._keyring = keyring
+        self._me = keyring.peer
+        self._boot = boot
+        self._rng = rng
+        self._process = rng.getrandbits(PROCESS_BITS)
+        self._gossip = gossip
+        self._bulk = bulk
+        self._detours: dict[bytes, Detour] = {}
+        self._ended: dict[bytes, tuple[Instant, bytes]] = {}
+        """When the last detour to a member ended, and its `DetourEnded` if it used a relay."""
+        self._sequence = 0
+        self._outward: list[Outward] = []
+        self.origins: dict[bytes, Origin] = {}
+        self.due: Instant = NEVER
+        self.is_active = False
+
+    def relay_for(self, peer: bytes) -> bytes:
+        """Return the member that carries the messages for a peer, or no bytes."""
+        detour = self._detours.get(peer)
+        return b"" if detour is None else detour.relay
+
+    # As an origin.
+
+    def doubt(self, peer: bytes, candidate: bytes, now: Instant) -> None:
+        """Test the direct link to a member that `candidate` seems to reach."""
+        if peer in self._detours or peer not in self._gossip.alive():
+            return
+        self._detours[peer] = Detour(candidate, now, now, now)
+        self._send(peer, encode(PathProbe(self._stamp(now))))
+        self._tick_soon(now)
+
+    def link_closed(self, peer: bytes) -> None:
+        """Look for other relays in place of a member that may be gone."""
+        for detour in self._detours.values():
+            if detour.relay == peer:
+                detour.is_broken = True
+
+    def member_down(self, peer: bytes, now: Instant) -> None:
+        """End the detour to a member that is down, and replace it as a relay."""
+        self.link_closed(peer)
+        if peer in self._detours:
+            self._end(peer, now)
+
+    def wake(self, now: Instant) -> None:
+        """Send the probes that are due, and forget what has expired."""
+        for peer, detour in list(self._detours.items()):
+            if now - detour.answered_at >= GIVE_UP_NS:
+                self._end(peer, now)
+            elif now - detour.probed_at >= (TICK_NS if detour.needs_relay(now) else PROBE_NS):
+                self._probe(peer, detour, now)
+        # The clocks of two peers may run at different rates, hence twice a ticket's time.
+        self._ended = {p: end for p, end in self._ended.items() if now - end[0] < 2 * TICKET_NS}
+        self.origins = {p: o for p, o in self.origins.items() if now - o.position[0] < TICKET_NS}
+        self.due = now + TICK_NS if self._detours or self._ended or self.origins else NEVER
+
+    def divert(self, outward: list[Outward]) -> list[Outward]:
+        """Return what leaves the core, with envelopes in place of messages for cut links."""
+        diverted, self._outward = self._outward, []
+        for each in outward:
+            diverted.append(self._rerouted(each) if type(each) is Transmit else each)
+        self.is_active = bool(self._detours or self._ended)
+        return sorted(diverted, key=lambda each: type(each) is not Transmit)
+
+    def _rerouted(self, transmit: Transmit) -> Transmit:
+        to, detour = transmit.to, self._detours.get(transmit.to)
+        if detour is None or detour.ticket is None:
+            # Any frame may be lost, so each one says it until the target cannot be waiting for it.
+            _, notice = self._ended.get(to, (0, b""))
+            return Transmit(to, (notice, *transmit.messages)) if notice else transmit
+        envelopes = []
+        for messages in in_batches(transmit.messages):
+            self._sequence += 1
+            batch = Batch(self._boot, detour.ticket, self._sequence, messages)
+            envelopes.append(envelope_for(self._keyring, to, batch))
+        return Transmit(detour.relay, tuple(envelopes))
+
+    def _probe(self, peer: bytes, detour: Detour, now: Instant) -> None:
+        detour.probed_at = now
+        probe = PathProbe(self._stamp(now))
+        self._send(peer, encode(probe))
+        relays = [detour.relay or detour.candidate]
+        if detour.needs_relay(now):
+            unfit = {peer, *relays, *filter(self.relay_for, self._detours)}
+            others = [each for each in self._gossip.alive() if each not in unfit]
+            relays += self._rng.sample(others, min(CANDIDATES - 1, len(others)))
+        envelope = envelope_for(self._keyring, peer, probe)
+        for relay in relays:
+            self._send(relay, envelope)
+
+    def _answered_directly(self, peer: bytes, answer: PathAnswer, now: Instant) -> None:
+        detour = self._detours.get(peer)
+        if detour is None or not self._is_mine(answer.echo, detour.begun_at, now):
+            return
+        # A change of path loses what is under way, so a long message is finished first.
+        is_early = now - answer.echo.at > PROBE_NS or self._bulk.is_waiting(peer)
+        if detour.needs_relay(now) or not is_early:
+            self._end(peer, now)
+
+    def _answered_through(
+        self, relay: bytes, peer: bytes, answer: PathAnswer, now: Instant
+    ) -> None:
+        detour = self._detours.get(peer)
+        if detour is None or not self._is_mine(answer.echo, detour.answered_at + 1, now):
+            return
+        if relay != detour.relay:
+            if not detour.needs_relay(now) or now - detour.begun_at < SEARCH_NS:
+                return
+            detour.relay = relay
+            self._path_changed(peer, relay)
+        detour.answered_at, detour.ticket, detour.is_broken = answer.echo.at, answer.ticket, False
+
+    def _end(self, peer: bytes, now: Instant) -> None:
+        ticket = self._detours.pop(peer).ticket
+        _, notice = self._ended.pop(peer, (0, b""))
+        if ticket is not None:
+            self._sequence += 1
+            notice = encode(DetourEnded(ticket, self._sequence))
+            self._path_changed(peer, b"")
+        if len(self._ended) >= MEMBERS_LIMIT:
+            del self._ended[next(iter(self._ended))]
+        self._ended[peer] = (now, notice)
+
+    def _path_changed(self, peer: bytes, relay: bytes) -> None:
+        self._bulk.restart(peer)
+        self._outward.append(Notify(DetourChanged(peer, relay)))
+        self.is_active = True
+
+    # As a relay.
+
+    def forward(self, envelope: Relayed) -> None:
+        """Pass on an authentic envelope, always over the direct link, so that it makes one hop."""
+        if envelope.target != envelope.origin and envelope.target in self._gossip.alive():
+            self._send(envelope.target, encode(envelope))
+
+    # As a target.
+
+    def receive(self, link: bytes, message: msgspec.Struct, now: Instant) -> None:
+        """Take a message about the direct link that has come over that link."""
+        match message:
+            case PathProbe():
+                self._send(link, encode(PathAnswer(message.stamp, self._stamp(now))))
+            case PathAnswer():
+                self._answered_directly(link, message, now)
+            case DetourEnded():
+                self._advance(link, message.ticket, message.sequence, None, now)
+
+    def open(self, relay: bytes, envelope: Relayed, now: Instant) -> tuple[msgspec.Raw, ...]:
+        """Take an authentic envelope for this peer, and return the messages in it if they are new.
+
+        Raises:
+            Malformed: Its origin has signed a body that does not decode.
+        """
+        origin = envelope.origin
+        match BODIES.decode(envelope.body, BODY_LIMIT):
+            case PathProbe(stamp):
+                answer = PathAnswer(stamp, self._stamp(now))
+                self._send(relay, envelope_for(self._keyring, origin, answer))
+                if origin not in self._ended or now - self._ended[origin][0] >= QUIET_NS:
+                    self.doubt(origin, relay, now)
+            case PathAnswer() as answer:
+                self._answered_through(relay, origin, answer, now)
+            case Batch(boot, ticket, sequence, messages) if boot == self._boot_of(origin):
+                was_direct = not self.is_superseded(origin)
+                if self._advance(origin, ticket, sequence, boot, now):
+                    if was_direct:
+                        self._bulk.new_link_from(origin)
+                    return messages
+        return ()
+
+    def is_superseded(self, link: bytes) -> bool:
+        """Return whether what a link brings now was sent before batches that have been taken."""
+        origin = self.origins.get(link)
+        return origin is not None and origin.boot is not None and origin.boot == self._boot_of(link)
+
+    def _advance(
+        self, peer: bytes, ticket: Stamp, sequence: int, boot: int | None, now: Instant
+    ) -> bool:
+        """Move a member's position forward. Return False for a replay, or for what is late."""
+        if not self._is_mine(ticket, now - TICKET_NS + 1, now):
+            return False
+        known, position = self.origins.get(peer), (ticket.at, sequence)
+        if len(self.origins) >= MEMBERS_LIMIT if known is None else position <= known.position:
+            return False
+        self.origins[peer] = Origin(position, boot)
+        self._tick_soon(now)
+        return True
+
+    # Shared by the roles.
+
+    def _boot_of(self, peer: bytes) -> int | None:
+        record = self._gossip.record_of(peer)
+        return None if record is None else record.boot
+
+    def _stamp(self, now: Instant) -> Stamp:
+        return Stamp(self._process, now)
+
+    def _is_mine(self, stamp: Stamp, since: Instant, now: Instant) -> bool:
+        return stamp.process == self._process and since <= stamp.at <= now
+
+    def _send(self, to: bytes, message: bytes) -> None:
+        """Send over the direct link. Nothing here rests on a record, so it passes no gate."""
+        self._outward.append(Transmit(to, (message,)))
+        self.is_active = True
+
+    def _tick_soon(self, now: Instant) -> None:
+        self.due = min(self.due, now + TICK_NS)
+
+    def check(self) -> None:
+        """Assert that what is kept about members is bounded."""
+        sizes = (len(self._detours), len(self._ended), len(self.origins))
+        assert max(sizes) <= MEMBERS_LIMIT, "relay-state-bounded"
