@@ -33,6 +33,7 @@ from simulations.checkers.board import (
 )
 from simulations.checkers.children import ChildrenFollow
 from simulations.checkers.claims import ClaimsAreHonoured
+from simulations.checkers.cut_links import WorkPassesCutLinks, has_only_lasting_cuts
 from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons
 from simulations.checkers.keys import OneKeyOneTask
 from simulations.checkers.membership import (
@@ -207,6 +208,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         ChildrenFollow(settings.tasks.claim_ns),
         WorkflowsGoOn(),
         RequestsAreAnswered(),
+        WorkPassesCutLinks(has_only_lasting_cuts(plan)),
         LossesAreSeenAtOnce(_holds_nobody_up(plan) and not liars),
         NobodyWaitsBehindASlowOne(_may_run_anywhere(plan)),
         NobodyHonestIsBlamed(),

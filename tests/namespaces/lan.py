@@ -11,7 +11,7 @@ from typing import IO
 
 import pytest
 
-from tests.namespaces.network import BRIDGE, add_host, add_switch, ip
+from tests.namespaces.network import BRIDGE, add_host, add_switch, ip, lose_packets
 from tests.processes.rig import ROOT, LocalMesh, Ran, finish, start_cli
 
 SUBNET = "10.77.0"
@@ -89,6 +89,10 @@ class Host:
     def drop(self, port: int) -> None:
         """From now on nobody gets an answer from that port, nor hears why, as behind a firewall."""
         ip("-n", self.namespace, "rule", "add", "ipproto", "tcp", "sport", str(port), "blackhole")
+
+    def lose_packets_to(self, other: "Host") -> None:
+        """From now on what this host sends to another one is lost, and neither sees an error."""
+        lose_packets(self.namespace, other.address)
 
     def _start(self, *words: str, stderr: IO[str] | None = None) -> "subprocess.Popen[str]":
         environ = {"PYTHONPATH": os.environ.get("PYTHONPATH", str(ROOT))}

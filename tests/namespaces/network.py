@@ -4,6 +4,7 @@ import subprocess
 
 BRIDGE = "bridge"
 INTERFACE = "eth0"
+NOBODY = "02:00:00:00:00:00"
 
 
 def ip(*words: str) -> None:
@@ -33,3 +34,9 @@ def add_host(namespace: str, address: str, switch: str, port: str) -> None:
     ip("-n", namespace, "addr", "add", f"{address}/24", "dev", INTERFACE)
     ip("-n", namespace, "link", "set", INTERFACE, "up")
     ip("-n", namespace, "link", "set", "lo", "up")
+
+
+def lose_packets(namespace: str, address: str) -> None:
+    """Send a host's packets for an address to hardware that nobody has, so nobody sees an error."""
+    entry = (address, "lladdr", NOBODY, "dev", INTERFACE, "nud", "permanent")
+    ip("-n", namespace, "neighbour", "replace", *entry)

@@ -11,14 +11,12 @@ import time
 from pathlib import Path
 from typing import Literal
 
-from tests.namespaces.network import INTERFACE, add_host, ip
+from tests.namespaces.network import INTERFACE, add_host, ip, lose_packets
 from tests.torture.disk import Disk
 from tests.torture.sandbox import SCRATCH
 
 SWITCH = "switch"
 PORTS = (7400, 7401)
-NOBODY = "02:00:00:00:00:00"
-"""A hardware address that no host has."""
 DRAIN_S = 5
 HOSTS_LIMIT = 254
 """The addresses of the subnet, none of which is used twice."""
@@ -124,9 +122,7 @@ class Host:
         ip("-n", SWITCH, "link", "set", self._port, state)
 
     def lose_packets_to(self, other: "Host") -> None:
-        """Sends them to a hardware address that nobody has, so neither side sees an error."""
-        entry = (other.address, "lladdr", NOBODY, "dev", INTERFACE, "nud", "permanent")
-        ip("-n", self.name, "neighbour", "replace", *entry)
+        lose_packets(self.name, other.address)
 
     def deliver_all_packets(self) -> None:
         ip("-n", self.name, "neighbour", "flush", "dev", INTERFACE, "nud", "all")
