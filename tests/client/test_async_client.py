@@ -10,12 +10,13 @@ import pytest
 from mesh.client import AsyncClient, NoPeer, Refused, TaskFailed
 from mesh.client import transport as transport_module
 from tests.client import stations
+from tests.client.gates import gated_peer
 from tests.local.fake_peer import FakePeer, running_peer
 
 
 @pytest.fixture
 def peer(tmp_path: Path) -> Iterator[FakePeer]:
-    with running_peer(tmp_path) as running:
+    with gated_peer(tmp_path) as running:
         yield running
 
 
@@ -49,9 +50,13 @@ def test_it_calls_submits_maps_and_asks(peer: FakePeer, backend: str) -> None:
 def test_a_map_unordered_yields_what_ends_first(peer: FakePeer, backend: str) -> None:
     async def main() -> None:
         async with AsyncClient(address=peer.socket) as client:
-            waits = [{"seconds": s} for s in (0.2, 0.0, 0.1)]
-            ends = [(i, o.value) async for i, o in client.map_unordered("sleep", waits)]
-            assert ends == [(1, 0.0), (2, 0.1), (0, 0.2)]
+            coming = client.map_unordered("held", [{"gate": str(peer.folder / n)} for n in "abc"])
+            ends = []
+            for name in "bca":
+                (peer.folder / name).touch()
+                ends.append(await anext(coming))
+            ends += [end async for end in coming]
+            assert [(i, o.value) for i, o in ends] == [(1, "b"), (2, "c"), (0, "a")]
             many = client.map_unordered("echo", ({"n": i} for i in range(600)), window=7)
             assert sorted([(i, o.value["n"]) async for i, o in many]) == [
                 (i, i) for i in range(600)
@@ -85,26 +90,30 @@ def test_calls_run_beside_each_other(peer: FakePeer) -> None:
     async def main() -> None:
         async with AsyncClient(address=peer.socket) as client:
 
-            async def one(seconds: float) -> None:
-                results.append(await client.call("sleep", seconds=seconds))
+            async def one(name: str, successor: str) -> None:
+                results.append(await client.call("held", gate=str(peer.folder / name)))
+                (peer.folder / successor).touch()
 
-            async with anyio.create_task_group() as group:
-                for seconds in (0.06, 0.03, 0.0):
-                    group.start_soon(one, seconds)
+            (peer.folder / "a").touch()
+            with anyio.fail_after(30):
+                async with anyio.create_task_group() as group:
+                    for name, successor in ("cd", "bc", "ab"):
+                        group.start_soon(one, name, successor)
 
     anyio.run(main)
-    assert results == [0.0, 0.03, 0.06]
+    assert results == ["a", "b", "c"]
 
 
 def test_it_goes_on_at_the_next_peer_when_its_home_dies(tmp_path: Path) -> None:
     async def main(first: FakePeer, second: FakePeer) -> None:
         async with AsyncClient(address=[first.socket, second.socket]) as client:
-            handle = await client.submit("sleep", seconds=0.2)
+            handle = await client.submit("held", gate=str(tmp_path / "gate"))
             await anyio.to_thread.run_sync(first.stop)
-            assert await handle == 0.2
+            (tmp_path / "gate").touch()
+            assert await handle == "gate"
             assert client.home == "peer-2"
 
-    with running_peer(tmp_path, "peer-1") as first, running_peer(tmp_path, "peer-2") as second:
+    with gated_peer(tmp_path, "peer-1") as first, gated_peer(tmp_path, "peer-2") as second:
         anyio.run(main, first, second)
 
 

@@ -14,12 +14,13 @@ from mesh.client import Client, NoPeer, Refused, TaskFailed, homes
 from mesh.client import transport as transport_module
 from mesh.runtime.probe import echo
 from tests.client import stations
+from tests.client.gates import gated_peer
 from tests.local.fake_peer import FakePeer, running_peer
 
 
 @pytest.fixture
 def peer(tmp_path: Path) -> Iterator[FakePeer]:
-    with running_peer(tmp_path) as running:
+    with gated_peer(tmp_path) as running:
         yield running
 
 
@@ -148,9 +149,13 @@ def test_map_over_nothing_is_empty(client: Client) -> None:
     assert list(client.map_unordered("echo", [])) == []
 
 
-def test_map_unordered_yields_each_index_once(client: Client) -> None:
-    pauses = [0.05, 0.0, 0.02]
-    ends = list(client.map_unordered("sleep", [{"seconds": s} for s in pauses]))
+def test_map_unordered_yields_each_index_once(client: Client, tmp_path: Path) -> None:
+    coming = client.map_unordered("held", [{"gate": str(tmp_path / name)} for name in "abc"])
+    ends = []
+    for name in "bca":
+        (tmp_path / name).touch()
+        ends.append(next(coming))
+    ends += coming
     assert [index for index, _ in ends] == [1, 2, 0]
     assert {outcome.state for _, outcome in ends} == {"done"}
     assert ends[0][1].producer == "peer-1"
@@ -265,15 +270,15 @@ def test_a_silent_home_is_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(homes, "SILENCE_S", 0.3)
     monkeypatch.setattr(homes, "CONNECT_S", 0.2)
     with (
-        running_peer(tmp_path, "peer-1") as first,
-        running_peer(tmp_path, "peer-2") as second,
+        gated_peer(tmp_path, "peer-1") as first,
+        gated_peer(tmp_path, "peer-2") as second,
         Client(address=[first.socket, second.socket]) as client,
     ):
-        handle = client.submit("sleep", seconds=0.05)
-        question = client.submit("sleep", seconds=0.2)
+        handles = [client.submit("held", gate=str(tmp_path / name)) for name in "ab"]
         first.freeze()
-        assert handle.result(10) == 0.05
-        assert question.result(10) == 0.2
+        for name in "ab":
+            (tmp_path / name).touch()
+        assert [handle.result(10) for handle in handles] == ["a", "b"]
         assert client.home == "peer-2"
         assert second.driver.executions == 2
         assert client.peers() == [{"name": "peer-2"}]

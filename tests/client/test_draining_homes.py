@@ -11,7 +11,8 @@ from mesh.local.messages import Accepted, Settled, SettledTask
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import Options
 from mesh.local.values import encode_inputs
-from tests.local.fake_peer import FakePeer, running_peer
+from tests.client.gates import gated_peer
+from tests.local.fake_peer import FakePeer
 
 
 class Talk:
@@ -96,12 +97,13 @@ def leave(peer: FakePeer) -> None:
 
 
 def test_a_peer_that_has_left_the_mesh_is_no_home_unless_all_have(tmp_path: Path) -> None:
-    with running_peer(tmp_path, "a") as first, running_peer(tmp_path, "b") as second:
+    with gated_peer(tmp_path, "a") as first, gated_peer(tmp_path, "b") as second:
         addresses = [first.socket, second.socket]
         with Client(address=addresses) as client:
-            handle = client.submit("sleep", seconds=0.3)
+            handle = client.submit("held", gate=str(tmp_path / "gate"))
             leave(first)
-            assert handle.result() == 0.3, "it is submitted again"
+            (tmp_path / "gate").touch()
+            assert handle.result() == "gate", "it is submitted again"
             assert (client.home, second.driver.executions) == ("b", 1)
         with Client(address=addresses) as client:
             assert client.home == "b"

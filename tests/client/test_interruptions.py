@@ -11,7 +11,8 @@ import pytest
 
 from mesh.client import Client, ConnectionLost
 from protocols.tasks.commands import CancelTasks
-from tests.local.fake_peer import FakePeer, running_peer
+from tests.client.gates import gated_peer
+from tests.local.fake_peer import FakePeer
 
 
 class Interrupted(Exception):
@@ -47,7 +48,7 @@ def interrupt() -> None:
 
 @pytest.fixture
 def peers(tmp_path: Path) -> Iterator[tuple[FakePeer, FakePeer]]:
-    with running_peer(tmp_path, "peer-1") as first, running_peer(tmp_path, "peer-2") as second:
+    with gated_peer(tmp_path, "peer-1") as first, gated_peer(tmp_path, "peer-2") as second:
         yield first, second
 
 
@@ -79,10 +80,11 @@ def test_a_call_with_a_key_of_its_callers_goes_on(
 ) -> None:
     """Somebody else may wait for the same task."""
     first, _ = peers
-    shared = client.options(key="shared")
+    shared, gate = client.options(key="shared"), first.folder / "gate"
     with pytest.raises(Interrupted), signalled(interrupt, lambda: first.driver.executions):
-        shared.call("sleep", seconds=0.3)
-    assert shared.call("sleep", seconds=0.3) == 0.3
+        shared.call("held", gate=str(gate))
+    gate.touch()
+    assert shared.call("held", gate=str(gate)) == "gate"
     assert first.driver.executions == 1
     assert not cancelled(first)
 
@@ -91,10 +93,12 @@ def test_an_interrupted_wait_for_a_handle_is_taken_up_again(
     peers: tuple[FakePeer, FakePeer], client: Client
 ) -> None:
     first, _ = peers
-    handle = client.submit("sleep", seconds=0.2)
+    gate = first.folder / "gate"
+    handle = client.submit("held", gate=str(gate))
     with pytest.raises(Interrupted), signalled(interrupt, lambda: first.driver.executions):
         handle.result()
-    assert handle.result(10) == 0.2
+    gate.touch()
+    assert handle.result(10) == "gate"
     assert first.driver.executions == 1
 
 
@@ -145,6 +149,7 @@ def test_a_signals_handler_may_use_the_client_that_it_interrupts(
     peers: tuple[FakePeer, FakePeer], client: Client
 ) -> None:
     first, _ = peers
+    gate = first.folder / "gate"
     got: list[Any] = []
     early = client.submit("sleep", seconds=0.01)
 
@@ -152,9 +157,10 @@ def test_a_signals_handler_may_use_the_client_that_it_interrupts(
         got.append(client.call("echo", n=1))
         got.extend(client.map("echo", [{"n": 2}, {"n": 3}]))
         got.append(early.result(10))
+        gate.touch()
 
     with signalled(use, lambda: first.driver.executions == 2):
-        assert client.call("sleep", seconds=0.4) == 0.4
+        assert client.call("held", gate=str(gate)) == "gate"
     assert got == [{"n": 1}, {"n": 2}, {"n": 3}, 0.01]
     assert first.driver.executions == 5
 

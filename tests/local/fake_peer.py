@@ -332,7 +332,14 @@ class FakePeer:
     def freeze(self) -> None:
         """Stops its loop, as SIGSTOP does; its socket stays open."""
         assert self._token is not None
-        self._token.run_sync_soon(self._frozen.wait)
+        has_stopped = threading.Event()
+
+        def stand_still() -> None:
+            has_stopped.set()
+            self._frozen.wait()
+
+        self._token.run_sync_soon(stand_still)
+        assert has_stopped.wait(10), "the peer does not stand still"
 
     def call(self, function: Any, *arguments: Any) -> Any:
         """Calls a function on the peer's loop."""
