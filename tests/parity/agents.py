@@ -41,6 +41,15 @@ async def hold(ctx: Context, seconds: float) -> int:
     return ctx.attempt
 
 
+@agent.skill(slots=2)
+async def gated(ctx: Context, gate: str) -> str:
+    """Say on the blackboard where it runs, wait for an entry there, and return its value."""
+    await ctx.board.put(f"began/{ctx.task}", ctx.peer)
+    while (value := await ctx.board.get(gate)) is None:
+        await ctx.sleep(0.1)
+    return str(value)
+
+
 @agent.skill(slots=1)
 async def parent(ctx: Context, n: int) -> int:
     """Has a child do its work."""

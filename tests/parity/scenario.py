@@ -13,8 +13,9 @@ from mesh.local.errors import Refused
 AGENTS = str(Path(__file__).with_name("agents.py"))
 PEERS = 4
 HELD = 8
-"""As many as the mesh has slots for `hold`, so that every peer runs some."""
-HOLD_S = 1.5
+"""As many as the mesh has slots for `gated`, so that every peer runs some."""
+DEADLINE_S = 3.0
+"""An attempt begins before this deadline even on a busy machine."""
 POLL_S = 0.02
 PATIENCE_S = 30.0
 
@@ -96,23 +97,23 @@ def _stops(stage: Stage, client: Client, course: Course) -> None:
     _until(stage, lambda: client.why(handle.id)["history"], "the attempt to begin")
     handle.cancel("enough")
     course.ends["cancelled"] = _end(handle.outcome())
-    late = client.options(deadline=0.3).submit("hold", seconds=600)
+    late = client.options(deadline=DEADLINE_S).submit("hold", seconds=600)
     course.ends["too late"] = _end(late.outcome())
     slow = client.options(timeout=0.2, retries=1).submit("hold", seconds=600)
     course.ends["too slow"] = _end(slow.outcome())
 
 
 def _kill(stage: Stage, client: Client, course: Course) -> str:
-    handles = [client.submit("hold", seconds=HOLD_S) for _ in range(HELD)]
+    handles = [client.submit("gated", gate="killed") for _ in range(HELD)]
 
     def places() -> list[str]:
-        histories = [client.why(handle.id)["history"] for handle in handles]
-        return [history[0]["peer"] if history else "" for history in histories]
+        return [client.board.get(f"began/{handle.id}") for handle in handles]
 
     _until(stage, lambda: all(places()), "all to run")
     where = places()
     victim = max(set(where) - {"peer-1"})
     stage.kill(victim)
+    client.board.put("killed", "through")
     ends = [handle.outcome() for handle in handles]
     assert victim not in {end.producer for end in ends}
     course.held = [(peer == victim, _end(end)) for peer, end in zip(where, ends, strict=True)]

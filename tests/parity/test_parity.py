@@ -95,7 +95,7 @@ def test_a_killed_peers_work_is_done_once_more_elsewhere(simulated: Course, real
         assert len(course.held) == HELD
         assert 0 < sum(was_there for was_there, _ in course.held) < HELD
         for was_there, end in course.held:
-            assert end == End("done", 1 + was_there, "", 1 + was_there)
+            assert end == End("done", "through", "", 1 + was_there)
 
 
 @pytest.mark.parametrize("seed", range(2, 6))
