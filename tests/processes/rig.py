@@ -147,6 +147,13 @@ class LocalMesh:
         self.signal(name, signal.SIGKILL)
         until(lambda: not self.pid(name), f"{name} to be gone")
 
+    def kill_all(self) -> None:
+        """Kill all peers at once, so that none has time to take over another's work."""
+        names = self.names()
+        for name in names:
+            self.signal(name, signal.SIGKILL)
+        until(lambda: not any(map(self.pid, names)), "all peers to be gone")
+
     def status(self, name: str) -> dict[str, Any]:
         """What a peer says of itself; empty where it does not answer."""
         try:

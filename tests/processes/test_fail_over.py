@@ -92,8 +92,7 @@ def test_a_task_goes_on_once_after_all_peers_were_killed(
 ) -> None:
     with trio_of_peers.client("peer-1", "peer-2") as client:
         held = Held(client, tmp_path)
-        for name in trio_of_peers.names():
-            trio_of_peers.kill(name)
+        trio_of_peers.kill_all()
         trio_of_peers.up()
         until(lambda: held.starts == 2, "the handler to begin again")
         held.gate.touch()

@@ -1,5 +1,6 @@
 """Agents that call agents, whose peers are all killed: one of each goes on, and none is left."""
 
+import time
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -7,10 +8,13 @@ from pathlib import Path
 import psutil
 import pytest
 
+from protocols.machine import SECOND_NS
+from protocols.tasks.parameters import TaskParameters
 from tests.processes.rig import AGENTS, LocalMesh, local_mesh, until, until_done
 
 TREE = str(AGENTS / "tree.py")
 ONE_OF_EACH = {"root": 1, "middle": 1, "leaf": 1}
+POISON_S = TaskParameters().poison_ns / SECOND_NS
 
 
 class Marks:
@@ -42,13 +46,24 @@ class Marks:
 
 
 def kill_all_at_once(mesh: LocalMesh) -> None:
-    for name in mesh.names():
-        mesh.kill(name)
+    mesh.kill_all()
     mesh.up()
+
+
+def is_above_suspicion(mesh: LocalMesh) -> bool:
+    """Return whether all attempts are too old to be blamed for the end of their peers.
+
+    A task is poison if two peers in a row end just after it has begun there.
+    """
+    with mesh.client() as client:
+        stories = [client.why(row["task"]) for row in client.tasks()]
+    begun = [each["history"][-1]["started"] for each in stories if each["state"] == "running"]
+    return len(begun) == len(ONE_OF_EACH) and max(begun) < time.time() - POISON_S
 
 
 def kill_one_after_the_other(mesh: LocalMesh) -> None:
     for name in mesh.names():
+        until(lambda: is_above_suspicion(mesh), "one of each to have run for a while")
         mesh.kill(name)
         mesh.up()
 

@@ -1,6 +1,5 @@
 """Workflows of real peers, which are killed with -9: what had finished is not done again."""
 
-import signal
 from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -45,9 +44,7 @@ def kill_its_worker(press: LocalMesh, peer: str) -> None:
 
 
 def kill_all(press: LocalMesh, peer: str) -> None:
-    for name in press.names():
-        press.signal(name, signal.SIGKILL)
-    until(lambda: not any(press.pid(name) for name in press.names()), "all to be gone")
+    press.kill_all()
     press.up()
 
 
