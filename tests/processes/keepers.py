@@ -7,6 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from mesh.client import Client, MeshError
+from protocols.identity import peer_of_text
+from protocols.partitions.placement import leader_order
 from tests.processes.rig import AGENTS, LocalMesh, until
 
 KEPT = str(AGENTS / "kept.py")
@@ -52,6 +54,21 @@ def until_copying(client: Client) -> None:
         return bool(rows) and all(row["healthy"] and len(row["replicas"]) == COPIES for row in rows)
 
     until(is_replicated, f"{COPIES} replicas of every partition", TAKEN_S)
+
+
+def until_balanced(mesh: LocalMesh) -> None:
+    """Wait until every partition of a mesh of three is healthy and has the leader that it prefers.
+
+    Until then a handover may come at any moment, and the new leader reports a follower as silent
+    until that one has answered.
+    """
+    names = {peer_of_text(entry.id): entry.name for entry in mesh.folder.peers()}
+
+    def is_at_rest(row: dict[str, Any]) -> bool:
+        return row["healthy"] and row["leader"] == names[leader_order(row["partition"], names)[0]]
+
+    with mesh.client() as client:
+        until(lambda: all(map(is_at_rest, client.ask("partitions"))), "balanced leaders", TAKEN_S)
 
 
 def until_ended(connect: Connect, task: str) -> Any:

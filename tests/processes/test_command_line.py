@@ -167,10 +167,12 @@ def test_no_mesh_is_exit_status_3_and_says_what_to_do(tmp_path: Path) -> None:
 
 
 def test_giving_up_waiting_is_exit_status_4_and_the_task_goes_on(probes: LocalMesh) -> None:
-    row = probes.cli("call", "sleep", "seconds:=0.5", "--wait", "0.1", expect=TIMED_OUT).row
+    row = probes.cli("call", "sleep", "seconds:=600", "--wait", "0.1", expect=TIMED_OUT).row
     assert row["state"] in ("accepted", "running")
     with probes.client() as client:
-        until_done(client, row["task"])
+        until(lambda: client.task(row["task"])["state"] == "running", "the task to run")
+        assert client.cancel(row["task"], "it went on until now") == "cancelled"
+        assert "it went on until now" in client.task(row["task"])["error"]["message"]
 
 
 @pytest.mark.slow

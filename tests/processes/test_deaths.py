@@ -44,15 +44,19 @@ def test_tasks_whose_workers_peer_is_killed_complete_elsewhere(
 ) -> None:
     path, gate = tmp_path / "marks", tmp_path / "gate"
     with mortals.client("peer-1") as client:
-        # A peer has four slots, so some run at others than the custodian.
+        # A peer has four slots, so some run at others than the client's home.
         handles = [client.submit("hold", path=str(path), gate=str(gate)) for _ in range(8)]
         until(lambda: len(marks(path)) == 8, "all to begin")
-        peers = [client.why(handle.id)["history"][0]["peer"] for handle in handles]
+        # The tasks may have several leaders, so a full peer may have refused earlier attempts.
+        peers = [client.task(handle.id)["peer"] for handle in handles]
         victim = next(peer for peer in peers if peer != "peer-1")
         mortals.kill(victim)
         gate.touch()
-        attempts = [handle.result(PATIENCE_S) for handle in handles]
-        assert attempts == [1 + (peer == victim) for peer in peers]
+        ends = [handle.outcome(PATIENCE_S) for handle in handles]
+        assert [(end.state, end.attempts) for end in ends] == [
+            ("done", 1 + (peer == victim)) for peer in peers
+        ]
+        assert len(marks(path)) == len(handles) + peers.count(victim)
         assert victim not in {client.task(handle.id)["producer"] for handle in handles}
 
 

@@ -243,7 +243,8 @@ def test_cancelling_a_parent_cancels_its_child(crew: LocalMesh, tmp_path: Path) 
 def test_a_deadline_ends_the_task_and_its_code(crew: LocalMesh, tmp_path: Path) -> None:
     path = tmp_path / "marks"
     with crew.client() as client:
-        outcome = client.options(deadline=0.5).submit("cancellable", path=str(path)).outcome(30)
+        # The handler has to begin first, which takes an auction and two commits.
+        outcome = client.options(deadline=3).submit("cancellable", path=str(path)).outcome(30)
         assert outcome.state == "expired"
         until(lambda: marks(path) == ["began", "cancelled"], "the handler to be told")
 

@@ -9,6 +9,7 @@ from mesh.storage.store.writer import StoreWriter
 from protocols.identity import peer_of_text
 from protocols.partitions.layout import read_replicas
 from protocols.partitions.store import Change, ChangeRows, Write
+from tests.processes.keepers import until_balanced
 from tests.processes.rig import LocalMesh, finish, local_mesh, start_cli, until
 
 NAMES = ["peer-1", "peer-2", "peer-3"]
@@ -38,7 +39,7 @@ def add_stray_row(mesh: LocalMesh, name: str) -> None:
 
 
 def test_every_view_shows_leaders_replicas_and_lag(probes: LocalMesh) -> None:
-    wait_until_healthy(probes)
+    until_balanced(probes)
     rows = probes.cli("partitions").rows
     assert [row["partition"] for row in rows] == list(range(16))
     for row in rows:

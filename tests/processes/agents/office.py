@@ -32,8 +32,9 @@ def badge() -> dict[str, Annotated[str, Sensitive]]:
 
 @agent.skill(slots=8)
 async def hold(ctx: Context, gate: str) -> str:
-    ctx.progress(0.5, f"holding {ctx.task}")
     while not await asyncio.to_thread(Path(gate).exists):
+        # Only the leader remembers this, and its successor has to be told again.
+        ctx.progress(0.5, f"holding {ctx.task}")
         await ctx.sleep(0.02)
     return "let through"
 
