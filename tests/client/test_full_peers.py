@@ -19,6 +19,7 @@ from mesh.local.messages import Ping, Pong, Submit, Welcome
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import Options
 from mesh.local.values import encode_inputs
+from tests.client.gates import gated_peer
 from tests.local.fake_peer import FakePeer, running_peer
 
 FULL = RefusedMessage(request=0, kind="Busy", message="1024 are connected", retry_after_ms=20)
@@ -175,23 +176,25 @@ def test_a_client_whose_home_is_full_of_its_own_tasks_has_others_run_elsewhere(
 
     async def work(*peers: FakePeer) -> None:
         async with AsyncClient(address=[peer.socket for peer in peers]) as client:
-            early = await client.submit("sleep", seconds=0.4)
+            early = await client.submit("held", gate=str(tmp_path / "async"))
             peers[0].driver.busy = 1_000_000
             late = [await client.submit("echo", n=n) for n in range(3)]
             assert [await each for each in late] == [{"n": n} for n in range(3)]
             assert await client.call("echo", n=3) == {"n": 3}
-            assert await early == 0.4
+            (tmp_path / "async").touch()
+            assert await early == "async"
             assert client.home == "peer-1"
 
-    with running_peer(tmp_path, "peer-1") as full, running_peer(tmp_path, "peer-2") as free:
+    with gated_peer(tmp_path, "peer-1") as full, gated_peer(tmp_path, "peer-2") as free:
         with Client(address=[full.socket, free.socket]) as client:
-            early = client.submit("sleep", seconds=0.4)
+            early = client.submit("held", gate=str(tmp_path / "plain"))
             full.driver.busy = 1_000_000
             assert client.options(key="k").call("echo", n=0) == {"n": 0}
             late = [client.submit("echo", n=n) for n in range(3)]
             assert [each.result(10) for each in late] == [{"n": n} for n in range(3)]
             assert client.call("echo", n=3) == {"n": 3}
-            assert early.result(10) == 0.4
+            (tmp_path / "plain").touch()
+            assert early.result(10) == "plain"
             assert client.home == "peer-1"
         assert len(full.driver.tasks) == 1
         assert len(free.driver.tasks) == 5
