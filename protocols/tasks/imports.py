@@ -60,9 +60,9 @@ class Imports:
         partitions: LedPartitions,
         followers: Followers,
         outbox: CustodianOutbox,
-        restore: Callable[[int, list[Frozen], Now], None],
+        restore: Callable[[int, list[Frozen], list[Frozen], Now], None],
     ) -> None:
-        """`restore` makes tasks of a partition from frozen ones."""
+        """`restore` makes tasks of a partition from frozen ones, and also takes those left out."""
         self._leaders = leaders
         self._store = store
         self._partitions = partitions
@@ -156,11 +156,11 @@ class Imports:
                 self._outbox.blame(link, f"an import that does not decode: {error}")
                 return
             self._partitions.confirm(partition)
-            self._restore(partition, self._new(partition, tasks), now)
+            self._restore(partition, *self._split(partition, tasks), now)
         self._outbox.send(link, ImportProgress(message.number, partition, len(transfer.data)))
 
-    def _new(self, partition: int, tasks: list[Frozen]) -> list[Frozen]:
-        """Return the tasks that the partition lacks, unless they are below one that it has."""
+    def _split(self, partition: int, tasks: list[Frozen]) -> tuple[list[Frozen], list[Frozen]]:
+        """Return the new tasks, and those that the partition has or that are below such a one."""
         forwards = self._partitions.by_number[partition].forwards
         known: set[str] = set()
         for each in sorted(tasks, key=lambda each: each.task.envelope.depth):
@@ -173,7 +173,8 @@ class Imports:
             is_foreign = task in forwards or self._leaders.partition_of(task) != partition
             if has_it or is_foreign or each.task.envelope.parent in known:
                 known.add(task)
-        return [each for each in tasks if each.task.accepted.task not in known]
+        new = [each for each in tasks if each.task.accepted.task not in known]
+        return new, [each for each in tasks if each.task.accepted.task in known]
 
     def deadline(self) -> int:
         """Return when `end_step` is wanted."""

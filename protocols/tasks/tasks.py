@@ -408,11 +408,17 @@ class Tasks:
         untold = self._failover.leadership_ended(command.partition, now)
         self._following.add(CLIENTS, untold, self._me, now.monotonic_ns)
         self._leaders_changed(now, partition=command.partition)
+        self._load_postponed(now)
 
     def _on_committed(self, command: RowsCommitted, now: Now) -> None:
         self._custodian.outbox.committed(command.partition, command.number)
         self._custodian.promotion.committed(command.partition)
         self._custodian.settlements.committed(command.partition)
+        self._load_postponed(now)
+
+    def _load_postponed(self, now: Now) -> None:
+        for partition in self._failover.load_postponed(now):
+            self._leaders_changed(now, partition=partition)
 
     def _leaders_changed(self, now: Now, peer: bytes = b"", partition: int = LOCAL) -> None:
         """A peer came or went, or a partition has another leader: what waits is asked again."""

@@ -1,0 +1,119 @@
+"""A peer has the same id twice: in a local store and in a partition, or in two partitions."""
+
+import msgspec
+import pytest
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.partitions.commands import Commit
+from protocols.partitions.messages import RaftMessages
+from protocols.partitions.parameters import PartitionParameters
+from protocols.partitions.store import Change
+from protocols.tasks import commands, events
+from protocols.tasks.parameters import TaskParameters
+from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.handlers import timed
+from tests.protocols.tasks.mesh import hanging, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import HOUR_NS, PARTITION_CODEC, founded
+
+
+def send(made, name, task, value):
+    request = made.send(name, commands.SendToTask, task, f"id-{value}", "news", raw(value))
+    assert made.answer(name, request, events.GivenAnswered).refusal == ""
+
+
+def call_with_a_message_at_a_peer_that_is_cut_off():
+    made = founded(hanging, workers="cw")
+    made.auction_is_open = False
+    made.isolate("c")
+    made.run(SECOND_NS)
+    given = spec(key=made.drawn_key("c"))
+    (task,) = made.submit("c", given, is_awaited=True)
+    send(made, "c", task, 7)
+    return made, given, task
+
+
+def received(made, task):
+    made.auction_is_open = True
+    attempt = Attempt(made, task)
+    return attempt.value(attempt.begin(timed("1", "receive", 1000, "news")))
+
+
+@pytest.mark.parametrize("is_recorded", [False, True])
+def test_a_message_for_a_call_whose_import_is_left_out_reaches_its_twin(is_recorded):
+    made, given, task = call_with_a_message_at_a_peer_that_is_cut_off()
+    made.submit("a", given, again=True, homes=(made["c"].id,), is_awaited=not is_recorded)
+    made.heal()
+    made.run_until(lambda: made["c"].tasks.view(task) is None and not made["c"].tasks.importing)
+    made.crash("a")
+    made.elect()
+    assert received(made, task) == 7
+
+
+def test_a_message_for_a_local_call_reaches_its_twin_when_its_peer_becomes_the_leader():
+    made, given, task = call_with_a_message_at_a_peer_that_is_cut_off()
+    made.submit("a", given, again=True, homes=(made["c"].id,))
+    made.crash("c")
+    made.isolated.clear()
+    made.drop = lambda sender, to, message: to.name == "c" and type(message) is not RaftMessages
+    made.start("c")
+    made.run(SECOND_NS)
+    assert made["c"].tasks.undecided == 1
+    made.transfer(0, "c")
+    made.run_until(lambda: made.leader() is made["c"])
+    made.drop = lambda sender, to, message: False
+    assert received(made, task) == 7
+
+
+def stale_leader_with_a_forgotten_key():
+    """`a` still believes that it leads partition 0, and has a key that partition 1 has now."""
+    settings = PartitionParameters(
+        balance_ns=HOUR_NS, replace_ns=HOUR_NS, election_ns=10 * SECOND_NS
+    )
+    parameters = TaskParameters(settled_tasks=1)
+    made = founded(hanging, partitions=2, settings=settings, parameters=parameters)
+    made.lead("c", 1)
+    key = made.key_in(0)
+    (task,) = made.submit("w", spec(key=key))
+    Attempt(made, task).end(value="old")
+    made.transfer(0, "b")
+    deliver = made._deliver_to_partitions  # noqa: SLF001
+
+    def without_partition_0(sender, to, data):
+        message = PARTITION_CODEC.decode(data, 2**24)
+        if to.name == "a" and type(message) is RaftMessages:
+            message = RaftMessages(tuple(each for each in message.envelopes if each.partition))
+        if to.name != "a" or type(message) is RaftMessages:
+            deliver(sender, to, msgspec.msgpack.encode(message))
+
+    made._deliver_to_partitions = without_partition_0  # noqa: SLF001
+    made.run(100 * MILLISECOND_NS)
+    Attempt(made, *made.submit("w", spec(key=made.key_in(0)))).end()
+    flow = Attempt(made, *made.submit("w", spec("flow", key=made.key_in(1))))
+    assert made.answer("w", flow.call("1", key=key)).tasks == (task,)
+    assert (made["a"].view(task).partition, made["c"].view(task).partition) == (0, 1)
+    return made, task
+
+
+def test_a_stale_leader_does_not_delete_a_task_of_a_partition_that_it_takes_over():
+    made, task = stale_leader_with_a_forgotten_key()
+    made.transfer(1, "a")
+    made.run_until(lambda: made["a"].leads == {0, 1})
+    made.run(100 * MILLISECOND_NS)
+    del made._deliver_to_partitions  # noqa: SLF001
+    made.run(2 * SECOND_NS)
+    view = made.view(task)
+    assert (view.partition, view.custodian, view.state) == (1, made["a"].id, "running")
+
+
+def test_of_a_task_that_two_partitions_really_have_one_is_kept():
+    made = founded(hanging, partitions=2)
+    made.lead("b", 1)
+    (task,) = made.submit("w", spec(key=made.key_in(0)))
+    made.run(SECOND_NS)
+    rows = tuple(Change(key, value) for key, value in made.rows(0).items())
+    made["b"].partitions.submit(Commit(1, 1, rows), made.clock())
+    made.run(SECOND_NS)
+    made.lead("a", 1)
+    made.run(SECOND_NS)
+    assert (made.view(task).partition, made.rows(1)) == (0, {})
+    assert made.submit("w", spec(key=made.key_in(1)))
