@@ -69,7 +69,10 @@ class Answering:
                 self._outbox.send(link, TaskFound(message.request, view))
 
     def about_all(self, link: bytes, message: AboutAll, now: Now) -> None:
-        """Answer for the local store and for the partitions that are led here, and name these."""
+        """Answer for the local store and for the partitions that are led here, and name these.
+
+        Frozen tasks are in neither, so the answer also names the partitions that they are going to.
+        """
         custodian = self._custodian
         answer: Survey | None
         is_miss = False
@@ -84,9 +87,10 @@ class Answering:
             case messages.KeeperWanted():
                 answer = custodian.questions.keeper(message)
                 is_miss = not answer.task
-        if answer is None or (is_miss and custodian.store.frozen):
-            return  # It may be the question of a task on its way into its partition.
+        if answer is None:
+            return
         led = tuple(custodian.partitions.by_number)
         for partition in led if is_miss else ():
             custodian.partitions.confirm(partition)
-        self._outbox.send(link, replace(answer, partitions=led))
+        importing = tuple(custodian.store.importing)
+        self._outbox.send(link, replace(answer, partitions=led, importing=importing))

@@ -572,6 +572,7 @@ class QuestionsFound(Message, frozen=True, array_like=True, tag="tasks.questions
     questions: Annotated[tuple[QuestionView, ...], msgspec.Meta(max_length=QUESTIONS_LIMIT)]
     left: CountField = 0
     partitions: LedField = ()
+    importing: LedField = ()
 
 
 class KeeperWanted(Message, frozen=True, array_like=True, tag="tasks.keeper"):
@@ -588,6 +589,7 @@ class KeeperFound(Message, frozen=True, array_like=True, tag="tasks.keeper-found
     task: Annotated[str, msgspec.Meta(max_length=64)]
     place: Annotated[str, msgspec.Meta(max_length=128)] = ""
     partitions: LedField = ()
+    importing: LedField = ()
 
 
 class Answered(Message, frozen=True, array_like=True, tag="tasks.answered"):
@@ -701,6 +703,7 @@ class TasksTold(Message, frozen=True, array_like=True, tag="tasks.listed"):
     skip: CountField = 0
     left: CountField = 0
     partitions: LedField = ()
+    importing: LedField = ()
 
 
 REDRIVEN_LIMIT = 10_000
@@ -726,6 +729,7 @@ class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
         tuple[tuple[TaskId, TextField], ...], msgspec.Meta(max_length=REDRIVEN_LIMIT)
     ] = ()
     partitions: LedField = ()
+    importing: LedField = ()
 
 
 # The history and the version of one run: `workflows/run_requests.py`.

@@ -74,20 +74,24 @@ FROZEN = [
     ),
     (messages.KeeperWanted(request=1, question="q"), "93ac7461736b732e6b656570657201a171"),
     (
-        messages.KeeperFound(request=1, task="t", place="p", partitions=(2,)),
-        "95b27461736b732e6b65657065722d666f756e6401a174a1709102",
+        messages.KeeperFound(request=1, task="t", place="p", partitions=(2,), importing=(5,)),
+        "96b27461736b732e6b65657065722d666f756e6401a174a17091029105",
     ),
     (
-        messages.QuestionsFound(request=1, questions=(), left=2, partitions=(3,)),
-        "95b57461736b732e7175657374696f6e732d666f756e640190029103",
+        messages.QuestionsFound(request=1, questions=(), left=2, partitions=(3,), importing=(5,)),
+        "96b57461736b732e7175657374696f6e732d666f756e6401900291039105",
     ),
     (
-        messages.TasksTold(request=1, views=(SEVEN,), skip=2, left=3, partitions=(4,)),
-        "96ac7461736b732e6c697374656401910702039104",
+        messages.TasksTold(
+            request=1, views=(SEVEN,), skip=2, left=3, partitions=(4,), importing=(5,)
+        ),
+        "97ac7461736b732e6c6973746564019107020391049105",
     ),
     (
-        messages.RedriveTold(request=1, tasks=("t",), refused=(("u", "why"),), partitions=(2,)),
-        "95ae7461736b732e726564726976656e0191a1749192a175a37768799102",
+        messages.RedriveTold(
+            request=1, tasks=("t",), refused=(("u", "why"),), partitions=(2,), importing=(5,)
+        ),
+        "96ae7461736b732e726564726976656e0191a1749192a175a377687991029105",
     ),
     (
         messages.SubmitBatch(

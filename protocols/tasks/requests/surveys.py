@@ -3,7 +3,8 @@
 Each member answers for its local store and for the partitions that it leads, and names these. A
 survey waits for an election that may be under way, and asks again while a partition is missing. It
 ends when all members and partitions have answered, or when its time is up, and names those that
-have not. A redrive is asked for only once, because it could not be repeated safely.
+have not. A partition also counts as missing in a round in which a member is sending tasks to it. A
+redrive is asked for only once, because it could not be repeated safely.
 """
 
 import heapq
@@ -57,6 +58,7 @@ QUESTIONS_BYTES = 16 * 1024 * 1024
 """Of the questions that all members together tell for one list."""
 
 Command = ListTasks | RedriveTasks | ListQuestions | AnswerQuestion
+Answer = messages.TasksTold | messages.RedriveTold | messages.QuestionsFound | messages.KeeperFound
 
 
 class _Survey:
@@ -65,6 +67,7 @@ class _Survey:
     Attributes:
         waiting: The members that have not answered in this round, and how many tasks each has told.
         covered: The partitions whose leaders have answered.
+        importing: The partitions that members were sending tasks to in this round.
         left: How many more tasks or questions each member has than it has told.
     """
 
@@ -74,6 +77,7 @@ class _Survey:
         self.begun = begun
         self.waiting: dict[bytes, int] = {}
         self.covered: set[int] = set()
+        self.importing: set[int] = set()
         self.again_at, self.round_ends = 0, NEVER
         self.views: dict[str, TaskView] = {}
         self.questions: dict[str, QuestionView] = {}
@@ -143,6 +147,8 @@ class Surveys:
             survey.waiting = dict.fromkeys((self._me, *self._catalogue.members), 0)
             survey.round_ends = now + self._parameters.lookup_ns
         elif not survey.waiting or survey.round_ends <= now:
+            survey.covered -= survey.importing
+            survey.importing.clear()
             may_change = is_electing or (is_patient and self._leaders.are_all_reachable(now))
             if self._is_covered(survey) or is_redrive or not may_change:
                 self._end(survey)
@@ -176,9 +182,11 @@ class Surveys:
         is_asked = survey is not None and link in survey.waiting and type(survey.message) is kind
         return survey if is_asked else None
 
-    def _answered(self, link: bytes, survey: _Survey, led: tuple[int, ...], now: int) -> None:
+    def _answered(self, link: bytes, survey: _Survey, answer: Answer | None, now: int) -> None:
         del survey.waiting[link]
-        survey.covered.update(led)
+        if answer is not None:
+            survey.covered.update(answer.partitions)
+            survey.importing.update(answer.importing)
         if not survey.waiting:
             self._look_at(survey, now)
 
@@ -204,7 +212,7 @@ class Surveys:
             self._ask(link, survey, told)
             return
         survey.left[link] = message.left
-        self._answered(link, survey, message.partitions, now)
+        self._answered(link, survey, message, now)
 
     def redriven(self, link: bytes, message: messages.RedriveTold, now: int) -> None:
         """Take which tasks a member has redriven, and why it has not redriven others."""
@@ -215,7 +223,7 @@ class Surveys:
         for task, reason in message.refused:
             if survey.reasons.get(task, UNKNOWN_HERE) == UNKNOWN_HERE:
                 survey.reasons[task] = reason
-        self._answered(link, survey, message.partitions, now)
+        self._answered(link, survey, message, now)
 
     def questions_found(self, link: bytes, message: messages.QuestionsFound, now: int) -> None:
         """Take a member's questions."""
@@ -238,7 +246,7 @@ class Surveys:
             survey.covered.update(range(self._leaders.count))
             self._end(survey)
         else:
-            self._answered(link, survey, message.partitions, now)
+            self._answered(link, survey, message, now)
 
     def keeper_found(self, link: bytes, message: messages.KeeperFound, now: Now) -> None:
         """Take a member's word on whether it has the question that somebody here answers."""
@@ -250,12 +258,12 @@ class Surveys:
             del self._surveys[message.request]
             self._lookups.give_answer(survey.command, message.task, message.place, now)
         else:
-            self._answered(link, survey, message.partitions, now.monotonic_ns)
+            self._answered(link, survey, message, now.monotonic_ns)
 
     def member_down(self, peer: bytes, now: int) -> None:
         """Stop waiting for a member that is gone."""
         for survey in [each for each in self._surveys.values() if peer in each.waiting]:
-            self._answered(peer, survey, (), now)
+            self._answered(peer, survey, None, now)
 
     # The end.
 

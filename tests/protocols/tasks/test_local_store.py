@@ -253,3 +253,36 @@ def test_an_import_of_many_chunks_goes_on_after_a_lost_chunk_and_a_new_leader(mo
     made.run_until(lambda: not made["c"].tasks.importing)
     view = made.view(task)
     assert (view.custodian, view.value) == (made["b"].id, raw("x" * 5000))
+
+
+def with_a_slow_import():
+    """Return a mesh, a task with a question that is frozen for 300 ms more, and that question."""
+    made = cut_off(hanging)
+    (task,) = made.submit("c", spec("flow"))
+    Attempt(made, task).begin(ask("1"))
+    (question,) = questions(made, "c").questions
+    made.drop = first(1, ImportChunk)
+    made.heal()
+    made.run_until(lambda: made["c"].tasks.importing)
+    made.run(700 * MILLISECOND_NS)
+    return made, task, question
+
+
+def test_a_list_has_the_tasks_that_are_being_imported():
+    made, task, _ = with_a_slow_import()
+    told = made.listed("b")
+    assert ([view.task for view in told.views], told.unavailable) == ([task], ())
+
+
+@pytest.mark.parametrize("is_named", [False, True])
+def test_the_question_of_a_task_that_is_being_imported_is_found(is_named):
+    made, _, question = with_a_slow_import()
+    request = made.send("b", commands.ListQuestions, question=question.id if is_named else "")
+    told = made.answer("b", request, events.QuestionsListed)
+    assert [each.id for each in told.questions] == [question.id]
+
+
+def test_a_list_names_a_partition_whose_import_does_not_end():
+    made, _, _ = with_a_slow_import()
+    made.drop = lambda sender, to, message: isinstance(message, ImportChunk)
+    assert made.listed("b").unavailable == (0,)
