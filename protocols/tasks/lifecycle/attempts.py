@@ -140,13 +140,14 @@ class Attempts:
             slots.answered_at = now.monotonic_ns
         mono, wall = now.monotonic_ns, now.wall_ns
         patience = 1 + (len(running) + len(tasks)) // slots.count
+        ticket = 0 if is_local else outbox.ticket()
         keys: list[JobKey] = []
         jobs: list[Job] = []
         size, has_tokens = 0, False
         for task in tasks:
             task.attempts = number = task.attempts + 1
             attempt = Attempt(number, lot, peer, slots, mono, wall)
-            attempt.patience = patience
+            attempt.patience, attempt.ticket = patience, ticket
             task.history.append(attempt)
             task.current = attempt
             task.move(RUNNING)
@@ -608,6 +609,10 @@ class Attempts:
             attempt = task.current
             assert attempt is not None, "one-attempt-out: in flight without an attempt"
             if has_result(task):
+                continue
+            if self._outbox.is_held(attempt.ticket):
+                # Its worker has not been told yet, so its time has not begun.
+                attempt.started = attempt.seen = now.monotonic_ns
                 continue
             # Of what a suspect was sent, the first sending counts: it answers nobody.
             is_unheard = is_suspected and not attempt.is_heard

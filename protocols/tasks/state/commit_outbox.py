@@ -65,7 +65,7 @@ class CustodianOutbox(TaskOutbox):
 
     __slots__ = (
         "_commits", "_committed", "_held", "_held_bytes", "_held_count", "_leaving", "_local",
-        "_numbers", "_size", "changed",
+        "_numbers", "_released", "_size", "changed",
     )  # fmt: skip
 
     def __init__(self, boot: int, forsaken: dict[bytes, None]) -> None:
@@ -83,6 +83,8 @@ class CustodianOutbox(TaskOutbox):
         """The ranges of this step's effects that concern the local store alone."""
         self._held: deque[_Held] = deque()
         self._held_count = self._held_bytes = 0
+        self._released = 0
+        """How many held steps have been released."""
         self._leaving: list[Effect] = []
 
     # A step.
@@ -104,6 +106,14 @@ class CustodianOutbox(TaskOutbox):
         number = self._commits[partition] = self._numbers[partition] = self.last(partition) + 1
         self._size += sum([len(key) + len(value or b"") for key, value in changes])
         self._leaving.append(Emit(RowsChanged(partition, number, changes)))
+
+    def ticket(self) -> int:
+        """Return a number by which `is_held` knows this step, which has to make a commit."""
+        return self._released + len(self._held) + 1
+
+    def is_held(self, ticket: int) -> bool:
+        """Return whether the effects of a step have yet to leave. No step has the ticket 0."""
+        return ticket > self._released
 
     def mark(self) -> int:
         """Return where `local_since` begins."""
@@ -152,6 +162,7 @@ class CustodianOutbox(TaskOutbox):
         self._committed[partition] = max(number, self._committed.get(partition, 0))
         while self._held and all(self.is_committed(*one) for one in self._held[0].commits.items()):
             step = self._held.popleft()
+            self._released += 1
             self._held_count -= len(step.effects)
             self._held_bytes -= step.size
             self._leaving += [

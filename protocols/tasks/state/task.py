@@ -106,6 +106,7 @@ class Attempt:
         "started",
         "started_wall",
         "status",
+        "ticket",
         "token",
     )
 
@@ -125,6 +126,8 @@ class Attempt:
         self.patience = 1
         self.has_advanced = False
         """Its workflow has recorded a new step while it was out, as far as this leader has seen."""
+        self.ticket = 0
+        """The outbox's ticket for the step that sent it, if that waited for a commit."""
         self.is_heard = False
         self.is_over = False
         """Its worker has said how it ended, or that it never began: it runs nowhere."""

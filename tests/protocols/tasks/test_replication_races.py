@@ -2,6 +2,8 @@
 
 import gc
 
+import pytest
+
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events, messages
 from protocols.tasks.parameters import TaskParameters
@@ -205,3 +207,19 @@ def test_a_partition_does_not_use_its_own_id_after_another_has_claimed_it():
     assert made.starts(id_of(key)) == 1
     Attempt(made, id_of(key)).end(value=9)
     assert (own.result(first), other.result(second)) == (9, 9)
+
+
+# Slow disks, and time.
+
+
+@pytest.mark.parametrize("timeout_ms", [0, 500])
+def test_an_attempt_is_not_given_up_while_it_waits_for_its_commit(timeout_ms):
+    made = founded()
+    made.auction_is_open = False
+    (task,) = made.submit("b", spec(value=3, timeout_ms=timeout_ms, retries=0))
+    made.stall_disks()
+    made.auction_is_open = True
+    made.run(8 * SECOND_NS)
+    made.release_disks()
+    assert made.result(task) == ("done", 3)
+    assert [attempt.status for attempt in made.view(task).history] == ["ok"]
