@@ -289,7 +289,7 @@ class Custodian:
         elif self._sweep_at <= mono:
             self._sweep_at = NEVER
             self.attempts.sweep(now)
-            self.store.forget_old(mono)
+        self.store.forget_old(mono)
         for pool in [pool for pool, due in self._patience.items() if due <= mono]:
             del self._patience[pool]
             if not self._catalogue.is_here(pool.to):
@@ -411,6 +411,9 @@ class Custodian:
             self.promotion.deadline(), self.register_rows.due,
             0 if self.gate.touched or self.settlements.ready else self.gatekeeper.due,
         )  # fmt: skip
+        if self._sweep_at == NEVER and self._leaders.terms:
+            # An idle leader wakes up to delete the rows of old tasks.
+            least = min(least, self.store.forget_at())
         if self._patience:
             least = min(least, *self._patience.values())
         return least

@@ -23,7 +23,7 @@ import msgspec
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import CALL, DONE, OPEN
-from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
 from protocols.tasks.state.steps import Steps, ended_call
 from protocols.tasks.state.task import (
@@ -105,6 +105,12 @@ class Shelf:
     def is_over(self, now: int) -> bool:
         """Whether the oldest has been here for long enough."""
         return next(iter(self.since.values()), now) < now - self._age_ns
+
+    def over_at(self) -> int:
+        """Return when the oldest will have been here for long enough."""
+        for since in self.since.values():
+            return since + self._age_ns
+        return NEVER
 
     def check(self) -> None:
         """Asserts that sums are sums."""
@@ -390,6 +396,11 @@ class TaskStore:
         for shelf in (self._ended, self._dead, self._runs):
             while shelf.is_over(monotonic_ns):
                 self._forget(shelf)
+
+    def forget_at(self) -> int:
+        """Return when `forget_old` is wanted: a little late, so that tasks go together."""
+        due = min(self._ended.over_at(), self._dead.over_at(), self._runs.over_at())
+        return min(due + SECOND_NS, NEVER)
 
     def dead_letters(self, skill: str) -> list[str]:
         """The dead letters of a skill, or all, the oldest first."""

@@ -223,3 +223,12 @@ def test_an_attempt_is_not_given_up_while_it_waits_for_its_commit(timeout_ms):
     made.release_disks()
     assert made.result(task) == ("done", 3)
     assert [attempt.status for attempt in made.view(task).history] == ["ok"]
+
+
+def test_an_idle_leader_forgets_ended_tasks_at_their_age():
+    made = founded(parameters=TaskParameters(settled_age_ns=20 * SECOND_NS))
+    (task,) = made.submit("b", spec())
+    made.run(19 * SECOND_NS)
+    assert made.is_recorded(task)
+    made.run(4 * SECOND_NS)
+    assert not made.is_recorded(task)
