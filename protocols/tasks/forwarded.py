@@ -81,9 +81,11 @@ class Forwarded:
         is_local = all(task is not None and task.partition == LOCAL for task in tasks)
         # This refusal rests on no commit, and must not wait for the slow disks that cause it.
         is_busy = isinstance(answer, SubmitAnswer) and answer.refusal == "Busy"
+        # A call that this submission has moved into its partition is local until the step ends.
+        is_single = not isinstance(answer, SubmitAnswer) or answer.copies <= 1
         mark = self._outbox.mark()
         self._outbox.send(link, answer, prompt=is_busy and all(task is None for task in tasks))
-        if is_local and (message.is_awaited or message.partition == LOCAL):
+        if is_local and is_single and (message.is_awaited or message.partition == LOCAL):
             self._outbox.local_since(mark)
 
     def _redirect(

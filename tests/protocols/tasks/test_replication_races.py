@@ -232,3 +232,14 @@ def test_an_idle_leader_forgets_ended_tasks_at_their_age():
     assert made.is_recorded(task)
     made.run(4 * SECOND_NS)
     assert not made.is_recorded(task)
+
+
+def test_a_call_is_not_said_to_be_replicated_before_it_is():
+    made = founded(hanging)
+    given = spec(key=made.drawn_key("a"))
+    made.submit("a", given, is_awaited=True)
+    made.stall_disks()
+    made["a"].command(commands.Drain())
+    request = made.offer("w", given, again=True, is_awaited=True)
+    made.run(SECOND_NS)
+    assert not made.answers("w", request)
