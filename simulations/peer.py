@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from mesh.core.commands import Announce, LinkClosed, LinkOpened
+from mesh.core.commands import Announce, LinkClosed, LinkOpened, LinkUnanswered
 from mesh.core.framing import FrameWriter
 from mesh.core.outward import Accuse, Execute, Notify, Outward, Transmit
 from mesh.core.peer import PeerCore
@@ -48,6 +48,8 @@ SLOW_COMMITS = 0.05
 SLOW_COMMIT_NS = 4 * MILLISECOND_NS
 NOTICED_NS = 5 * MILLISECOND_NS
 """How long it takes at most to notice that the other end of a link is gone."""
+DIAL_NS = 3 * SECOND_NS
+"""A dial over a cut link is given up after this long."""
 WATCHDOG_NS = 10 * SECOND_NS
 """A process whose disk does not answer for so long ends itself; see `mesh/storage/watchdog.py`."""
 CHECKPOINT_RECORDS = 400
@@ -98,6 +100,8 @@ class SimulatedPeer:
         self.is_gone = False
         self.may_hold_replicas = True
         self.links: dict[bytes, FrameWriter] = {}
+        self._dialling: dict[bytes, PeerCore] = {}
+        """The peers that a dial is waiting for, with the process that dials."""
         self.workers: Executor | None = None
         self._store_driver: StoreDriver | None = None
         self.clocks = Clocks(world.rng.randint(-SKEW_MOST_NS, SKEW_MOST_NS))
@@ -434,12 +438,21 @@ class SimulatedPeer:
             messages = self.liar.sending(self._world, self, to, messages)
         return messages
 
+    def _give_up_dial(self, core: PeerCore, to: bytes) -> None:
+        if self.core is core:
+            del self._dialling[to]
+            if self.is_running and to not in self.links:
+                self.submit(LinkUnanswered(to))
+
     def _dial(self, core: PeerCore, target: "SimulatedPeer") -> FrameWriter | None:
         world = self._world
         contact = core.gossip.contact(target.peer)
         is_cut = world.network.is_cut(self.peer, target.peer)
         if contact is None or is_cut or world.network.is_cut(target.peer, self.peer):
             world.coverage["a frame without a link"] += 1
+            if contact is not None and self._dialling.get(target.peer) is not core:
+                self._dialling[target.peer] = core
+                world.at(world.now + DIAL_NS, self._give_up_dial, core, target.peer)
             return None
         if target.core is None or contact.door != target.door:
             world.coverage["a dial is refused"] += 1

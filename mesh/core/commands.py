@@ -23,3 +23,9 @@ class LinkClosed(msgspec.Struct, frozen=True):
 
     peer: bytes
     refused: bool
+
+
+class LinkUnanswered(msgspec.Struct, frozen=True):
+    """An attempt to open a link to a peer got no answer."""
+
+    peer: bytes

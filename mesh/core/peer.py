@@ -26,7 +26,7 @@ import msgspec
 
 from mesh.core.admission import Admission, Admitted, described
 from mesh.core.bulk import BulkTraffic, Chunk, Credit
-from mesh.core.commands import Announce, LinkClosed, LinkOpened
+from mesh.core.commands import Announce, LinkClosed, LinkOpened, LinkUnanswered
 from mesh.core.deadlines import Deadlines
 from mesh.core.events import CommandRefused
 from mesh.core.framing import FrameOrder
@@ -205,10 +205,9 @@ class PeerCore:
                 self._bulk.restart(command.peer)
                 self._enqueue(self._reachability.link_opened(command.peer))
             case LinkClosed():
-                self._relay.link_closed(command.peer)
-                # A process that answers through a relay is there, whatever refuses the link.
-                if not self._relay.relay_for(command.peer):
-                    self._enqueue(self._reachability.link_closed(command))
+                self._link_closed(command, now)
+            case LinkUnanswered():
+                self._relay.doubt(command.peer, b"", now.monotonic_ns)
             case _:
                 name = COMMANDS[type(command)]
                 effects = self._machines[name].submit(command, now)
@@ -326,6 +325,14 @@ class PeerCore:
     def _touch(self, name: str) -> None:
         """A machine takes part in the step, so its deadline may change."""
         self._gate.touched[name] = self._deadlines.stale[name] = None
+
+    def _link_closed(self, command: LinkClosed, now: Now) -> None:
+        self._relay.link_closed(command.peer)
+        if not command.refused:
+            self._relay.doubt(command.peer, b"", now.monotonic_ns)
+        # A process that answers through a relay is there, whatever refuses the link.
+        if not self._relay.relay_for(command.peer):
+            self._enqueue(self._reachability.link_closed(command))
 
     def _receive_message(self, link: bytes, data: bytes | msgspec.Raw, now: Now, way: int) -> None:
         try:

@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from mesh.core.commands import Announce, LinkClosed, LinkOpened
+from mesh.core.commands import Announce, LinkClosed, LinkOpened, LinkUnanswered
 from mesh.core.outward import Outward
 from mesh.core.records import StepRecord
 from mesh.core.routing import COMMANDS
@@ -157,7 +157,13 @@ class RecordingDamaged(MeshError):
 
 _decode = msgspec.msgpack.Decoder(Block).decode
 
-_COMMANDS: tuple[type[msgspec.Struct], ...] = (*COMMANDS, Announce, LinkOpened, LinkClosed)
+_COMMANDS: tuple[type[msgspec.Struct], ...] = (
+    *COMMANDS,
+    Announce,
+    LinkOpened,
+    LinkClosed,
+    LinkUnanswered,
+)
 KINDS = {kind.__name__: kind for kind in _COMMANDS}
 """The commands that a recording may name."""
 

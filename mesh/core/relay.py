@@ -3,11 +3,11 @@
 See docs/protocols/relay.md. The machines know nothing of it: `Relay.divert` rewrites what leaves
 the core, and what arrives in an envelope is admitted as if its origin had sent it directly.
 
-A *detour* to a member begins when gossip reaches it only through a helper, or when the member
-probes this peer through a relay.
+A *detour* to a member begins when the link to it breaks or does not open, when gossip reaches it
+only through a helper, or when the member probes this peer through a relay.
 
     state      event                                              next state
-    none       one of the two reasons above                       searching
+    none       one of the reasons above                           searching
     searching  the direct link answers a probe                    none
     searching  a relay answers, the direct link has not for long  relaying
     relaying   the relay is overdue, and another one answers      relaying, through that one
@@ -52,10 +52,11 @@ TICK_NS = SECOND_NS // 4
 SEARCH_NS = 2 * TICK_NS
 """The direct link has this long to answer before a relay is used."""
 PROBE_NS = SECOND_NS
-"""Between probes while the relay answers. A direct answer that takes longer ends no detour."""
+"""Between probes while the relay answers."""
 OVERDUE_NS = PROBE_NS + 2 * TICK_NS
-"""Other relays are tried when the one in use has not answered for this long."""
+"""Other relays are tried when the one in use has not answered for this long, plus a round trip."""
 GIVE_UP_NS = 4 * SECOND_NS
+"""A detour ends when no relay has answered for this long, plus a round trip."""
 CANDIDATES = 3
 """Members that are tried as relays at a time."""
 TICKET_NS = 10 * SECOND_NS
@@ -70,8 +71,9 @@ class Detour:
     """The way to one member whose direct link is in doubt.
 
     Attributes:
-        candidate: The member that is tried first as a relay.
+        candidate: The member that is tried first as a relay, or no bytes.
         answered_at: When the newest probe was sent that a relay has answered, or `begun_at`.
+        round_trip_ns: How long that answer took.
         relay: The member that carries the messages, or no bytes while they still go directly.
         ticket: The target's stamp from that answer.
         is_broken: The link to the relay has closed since.
@@ -81,13 +83,18 @@ class Detour:
     begun_at: Instant
     answered_at: Instant
     probed_at: Instant
+    round_trip_ns: int = 0
     relay: bytes = b""
     ticket: Stamp | None = None
     is_broken: bool = False
 
+    def silence_ns(self, now: Instant) -> int:
+        """Return the time since a relay's last answer, less the round trip that the next needs."""
+        return now - self.answered_at - 2 * self.round_trip_ns
+
     def needs_relay(self, now: Instant) -> bool:
         """Return whether it has no relay, or one that may have failed."""
-        return not self.relay or self.is_broken or now - self.answered_at >= OVERDUE_NS
+        return not self.relay or self.is_broken or self.silence_ns(now) >= OVERDUE_NS
 
 
 @dataclass(slots=True)
@@ -140,7 +147,7 @@ class Relay:
     # As an origin.
 
     def doubt(self, peer: bytes, candidate: bytes, now: Instant) -> None:
-        """Test the direct link to a member that `candidate` seems to reach."""
+        """Test the direct link to a member. `candidate` seems to reach it, if it is given."""
         if peer in self._detours or peer not in self._gossip.alive():
             return
         self._detours[peer] = Detour(candidate, now, now, now)
@@ -162,7 +169,7 @@ class Relay:
     def wake(self, now: Instant) -> None:
         """Send the probes that are due, and forget what has expired."""
         for peer, detour in list(self._detours.items()):
-            if now - detour.answered_at >= GIVE_UP_NS:
+            if detour.silence_ns(now) >= GIVE_UP_NS:
                 self._end(peer, now)
             elif now - detour.probed_at >= (TICK_NS if detour.needs_relay(now) else PROBE_NS):
                 self._probe(peer, detour, now)
@@ -196,11 +203,12 @@ class Relay:
         detour.probed_at = now
         probe = PathProbe(self._stamp(now))
         self._send(peer, encode(probe))
-        relays = [detour.relay or detour.candidate]
+        first = detour.relay or detour.candidate
+        relays = [first] if first else []
         if detour.needs_relay(now):
             unfit = {peer, *relays, *filter(self.relay_for, self._detours)}
             others = [each for each in self._gossip.alive() if each not in unfit]
-            relays += self._rng.sample(others, min(CANDIDATES - 1, len(others)))
+            relays += self._rng.sample(others, min(CANDIDATES - len(relays), len(others)))
         envelope = envelope_for(self._keyring, peer, probe)
         for relay in relays:
             self._send(relay, envelope)
@@ -210,8 +218,8 @@ class Relay:
         if detour is None or not self._is_mine(answer.echo, detour.begun_at, now):
             return
         # A change of path loses what is under way, so a long message is finished first.
-        is_early = now - answer.echo.at > PROBE_NS or self._bulk.is_waiting(peer)
-        if detour.needs_relay(now) or not is_early:
+        is_prompt = now - answer.echo.at <= max(PROBE_NS, detour.round_trip_ns)
+        if detour.needs_relay(now) or (is_prompt and not self._bulk.is_waiting(peer)):
             self._end(peer, now)
 
     def _answered_through(
@@ -226,6 +234,7 @@ class Relay:
             detour.relay = relay
             self._path_changed(peer, relay)
         detour.answered_at, detour.ticket, detour.is_broken = answer.echo.at, answer.ticket, False
+        detour.round_trip_ns = now - answer.echo.at
 
     def _end(self, peer: bytes, now: Instant) -> None:
         ticket = self._detours.pop(peer).ticket

@@ -1,13 +1,14 @@
 """Whole cores in virtual time, with a link between two of them that stays cut."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import msgspec
 import pytest
 
 from mesh.core.admission import ENVELOPES_PER_SECOND
-from mesh.core.commands import LinkClosed
+from mesh.core.commands import LinkClosed, LinkUnanswered
 from mesh.core.events import DetourChanged
 from mesh.core.framing import FrameWriter
 from mesh.core.outward import Accuse, Transmit
@@ -24,7 +25,9 @@ from mesh.core.relay_messages import (
     envelope_for,
     in_batches,
 )
+from mesh.core.settings import CoreSettings
 from protocols.gossip.messages import Ack, Ping
+from protocols.gossip.parameters import GossipParameters
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.messages import SurveyAnswered, SurveyWanted
 from protocols.partitions.routes import peer_of
@@ -35,6 +38,7 @@ from protocols.tasks.ids import keyed_id, partition_of
 from protocols.wire import MESSAGE_LIMIT, MESSAGES_PER_FRAME_LIMIT, Codec, encode
 from simulations.agents import Behaviour, ModelledSkill
 from simulations.keyrings import keyrings_of
+from simulations.network import NetworkConditions
 from simulations.peer import SimulatedPeer
 from simulations.world import Layout, World
 
@@ -48,11 +52,14 @@ class Mesh:
 
     hears = (TasksSettled, ChildrenSettled, DetourChanged, MemberDown, Accuse)
 
-    def __init__(self, peers: int = 3, seed: int = 1, signatures: str = "stand-in") -> None:
+    def __init__(
+        self, peers: int = 3, signatures: str = "stand-in", settings: CoreSettings | None = None
+    ) -> None:
         self.events: list[tuple[SimulatedPeer, Any]] = []
         self.world = World(
-            seed,
+            1,
             peers,
+            settings,
             layout=Layout(count=PARTITIONS),
             checkers=(self,),
             keyrings=keyrings_of(signatures),
@@ -165,6 +172,39 @@ def test_a_relay_is_found_if_only_one_member_reaches_both_sides() -> None:
             mesh.cut(one, other)
     mesh.until(lambda: mesh.relays() == (bridge.peer, bridge.peer))
     mesh.call("across")
+
+
+NO_PROBES = CoreSettings(gossip=GossipParameters(probe_interval_ns=10**6 * SECOND_NS))
+"""On an overloaded host, gossip stretches its intervals and discards its probes."""
+
+
+@pytest.mark.parametrize("news", [partial(LinkClosed, refused=False), LinkUnanswered])
+def test_news_of_a_link_starts_a_search_without_gossip(news: Callable[[bytes], Any]) -> None:
+    mesh = Mesh(peers=5, settings=NO_PROBES)
+    mesh.cut(mesh.home, mesh.leader)
+    mesh.home.submit(news(mesh.leader.peer))
+    mesh.until(lambda: all(mesh.relays()))
+    mesh.call("afterwards")
+
+
+def test_a_link_that_breaks_and_opens_again_needs_no_relay() -> None:
+    mesh = Mesh()
+    mesh.home.submit(LinkClosed(mesh.leader.peer, refused=False))
+    mesh.world.run(5 * SECOND_NS)
+    assert not mesh.told(DetourChanged)
+
+
+def test_slow_answers_neither_replace_a_relay_nor_keep_it_after_the_cut() -> None:
+    mesh = Mesh(peers=5, settings=NO_PROBES)
+    slow = NetworkConditions(300 * MILLISECOND_NS, 700 * MILLISECOND_NS)
+    mesh.world.network.impose(slow)
+    mesh.cut(mesh.home, mesh.leader)
+    mesh.home.submit(LinkUnanswered(mesh.leader.peer))
+    mesh.world.run(30 * SECOND_NS)
+    assert len(mesh.told(DetourChanged)) == 2
+    mesh.world.network.heal()
+    mesh.world.network.impose(NetworkConditions(600 * MILLISECOND_NS, 700 * MILLISECOND_NS))
+    mesh.until(lambda: not any(mesh.relays()))
 
 
 def test_a_home_that_restarts_during_the_cut_is_served() -> None:

@@ -53,6 +53,7 @@ async def test_a_stopped_peer_is_never_refused_when_it_is_dialled() -> None:
             anna.transport.transmit(contact.peer, (pack("hello"),))
             await eventually(lambda: anna.transport.counters().links.failed > 0)
             assert closings(anna) == []
+            await anna.core.until(lambda: contact.peer in anna.core.unanswered)
             process.send_signal(signal.SIGCONT)
             anna.transport.transmit(contact.peer, (pack("hello"),))
             await anna.core.until(lambda: bool(anna.transport.links.up()))

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import msgspec
 import trio
 
-from mesh.core.commands import LinkClosed, LinkOpened
+from mesh.core.commands import LinkClosed, LinkOpened, LinkUnanswered
 from mesh.core.outward import Notify, Outward, Transmit
 from mesh.core.records import StepRecord
 from mesh.runtime.driver import Driver, SystemClock
@@ -75,6 +75,7 @@ class NotingCore:
         heard: (peer, message) in the order of arrival.
         epochs: the epochs of the frames that came from each peer.
         link_events: every LinkOpened and LinkClosed.
+        unanswered: the peer of every LinkUnanswered.
     """
 
     def __init__(self) -> None:
@@ -82,6 +83,7 @@ class NotingCore:
         self.malformed = 0
         self.epochs: dict[bytes, list[int]] = {}
         self.link_events: list[LinkOpened | LinkClosed] = []
+        self.unanswered: list[bytes] = []
         self.answer: Callable[[bytes, bytes], bytes | None] = lambda peer, message: None
         self.wakes: list[int] = []
         self.due: int | None = None
@@ -103,6 +105,8 @@ class NotingCore:
         match command:
             case LinkOpened() | LinkClosed():
                 self.link_events.append(command)
+            case LinkUnanswered():
+                self.unanswered.append(command.peer)
             case Say():
                 self._record(Transmit(command.to, command.messages))
             case _:

@@ -13,8 +13,8 @@ frames are made at the moment they are sent, so that a frame never carries the
 epoch of a connection that broke.
 
 What the core hears: `LinkOpened` once the handshake is complete, `LinkClosed`
-when a connection broke, and `LinkClosed(refused=True)` when nobody listens at
-the peer's door any more.
+when a connection broke, `LinkClosed(refused=True)` when nobody listens at
+the peer's door any more, and `LinkUnanswered` when a dial got no answer.
 """
 
 import random
@@ -25,7 +25,7 @@ import msgspec
 import trio
 import zmq
 
-from mesh.core.commands import LinkClosed, LinkOpened
+from mesh.core.commands import LinkClosed, LinkOpened, LinkUnanswered
 from mesh.core.framing import FrameWriter
 from mesh.runtime.transport.dialling import Connection, DialFailed, Dialler, Failure
 from mesh.runtime.transport.monitor import LinkEvent
@@ -150,7 +150,7 @@ class Links:
 
         Args:
             dialler: opens connections.
-            submit: takes `LinkOpened` and `LinkClosed`.
+            submit: takes `LinkOpened`, `LinkClosed` and `LinkUnanswered`.
             now: reads the clock.
             rng: draws epochs and spreads backoffs.
             idle_after_ns: after how long without a message a link is closed.
@@ -360,6 +360,8 @@ class Links:
         if failed.failure is Failure.REFUSED:
             self.counters.refused += 1
             self._submit(LinkClosed(link.peer, refused=True))
+        elif failed.failure in (Failure.UNREACHABLE, Failure.DATA_PORT_SHUT):
+            self._submit(LinkUnanswered(link.peer))
 
     def _backoff_s(self, failures: int) -> float:
         backoff_ns = min(BACKOFF_LIMIT_NS, BACKOFF_FIRST_NS << min(failures - 1, 16))
