@@ -1,5 +1,8 @@
 """The way of a commit at its leader: queued, proposed, committed, applied.
 
+Commits that are made while earlier ones await their majority are collected, and become one log
+entry when those are reported. That costs each replica one write for all of them.
+
 Invariants:
     commits-in-order: commits are proposed and reported in the order in which they were made.
 """
@@ -9,7 +12,7 @@ from collections import deque
 import msgspec
 
 from protocols.errors import Refused
-from protocols.machine import MILLISECOND_NS
+from protocols.machine import MILLISECOND_NS, Instant
 from protocols.partitions.commands import Commit
 from protocols.partitions.events import Committed
 from protocols.partitions.layout import RowChanges, entry_decoder
@@ -25,14 +28,22 @@ from protocols.wire import encode
 COMMIT_OVERHEAD_BYTES = 256
 """What a commit counts for in the backlog beyond its data, so that empty ones are bounded too."""
 BUSY_RETRY_NS = 50 * MILLISECOND_NS
+ENTRY_BYTES = 256 * 1024
+"""Commits are collected into one entry up to this size."""
+COLLECT_NS = 10 * MILLISECOND_NS
+"""If a majority takes longer than this, a new commit does not wait for the earlier ones."""
 
 
 class Pending(msgspec.Struct, gc=False):
-    """A commit on its way. It gets a log index, or a read round if it changes nothing."""
+    """The commits up to `number`. They get one log index, or a read round if they change nothing.
+
+    Attributes:
+        size: What they count for in the backlog.
+    """
 
     number: int
-    changes: tuple[Change, ...]
-    data: bytes
+    changes: list[Change]
+    size: int
     index: int = 0
     read_round: int = 0
 
@@ -59,6 +70,7 @@ class Commits:
         self._backlog_bytes = 0
         self._last_number = 0
         self._last_index = raft.term_start_index
+        self._collect_until = 0
         self.proposed = 0
         self.confirmed_round = 0
 
@@ -93,18 +105,34 @@ class Commits:
                 BUSY_RETRY_NS,
             )
         self._last_number = commit.number
-        self._backlog_bytes += len(data) + COMMIT_OVERHEAD_BYTES
+        size = len(data) + COMMIT_OVERHEAD_BYTES
+        self._backlog_bytes += size
         self.rows.add(commit.number, commit.changes)
-        self._queued.append(Pending(commit.number, commit.changes, data))
+        if self._queued and self._queued[-1].size + size <= ENTRY_BYTES:
+            # An entry that is committed in this term also confirms the reads before it.
+            pending = self._queued[-1]
+            pending.number = commit.number
+            pending.changes += commit.changes
+            pending.size += size
+        else:
+            self._queued.append(Pending(commit.number, list(commit.changes), size))
 
-    def propose(self) -> None:
+    def is_collecting(self, now: Instant) -> bool:
+        """Return whether queued commits wait for the report of earlier ones."""
+        return bool(self._uncommitted) and len(self._queued) < 2 and now < self._collect_until
+
+    def propose(self, now: Instant) -> None:
         """Give the queued commits to Raft. They wait while leadership is being transferred."""
-        while self._queued:
+        if self.is_collecting(now):
+            return
+        while self._queued and self._raft.transfer_target is None:
             pending = self._queued[0]
-            taken = self._raft.propose(pending.data) if pending.data else self._raft.read_index()
+            data = encode(RowChanges(tuple(pending.changes))) if pending.changes else b""
+            taken = self._raft.propose(data) if data else self._raft.read_index()
             if isinstance(taken, Refusal):
                 return
-            if pending.data:
+            self._collect_until = now + COLLECT_NS
+            if data:
                 self._last_index = taken
             else:
                 pending.read_round = taken
@@ -133,4 +161,4 @@ class Commits:
         while self._unapplied and self._unapplied[0].index <= raft.applied_index:
             applied = self._unapplied.popleft()
             self.rows.release(applied.number, applied.changes)
-            self._backlog_bytes -= len(applied.data) + COMMIT_OVERHEAD_BYTES
+            self._backlog_bytes -= applied.size

@@ -60,8 +60,8 @@ class LeaderRows:
             self._numbers[change.key] = number
 
     def release(self, number: int, changes: Iterable[Change]) -> None:
-        """Let go of the changes of a commit, because the store has them now."""
+        """Let go of the changes of the commits up to a number, which the store has now."""
         for change in changes:
-            if self._numbers.get(change.key) == number:
+            if self._numbers.get(change.key, number + 1) <= number:
                 del self._pending[change.key], self._numbers[change.key]
                 del self._keys[bisect_left(self._keys, change.key)]

@@ -23,9 +23,9 @@ from protocols.partitions.store import DropSpace
 from protocols.partitions.stored_replica import StoredReplica
 from protocols.partitions.surroundings import Surroundings
 
-APPLY_DELAY_NS = 10 * MILLISECOND_NS
-"""Committed entries wait this long for a write to share. Nobody waits for them to be applied, and
-a write of their own would hold up the next sync."""
+APPLY_DELAY_NS = 50 * MILLISECOND_NS
+"""Committed entries are collected for this long, and then applied in one write. No commit waits
+for that, and applying each with the next write would make every sync slower."""
 
 
 class LocalReplicas:
@@ -147,7 +147,9 @@ class LocalReplicas:
     def tick(self, now: Instant, is_stopping: bool) -> None:
         """Do what is done with every heartbeat."""
         replace_ns = self._surroundings.parameters.replace_ns
-        for replica in self.touch_all():
+        for replica in list(self.running.values()):
+            if replica.leadership is not None:
+                self._touched[replica.partition] = None
             if not replica.stored.is_listed and now - replica.heard_at >= replace_ns:
                 self._delete(replica.stored)
             else:
@@ -188,7 +190,8 @@ class LocalReplicas:
                 self.retire(replica.stored, replica.failure)
                 continue
             if replica.has_unapplied:
-                self._apply_at = min(self._apply_at, now + APPLY_DELAY_NS)
+                is_urgent = replica.must_apply_soon
+                self._apply_at = min(self._apply_at, now if is_urgent else now + APPLY_DELAY_NS)
             if replica.leadership is not None and replica.leadership.route is not None:
                 routes.append(replica.leadership.route)
         return routes
@@ -198,9 +201,11 @@ class LocalReplicas:
         writes = self._surroundings.writes
         if writes.is_writing or not (writes.is_wanted or self._apply_at <= now):
             return
-        self._apply_at = NEVER
+        should_apply = self._apply_at <= now
+        if should_apply:
+            self._apply_at = NEVER
         for replica in self.running.values():
-            replica.before_write(now)
+            replica.before_write(now, should_apply)
         for stored in self.stored.values():
             stored.save()
         if writes.is_wanted:

@@ -36,17 +36,20 @@ class Members:
     Attributes:
         up: The peers that are up, by id.
         revoked: The peers that have been revoked.
+        changes: Grows whenever something here changes that placement may depend on.
     """
 
     def __init__(self, revoked: Container[bytes]) -> None:
         self.up: dict[bytes, Member] = {}
         self.revoked = revoked
+        self.changes = 0
         self._evacuated_until: dict[bytes, Instant] = {}
         self._draining: dict[bytes, int] = {}
         """The peers that asked for their own evacuation, with the boot in which they did."""
 
     def note_up(self, member: MemberUp, now: Instant) -> bool:
         """Note that a peer is up. Return whether it has restarted without being seen down."""
+        self.changes += 1
         site = site_at(member.peer, member.door, member.labels)
         if self._draining.get(member.peer, member.boot) != member.boot:
             self._forget_evacuation(member.peer)
@@ -57,9 +60,15 @@ class Members:
         self.up[member.peer] = Member(site, member.boot, now)
         return known is not None
 
+    def note_down(self, peer: bytes) -> None:
+        """Note that a peer is no longer up."""
+        self.changes += 1
+        self.up.pop(peer, None)
+
     def note_available(self, peer: bytes) -> None:
         """Note that a peer has a store and can be asked for replicas."""
-        if peer in self.up:
+        if peer in self.up and not self.up[peer].is_available:
+            self.changes += 1
             self.up[peer].is_available = True
 
     def site_of(self, peer: bytes) -> Site:
@@ -75,6 +84,7 @@ class Members:
     def evacuate(self, peer: bytes, until: Instant, is_own_wish: bool = False) -> None:
         """Note that a peer should hold no replicas, unless the wish is not repeated in time."""
         if peer in self._evacuated_until or len(self._evacuated_until) < EVACUATIONS_LIMIT:
+            self.changes += 1
             self._evacuated_until[peer] = until
             if is_own_wish and peer in self.up:
                 self._draining[peer] = self.up[peer].boot
@@ -89,5 +99,6 @@ class Members:
             self._forget_evacuation(peer)
 
     def _forget_evacuation(self, peer: bytes) -> None:
+        self.changes += 1
         del self._evacuated_until[peer]
         self._draining.pop(peer, None)

@@ -144,10 +144,11 @@ class Partitions:
         at = now.monotonic_ns
         match command:
             case commands.Commit():
-                self._serving(command.partition)[1].add(command)
+                commits = self._serving(command.partition)[1]
+                commits.add(command)
                 self._known().touch(command.partition)
-                if self._surroundings.writes.is_writing:
-                    # The end of that write is another step, which proposes all commits together.
+                if self._surroundings.writes.is_writing or commits.is_collecting(at):
+                    # The end of either is another step, which proposes all commits together.
                     return ()
             case Written():
                 self._surroundings.writes.end()
@@ -158,7 +159,7 @@ class Partitions:
             case MemberUp():
                 self._on_member_up(command, at)
             case MemberDown():
-                self._members.up.pop(command.peer, None)
+                self._members.note_down(command.peer)
                 self._stop_streaming_to(command.peer)
                 if command.has_ended or command.reason == LEFT:
                     self._forget_leaders_at(command.peer, at)

@@ -52,6 +52,7 @@ class Replacement:
         self._requests: dict[bytes, Request] = {}
         self._passed_over_until: dict[bytes, Instant] = {}
         self._earlier_commit_index = 0
+        self._rests_until = self._members_seen = 0
 
     def note_lost(self, replica: bytes) -> None:
         """Note that a replica is gone for good, so that it is replaced without a delay."""
@@ -82,6 +83,9 @@ class Replacement:
     def tick(self, route: Route, now: Instant) -> None:
         """Take the next step towards the wanted replicas, if there is one."""
         raft = self._raft
+        if self._may_rest(now):
+            self._earlier_commit_index = raft.commit_index
+            return
         self._watched_since = {each: self._watched_since.get(each, now) for each in raft.followers}
         self._lost.intersection_update(raft.followers)
         self._passed_over_until = {
@@ -93,6 +97,21 @@ class Replacement:
         if is_steady and self._has_majority(raft.configuration.voters, now):
             self._step(route, now)
         self._earlier_commit_index = raft.commit_index
+        is_changing = raft.change_pending or self._requests or raft.configuration.learners
+        is_at_rest = is_steady and not is_changing and self._are_all_healthy(now)
+        self._rests_until = now + self._surroundings.parameters.announce_ns if is_at_rest else 0
+        self._members_seen = self._surroundings.members.changes
+
+    def _may_rest(self, now: Instant) -> bool:
+        """Return whether the last look found nothing to do, and nothing has happened since."""
+        return (
+            now < self._rests_until
+            and self._members_seen == self._surroundings.members.changes
+            and self._are_all_healthy(now)
+        )
+
+    def _are_all_healthy(self, now: Instant) -> bool:
+        return all(self.is_healthy(follower, now) for follower in self._raft.followers)
 
     def _step(self, route: Route, now: Instant) -> None:
         configuration = self._raft.configuration

@@ -88,6 +88,12 @@ class RunningReplica:
         """Whether committed entries wait to be applied."""
         return bool(self._unapplied) or self.raft.has_committed
 
+    @property
+    def must_apply_soon(self) -> bool:
+        """Whether much waits to be applied, or a new leader waits for it before it can serve."""
+        is_new_leader = self.leadership is not None and self.leadership.commits is None
+        return is_new_leader or not self.stored.log.is_cached(self.raft.applied_index + 1)
+
     def process(self, now: Instant) -> None:
         """Carry out what Raft asks for."""
         raft, outbox = self.raft, self._surroundings.outbox
@@ -96,7 +102,7 @@ class RunningReplica:
             if self.leadership is not None:
                 self.leadership.advance()
                 if self.leadership.commits is not None:
-                    self.leadership.commits.propose()
+                    self.leadership.commits.propose(now)
             if not raft.has_output:
                 break
             output = raft.take_output()
@@ -177,9 +183,11 @@ class RunningReplica:
 
     # The store.
 
-    def before_write(self, now: Instant) -> None:
-        """Add the committed entries to the write that is about to start."""
+    def before_write(self, now: Instant, should_apply: bool) -> None:
+        """Note that a write is about to start, and add the committed entries to it if asked."""
         self._syncing, self._raft_write = self._raft_write, 0
+        if not should_apply:
+            return
         if not self._unapplied and self.raft.has_committed:
             self._unapplied += self.raft.take_committed()
         if self._unapplied:

@@ -71,6 +71,10 @@ class StoredLog:
             raise StorageCorrupt(f"the log of a partition lacks entries from index {low} on")
         return entries
 
+    def is_cached(self, index: int) -> bool:
+        """Return whether an entry is among the newest ones, which are kept in memory."""
+        return bool(self._cache) and self._cache[0].index <= index
+
     def size_between(self, low: int, high: int) -> int:
         """Return the bytes in the whole segments that lie after index `low`, up to `high`."""
         size, start = 0, self._record.start_index

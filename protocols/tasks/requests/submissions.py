@@ -70,12 +70,13 @@ class _Order:
         since: When it began to wait for its present leaders.
         due: When it is looked at next.
         may_exist: Some of its tasks have been accepted, or may have been before it came here.
+        has_callers_keys: Others may submit the same tasks.
         lacks_host: This peer knows no host for it, so only tasks that exist already are wanted.
     """
 
     __slots__ = (
-        "begun", "command", "due", "ids", "is_dry_run", "is_fast", "lacks_host", "may_exist",
-        "parts", "sent", "since", "size", "specs",
+        "begun", "command", "due", "has_callers_keys", "ids", "is_dry_run", "is_fast",
+        "lacks_host", "may_exist", "parts", "sent", "since", "size", "specs",
     )  # fmt: skip
 
     def __init__(self, command: SubmitTasks, begun: int) -> None:
@@ -89,16 +90,12 @@ class _Order:
         self.sent: dict[int, tuple[_Part, bool]] = {}
         self.is_dry_run = self.is_fast = self.lacks_host = False
         self.may_exist = command.again
+        self.has_callers_keys = any(spec.key and not drawn_hint(spec.key) for spec in command.tasks)
 
     @property
     def is_in_doubt(self) -> bool:
         """Whether a leader has some of its tasks, or may have."""
         return self.may_exist or any(is_real for _, is_real in self.sent.values())
-
-    @property
-    def has_callers_keys(self) -> bool:
-        """Whether others may submit the same tasks."""
-        return any(spec.key and not drawn_hint(spec.key) for spec in self.command.tasks)
 
 
 class ClientSubmissions:

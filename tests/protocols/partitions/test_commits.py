@@ -7,7 +7,7 @@ import pytest
 from protocols.errors import Refused
 from protocols.partitions.commands import CompareReplicas, TransferLeaderships
 from protocols.partitions.events import LeadershipEnded, ReplicasCompared
-from protocols.partitions.layout import read_replicas
+from protocols.partitions.layout import entry_decoder, read_replicas, read_replicas
 from protocols.partitions.messages import RaftMessages
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
 from protocols.partitions.store import KEY_LIMIT, LAST_KEY, Change, ChangeRows, Row, Write
@@ -157,7 +157,7 @@ def test_all_partitions_of_a_peer_share_one_sync():
     assert [write.sync for write in cluster["a"].writes[before:]] == [True, True]
 
 
-def test_commits_that_come_during_a_write_share_one_append():
+def test_commits_that_come_during_a_write_share_one_entry():
     cluster = Cluster("abc")
     cluster.run(1)
     cluster.sent.clear()
@@ -165,7 +165,23 @@ def test_commits_that_come_during_a_write_share_one_append():
     numbers = [cluster.propose(leader, {b"%d" % key: b""}) for key in range(20)]
     cluster.until(lambda: cluster.acknowledgement(leader, numbers[-1]))
     sent = [each.envelopes[0].message for _, to, each in cluster.sent if to == follower]
-    assert [len(each.entries) for each in sent if isinstance(each, Append)] == [1, 19]
+    assert [len(each.entries) for each in sent if isinstance(each, Append)] == [1, 1]
+    entries = [entry for each in sent if isinstance(each, Append) for entry in each.entries]
+    assert [len(entry_decoder.decode(entry.data).changes) for entry in entries] == [1, 19]
+
+
+def test_commits_in_a_row_are_applied_together():
+    cluster = Cluster("abc")
+    cluster.run(1)
+    peer = cluster[cluster.leader()]
+    (record,) = read_replicas(peer.store)
+    before = len(peer.writes)
+    rows = cluster.fill(8)
+    cluster.run(0.2)
+    spaces = [{each.space for each in write.operations} for write in peer.writes[before:]]
+    assert sum(record.log.space in each for each in spaces) == 8
+    assert 1 <= sum(record.rows_space in each for each in spaces) <= 2
+    assert peer.rows() == rows
 
 
 def test_an_idle_mesh_writes_nothing_and_coalesces_its_heartbeats():

@@ -40,6 +40,12 @@ def test_a_partition_grows_from_one_voter_to_three_and_never_has_two():
     assert [cluster[name].rows() for name in "abc"] == [rows] * 3
 
 
+@pytest.fixture
+def applied_at_once(monkeypatch):
+    monkeypatch.setattr("protocols.partitions.local_replicas.APPLY_DELAY_NS", 0)
+
+
+@pytest.mark.usefixtures("applied_at_once")
 def test_a_log_is_compacted_and_a_follower_behind_it_gets_a_snapshot():
     cluster = Cluster("abc", **SMALL)
     leader, behind = cluster.leader(), cluster.followers()[0]
@@ -58,6 +64,7 @@ def test_a_log_is_compacted_and_a_follower_behind_it_gets_a_snapshot():
     assert len(cluster[behind].store.spaces()) <= 3
 
 
+@pytest.mark.usefixtures("applied_at_once")
 def test_rows_that_change_while_a_snapshot_is_read_end_up_right():
     cluster = Cluster("a", **SMALL)
     rows = cluster.fill(60)
@@ -424,6 +431,7 @@ def test_a_peer_that_has_just_started_does_not_recover_beside_a_live_leader():
         cluster.start(name, Recover(0))
 
 
+@pytest.mark.usefixtures("applied_at_once")
 def test_an_installed_snapshot_is_a_state_that_the_partition_has_had():
     cluster = Cluster("a", **SMALL)
     rows = cluster.fill(30)
