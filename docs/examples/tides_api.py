@@ -57,8 +57,9 @@ async def failed(request: Request, error: TaskFailed) -> JSONResponse:
 
 @app.exception_handler(Refused)
 async def refused(request: Request, error: Refused) -> JSONResponse:
-    """The inputs do not fit, the task is not known, or its partition is away."""
-    status = {"UnknownTask": 404, "Unavailable": 503, "OutcomeUnknown": 503}.get(error.kind, 422)
+    """The inputs do not fit, the task is not known, or the mesh cannot take it just now."""
+    is_passing = error.kind in ("Busy", "Unavailable", "OutcomeUnknown")
+    status = 404 if error.kind == "UnknownTask" else 503 if is_passing else 422
     return JSONResponse({"kind": error.kind, "message": error.message}, status)
 
 

@@ -21,7 +21,6 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import Amount, Rate, TurnWanted
 from protocols.tasks.limits.registers import Register, Registers, decoded
-from protocols.tasks.messages import AWAY
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.state.steps import busy
@@ -210,8 +209,6 @@ class Rates:
 
     def admits(self, task: Task, rate: Rate, now: int) -> bool:
         """Return whether a task at the gate has its turn. If not, it is touched when it does."""
-        if task.history and task.history[-1].status == AWAY:
-            return True  # A workflow that resumes is not a new call.
         turn = self._turns.get(task)
         if turn is None:
             skill = task.envelope.skill

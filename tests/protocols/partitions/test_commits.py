@@ -7,7 +7,7 @@ import pytest
 from protocols.errors import Refused
 from protocols.partitions.commands import CompareReplicas, TransferLeaderships
 from protocols.partitions.events import LeadershipEnded, ReplicasCompared
-from protocols.partitions.layout import entry_decoder, read_replicas, read_replicas
+from protocols.partitions.layout import entry_decoder, read_replicas
 from protocols.partitions.messages import RaftMessages
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
 from protocols.partitions.store import KEY_LIMIT, LAST_KEY, Change, ChangeRows, Row, Write
