@@ -31,7 +31,9 @@ class Leadership:
         founding: Founding,
         surroundings: Surroundings,
         now: Instant,
+        predecessor: bytes | None,
     ) -> None:
+        """`predecessor` is the last other leader that this replica has known."""
         self._record = stored.record
         self._raft = raft
         self._count = founding.partitions
@@ -44,10 +46,20 @@ class Leadership:
         self.route: Route | None = None
         self._announced = Configuration()
         self._balance_at = now + surroundings.parameters.balance_ns
+        me = surroundings.members.up.get(surroundings.me)
+        # A preferred voter that has just given up the leadership is stopping, or has failed.
+        is_stand_in = self._preferred() not in (raft.id, predecessor)
+        self._hurries_until = (
+            (now if me is None else me.since) + surroundings.parameters.starting_ns
+            if is_stand_in
+            else 0
+        )
 
-    def advance(self) -> None:
+    def advance(self, now: Instant) -> None:
         """Report what Raft has committed and applied since the last call."""
         raft, record = self._raft, self._record
+        if now < self._hurries_until and raft.transfer_target is None:
+            self._give_way(now, up_since=now)
         if self.commits is None:
             if raft.applied_index < raft.term_start_index:
                 return
@@ -77,7 +89,8 @@ class Leadership:
         if is_stopping:
             self.hand_over(now)
         elif self.route is not None:
-            self._balance(now)
+            if now >= self._balance_at:
+                self._give_way(now, up_since=now - self._surroundings.parameters.balance_ns)
             self.replacement.tick(self.route, now)
 
     def hand_over(self, now: Instant) -> None:
@@ -137,18 +150,21 @@ class Leadership:
             ended = LeadershipEnded(self._record.partition, self.commits.proposed)
             self._surroundings.outbox.emit(ended)
 
-    def _balance(self, now: Instant) -> None:
+    def _preferred(self) -> bytes:
+        return leader_order(self._record.partition, self._raft.configuration.voters)[0]
+
+    def _give_way(self, now: Instant, up_since: Instant) -> None:
         """Give way to the voter that should lead, so that the peers share the work."""
         raft, members = self._raft, self._surroundings.members
-        if now < self._balance_at or raft.change_pending or self.snapshots.streams:
+        if raft.change_pending or self.snapshots.streams:
             return
-        balance_ns = self._surroundings.parameters.balance_ns
-        preferred = leader_order(self._record.partition, raft.configuration.voters)[0]
+        preferred = self._preferred()
         if (
             preferred != raft.id
-            and members.is_up_since(peer_of(preferred), now - balance_ns)
+            and members.is_up_since(peer_of(preferred), up_since)
             and not members.is_evacuated(peer_of(preferred))
             and self.replacement.is_caught_up(preferred, now)
         ):
-            self._balance_at = now + balance_ns
+            self._balance_at = now + self._surroundings.parameters.balance_ns
+            self._hurries_until = 0
             raft.transfer_leadership(now, preferred)

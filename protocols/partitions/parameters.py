@@ -25,6 +25,8 @@ class PartitionParameters(msgspec.Struct, frozen=True, kw_only=True):
         replace_ns: A replica that its leader has not heard for this long is replaced.
         balance_ns: A peer is given leadership, or replicas that are healthy elsewhere, only after
             it has been up for this long.
+        starting_ns: For this long after its own start, a leader gives way to the preferred voter
+            without that delay, so that a mesh that has just started has its final leaders.
         log_entries: A log keeps this many applied entries for followers that fall behind.
         log_bytes: It keeps fewer if they take more than this many bytes.
         backlog_bytes: A leader refuses commits while this many bytes wait to be applied, and a
@@ -37,6 +39,7 @@ class PartitionParameters(msgspec.Struct, frozen=True, kw_only=True):
     announce_ns: int = 5 * SECOND_NS
     replace_ns: int = 60 * SECOND_NS
     balance_ns: int = 10 * SECOND_NS
+    starting_ns: int = 10 * SECOND_NS
     log_entries: int = 20_000
     log_bytes: int = 32 * 1024 * 1024
     backlog_bytes: int = 16 * 1024 * 1024

@@ -21,7 +21,7 @@ from protocols.partitions.store import Change, ComputeChecksum
 from protocols.partitions.stored_replica import StoredReplica
 from protocols.partitions.surroundings import Surroundings
 from protocols.raft.events import EntriesLost, Event, InvalidMessage, ReadConfirmed, SnapshotNeeded
-from protocols.raft.messages import Append, InstallSnapshot, RaftMessage
+from protocols.raft.messages import Append, InstallSnapshot, RaftMessage, TimeoutNow
 from protocols.raft.replica import Replica, Role
 from protocols.raft.settings import RaftSettings
 from protocols.raft.storage import Entry, Snapshot
@@ -80,6 +80,7 @@ class RunningReplica:
         """The write of Raft's and the log index that the store's current write covers."""
         self._checksums: dict[int, int] = {}
         """The log index of each checksum that the store is computing, by request."""
+        self._last_leader: bytes | None = None
         self._early_votes = 0
         self._early_vote_at = NEVER
 
@@ -100,7 +101,7 @@ class RunningReplica:
         while True:
             self._follow_role(now)
             if self.leadership is not None:
-                self.leadership.advance()
+                self.leadership.advance(now)
                 if self.leadership.commits is not None:
                     self.leadership.commits.propose(now)
             if not raft.has_output:
@@ -162,6 +163,8 @@ class RunningReplica:
             if waiting > self._surroundings.parameters.backlog_bytes:
                 return
         raft.receive(now, sender, message)
+        if raft.leader == sender or type(message) is TimeoutNow:
+            self._last_leader = sender
 
     def take_chunk(self, sender: bytes, message: SnapshotChunk | ChunkQuery, now: Instant) -> None:
         """Take a chunk of a snapshot, and give the snapshot to Raft once it is whole."""
@@ -268,7 +271,9 @@ class RunningReplica:
             self.leadership.end()
             self.leadership = None
         if is_leader and self.leadership is None:
-            self.leadership = Leadership(self.stored, raft, self._founding, self._surroundings, now)
+            self.leadership = Leadership(
+                self.stored, raft, self._founding, self._surroundings, now, self._last_leader
+            )
 
     def _on_event(self, event: Event, now: Instant) -> None:
         leadership = self.leadership

@@ -73,10 +73,10 @@ def _never_syncs(original: Any, self: WriteQueue) -> Write:
     return Write(original(self).operations, sync=False)
 
 
-def _serves_at_once(original: Any, self: Any) -> None:
+def _serves_at_once(original: Any, self: Any, now: int) -> None:
     raft = self._raft
     start, raft.term_start_index = raft.term_start_index, 0
-    original(self)
+    original(self, now)
     raft.term_start_index = start
 
 

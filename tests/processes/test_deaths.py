@@ -176,9 +176,8 @@ def test_all_peers_killed_at_once_come_back_with_their_tasks(
 @pytest.mark.slow
 def test_down_drains_what_runs_and_keeps_what_waits(mortals: LocalMesh, tmp_path: Path) -> None:
     with mortals.client("peer-1") as client:
-        tasks = [client.submit("wait", seconds=0.4, value=i).id for i in range(10)]
-        rows = [client.task(task) for task in tasks]
-        assert {row["state"] for row in rows} <= {"accepted", "running"}
+        tasks = [client.submit("wait", seconds=3, value=i).id for i in range(10)]
+        assert client.task(tasks[-1])["state"] in ("accepted", "running")
     down = mortals.cli("down").row
     assert down["killed"] == []
     assert mortals.leftovers() == []

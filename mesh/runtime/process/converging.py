@@ -10,14 +10,16 @@ import msgspec
 from mesh.local.ask import NoAnswer, QuestionRefused, ask
 from mesh.local.discovery import PeerEntry
 from mesh.runtime.process.launcher import ANSWER_S, POLL_S, running
-from mesh.runtime.process.readiness import awaited_of_partitions
+from mesh.runtime.process.readiness import are_leaders_final, awaited_of_partitions
 from mesh.runtime.process_table import is_paused
-from mesh.runtime.replication import ask_replication
+from mesh.runtime.replication import Replication, ask_replication
 from mesh.storage.folder import MeshFolder
 from protocols.errors import ConfigurationError
 from protocols.quorum import tolerated
 
 LOG_TAIL_LINES = 6
+HANDOVERS_S = 3.0
+"""How long a mesh that has just started, and is otherwise ready, has to spread its leaders."""
 
 Status = dict[str, Any]
 
@@ -69,6 +71,8 @@ def wait_converged(
     while True:
         statuses, waiting_for = _look(entries, asked, started)
         if not waiting_for:
+            if started <= {*expected}:
+                _wait_for_handovers(entries, statuses, min(ends, time.monotonic() + HANDOVERS_S))
             return Convergence(True, statuses, "", tuple(sorted(left)))
         if time.monotonic() > ends:
             return Convergence(False, _statuses(entries), waiting_for, tuple(sorted(left)))
@@ -101,7 +105,26 @@ def _look(
 
 
 def _partitions(entries: Sequence[PeerEntry], statuses: dict[str, Status]) -> str:
-    """Say what the partitions still lack. Peers that drain are not expected to hold replicas."""
+    """Say what the partitions still lack."""
+    peers = _replication(entries, statuses)
+    return peers if isinstance(peers, str) else awaited_of_partitions(peers)
+
+
+def _wait_for_handovers(
+    entries: Sequence[PeerEntry], statuses: dict[str, Status], ends: float
+) -> None:
+    """Wait until each peer leads its share, so that the first calls stay at their client's peer."""
+    while time.monotonic() < ends:
+        peers = _replication(entries, statuses)
+        if not isinstance(peers, str) and are_leaders_final(peers):
+            return
+        time.sleep(POLL_S)
+
+
+def _replication(
+    entries: Sequence[PeerEntry], statuses: dict[str, Status]
+) -> list[Replication] | str:
+    """Ask the peers that are not draining for their replicas, or say which does not answer."""
     peers = []
     for entry in entries:
         if entry.name in statuses and statuses[entry.name]["state"] == "alive":
@@ -111,7 +134,7 @@ def _partitions(entries: Sequence[PeerEntry], statuses: dict[str, Status]) -> st
                 return f"{entry.name} to answer"
             except QuestionRefused:
                 continue  # It is of an older release.
-    return awaited_of_partitions(peers)
+    return peers
 
 
 def log_tail(folder: MeshFolder, name: str) -> str:

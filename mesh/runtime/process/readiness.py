@@ -7,7 +7,7 @@ peers that are paused, stopped or on other hosts, and waiting might never end.
 from collections.abc import Sequence
 
 from mesh.runtime.replication import Replication
-from protocols.partitions.placement import voters_for
+from protocols.partitions.placement import leader_order, voters_for
 from protocols.partitions.routes import peer_of
 from protocols.partitions.status import ReplicaStatus
 
@@ -19,6 +19,17 @@ def awaited_of_partitions(peers: Sequence[Replication]) -> str:
         if _is_majority(replicas) and (lack := _lack(peers, partition, replicas)):
             return f"partition {partition} to {lack}"
     return ""
+
+
+def are_leaders_final(peers: Sequence[Replication]) -> bool:
+    """Return whether these peers know that no partition is about to be handed to one of them."""
+    ids = {peer.peer for peer in peers}
+    for peer in peers:
+        for route in filter(None, map(peer.route, range(peer.partitions))):
+            preferred = leader_order(route.partition, route.voters)[0]
+            if preferred != route.leader and peer_of(preferred) in ids:
+                return False
+    return True
 
 
 def _running_replicas(peers: Sequence[Replication], partition: int) -> list[ReplicaStatus]:

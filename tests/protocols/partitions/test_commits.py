@@ -238,3 +238,25 @@ def test_a_wiped_disk_and_its_new_replica_are_one_copy():
     while cluster.learners():
         assert cluster.commit({}).copies <= 3
         cluster.run(0.1)
+
+
+def test_a_voter_that_starts_a_moment_after_the_others_leads_its_share_at_once():
+    cluster = Cluster("abc", partitions=6)
+    for name in "abc":
+        cluster.kill(name)
+    for name in "bc":
+        cluster.start(name)
+    cluster.until(lambda: all(cluster.leader(partition) for partition in range(6)))
+    cluster.start("a")
+    cluster.run(1)
+    assert [cluster.leader(partition) for partition in range(6)] == list("abcabc")
+
+
+def test_a_voter_that_stops_just_after_the_start_is_not_given_the_leadership_back():
+    cluster = Cluster("abc")
+    cluster.until(lambda: cluster.leader() == "a")
+    cluster.run(0.1)
+    cluster.submit("a", TransferLeaderships())
+    cluster.run(2)
+    assert cluster.leader() != "a"
+    assert len(cluster["a"].saw(LeadershipEnded)) == 1

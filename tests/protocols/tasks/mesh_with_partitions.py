@@ -76,7 +76,9 @@ class MeshWithPartitions(MeshWithLog):
     ) -> None:
         super().__init__(*names, **fields)
         self.count = partitions
-        self.settings = settings or PartitionParameters(balance_ns=HOUR_NS, replace_ns=HOUR_NS)
+        self.settings = settings or PartitionParameters(
+            balance_ns=HOUR_NS, starting_ns=1, replace_ns=HOUR_NS
+        )
         self.isolated: set[str] = set()
         self._keys = itertools.count()
         sites = [Site(self[name].id, name) for name in founders]
