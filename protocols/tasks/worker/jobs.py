@@ -13,7 +13,7 @@ from collections import deque
 from typing import NamedTuple
 
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.messages import Job, JobKey
+from protocols.tasks.messages import Job, JobKey, Progress
 from protocols.tasks.parameters import (
     CHUNK_LIMIT,
     DIRECT_QUEUE_PER_SLOT,
@@ -51,7 +51,7 @@ class HeldJob:
     __slots__ = (
         "custodian", "deadline", "due", "handed_at", "hosted", "is_begun", "is_direct",
         "is_stopped", "is_suspect", "job", "key", "lease_until",
-        "lot", "origin", "size", "state", "taken_at", "term", "time_up",
+        "lot", "origin", "progress", "size", "state", "taken_at", "term", "time_up",
     )  # fmt: skip
 
     def __init__(
@@ -88,6 +88,8 @@ class HeldJob:
         self.is_begun = False
         self.is_stopped = False
         self.is_suspect = job.is_suspect
+        self.progress: Progress | None = None
+        """What its handler has reported last, which is repeated for a new leader."""
 
 
 class Hosted:

@@ -338,6 +338,8 @@ class Worker:
             self._touched[job.hosted] = None
         if job.state in (PARKED, RETURNING):
             self._parkings.setdefault((custodian, True), []).append(key_of(job))
+        if job.progress is not None:
+            self._outbox.send(custodian, job.progress, prompt=True)
         self._errands.adopted(job, before, now)
 
     def extended(self, link: bytes, message: Extended, now: Now) -> None:
@@ -468,11 +470,9 @@ class Worker:
         job = self._named(command.custodian, command.task, command.attempt)
         if job is not None:
             fraction = max(0, min(command.fraction, 1_000_000))
-            self._outbox.send(
-                job.custodian,
-                Progress(command.task, command.attempt, fraction, command.text[:TEXT_LIMIT]),
-                prompt=True,
-            )
+            text = command.text[:TEXT_LIMIT]
+            job.progress = Progress(command.task, command.attempt, fraction, text)
+            self._outbox.send(job.custodian, job.progress, prompt=True)
 
     # Steps.
 

@@ -65,6 +65,16 @@ def test_a_running_attempt_is_adopted_and_does_not_run_again(fail_over):
     assert made.starts(task) == 1
 
 
+def test_the_new_leader_knows_the_progress_of_an_adopted_attempt(fail_over):
+    made = founded(hanging)
+    (task,) = made.submit("c", spec())
+    worker, job = made.running(task)
+    worker.command(commands.JobProgress(job.custodian, task, job.attempt, 500_000, "half"))
+    fail_over(made)
+    made.run(SECOND_NS)
+    assert made.view(task).progress == "half"
+
+
 def test_a_result_that_the_old_leader_did_not_acknowledge_goes_to_the_new_one(fail_over):
     made = founded()
     made.drop = lambda sender, to, message: to.name == "a" and isinstance(message, Results)
