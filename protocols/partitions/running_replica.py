@@ -21,7 +21,7 @@ from protocols.partitions.store import Change, ComputeChecksum
 from protocols.partitions.stored_replica import StoredReplica
 from protocols.partitions.surroundings import Surroundings
 from protocols.raft.events import EntriesLost, Event, InvalidMessage, ReadConfirmed, SnapshotNeeded
-from protocols.raft.messages import Append, InstallSnapshot, RaftMessage, TimeoutNow
+from protocols.raft.messages import Append, InstallSnapshot, RaftMessage, TimeoutNow, VoteRequest
 from protocols.raft.replica import Replica, Role
 from protocols.raft.settings import RaftSettings
 from protocols.raft.storage import Entry, Snapshot
@@ -165,6 +165,8 @@ class RunningReplica:
         raft.receive(now, sender, message)
         if raft.leader == sender or type(message) is TimeoutNow:
             self._last_leader = sender
+        if type(message) is TimeoutNow or (type(message) is VoteRequest and message.transfer):
+            self._early_vote_at = NEVER  # A late try would cut the successor's election short.
 
     def take_chunk(self, sender: bytes, message: SnapshotChunk | ChunkQuery, now: Instant) -> None:
         """Take a chunk of a snapshot, and give the snapshot to Raft once it is whole."""

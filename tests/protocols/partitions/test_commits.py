@@ -260,3 +260,15 @@ def test_a_voter_that_stops_just_after_the_start_is_not_given_the_leadership_bac
     cluster.run(2)
     assert cluster.leader() != "a"
     assert len(cluster["a"].saw(LeadershipEnded)) == 1
+
+
+@pytest.mark.parametrize("pause_ms", range(0, 400, 7))
+def test_early_votes_that_are_left_from_the_start_do_not_disturb_a_handover(pause_ms):
+    cluster = Cluster("abc")
+    old = cluster.leader()
+    cluster.run(pause_ms / 1000)
+    term = cluster.route().term
+    cluster.submit(old, TransferLeaderships())
+    cluster.run(1)
+    assert cluster.leader() not in (old, None)
+    assert cluster.route().term == term + 1
