@@ -123,8 +123,6 @@ class Commits:
 
     def propose(self, now: Instant) -> None:
         """Give the queued commits to Raft. They wait while leadership is being transferred."""
-        if self.is_collecting(now):
-            return
         while self._queued and self._raft.transfer_target is None:
             pending = self._queued[0]
             data = encode(RowChanges(tuple(pending.changes))) if pending.changes else b""

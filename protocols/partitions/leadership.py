@@ -107,7 +107,7 @@ class Leadership:
         ]
         current = [voter for voter in able if self.replacement.is_caught_up(voter, now)]
         if able:
-            raft.transfer_leadership(now, (current or able)[0])
+            self._transfer(now, (current or able)[0])
 
     def healthy_replicas(self, now: Instant) -> list[bytes]:
         """Return this replica and the followers that answer."""
@@ -167,4 +167,9 @@ class Leadership:
         ):
             self._balance_at = now + self._surroundings.parameters.balance_ns
             self._hurries_until = 0
-            raft.transfer_leadership(now, preferred)
+            self._transfer(now, preferred)
+
+    def _transfer(self, now: Instant, successor: bytes) -> None:
+        if self.commits is not None:
+            self.commits.propose(now)  # Raft takes no more once the transfer has begun.
+        self._raft.transfer_leadership(now, successor)

@@ -102,8 +102,9 @@ class RunningReplica:
             self._follow_role(now)
             if self.leadership is not None:
                 self.leadership.advance(now)
-                if self.leadership.commits is not None:
-                    self.leadership.commits.propose(now)
+                commits = self.leadership.commits
+                if commits is not None and not commits.is_collecting(now):
+                    commits.propose(now)
             if not raft.has_output:
                 break
             output = raft.take_output()

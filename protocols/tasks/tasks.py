@@ -299,8 +299,9 @@ class Tasks:
         self._following.add(command.custodian, command.tasks, b"", now.monotonic_ns)
 
     def _on_attach(self, command: commands.AttachTasks, now: Now) -> None:
-        here = [task for task in command.tasks if task in self._store.tasks]
-        self._following.attach(command, now.monotonic_ns)
+        mono = now.monotonic_ns
+        here = [task for task in command.tasks if self._lookups.is_known_here(task, mono)]
+        self._following.attach(command, mono)
         self._following.moved(here, self._me)
 
     def _on_keep(self, command: commands.KeepStep, now: Now) -> None:

@@ -130,7 +130,7 @@ class Promotion:
         if self._out or self._slow:
             self._look_at_attempts(now)
         while self._awaited and self._awaited[0][0] <= now:
-            self._move_if_open(self._awaited.popleft()[1])
+            self._move_if_open(self._awaited.popleft()[1], now)
         self._has_more = self.has_moved = False
         if not (self._wanted or self._backlog):
             return []
@@ -151,11 +151,14 @@ class Promotion:
             frozen += self._move(partition, tasks)
         return frozen
 
-    def _move_if_open(self, ids: list[str]) -> None:
+    def _move_if_open(self, ids: list[str], now: int) -> None:
         leaders = self._leaders
         for task in map(self._store.tasks.get, ids):
-            is_open = task is not None and task.partition == LOCAL and task.state in UNDECIDED
-            if task and is_open and not leaders.has_one_voter(leaders.partition_of(task.id)):
+            if task is None or task.partition != LOCAL or task.state not in UNDECIDED:
+                continue
+            if leaders.has_one_voter(leaders.partition_of(task.id)):
+                self.awaited((task.id,), now)  # The mesh may grow.
+            else:
                 self._put_off(task)
 
     def _look_at_attempts(self, now: int) -> None:

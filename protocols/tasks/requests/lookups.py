@@ -25,6 +25,7 @@ from protocols.tasks.messages import ANSWER_LIMIT, NOT_HERE, PENDING, UNKNOWN, A
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import LOOKUPS_LIMIT, NEVER, TaskParameters
 from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import SETTLED
 from protocols.tasks.workflows.answers import ANSWERED
 from protocols.wire import NAME_LIMIT, encode
 
@@ -148,7 +149,18 @@ class Lookups:
         if not 0 < len(task) <= ID_LIMIT:
             self._fail(lookup, "")
         else:
-            self._enter(lookup, HERE if task in self._store.tasks else LEADER, now)
+            self._enter(lookup, HERE if self.is_known_here(task, now) else LEADER, now)
+
+    def is_known_here(self, task_id: str, now: int) -> bool:
+        """Return whether this peer has a task, and need not ask its partition first.
+
+        A call that ended on the fast path may have been submitted again elsewhere, and recorded.
+        """
+        task = self._store.tasks.get(task_id)
+        if task is None or task.partition != LOCAL or not task.is_awaited:
+            return task is not None
+        leader = self._leaders.of(self._leaders.partition_of(task_id), now)
+        return task.state not in SETTLED or leader in (b"", self._keyring.peer)
 
     # Asking.
 

@@ -299,10 +299,12 @@ class ClientSubmissions:
             order.sent[number] = (part, not order.is_dry_run)
             self._by_number[number] = order
             specs = [_as_of(order.specs[index], now - order.begun) for index in part.indexes]
+            # A repeated call may be recorded already, which a deposed leader would not know.
+            is_fast = order.is_fast and (part.partition == LOCAL or not order.command.again)
             self._outbox.send(
                 leader,
                 SubmitBatch(
-                    number, part.partition, msgspec.Raw(encode(specs)), order.is_fast,
+                    number, part.partition, msgspec.Raw(encode(specs)), is_fast,
                     order.is_dry_run,
                 ),
             )  # fmt: skip

@@ -67,7 +67,7 @@ def test_a_message_for_a_local_call_reaches_its_twin_when_its_peer_becomes_the_l
 def stale_leader_with_a_forgotten_key():
     """`a` still believes that it leads partition 0, and has a key that partition 1 has now."""
     settings = PartitionParameters(
-        balance_ns=HOUR_NS, replace_ns=HOUR_NS, election_ns=10 * SECOND_NS
+        balance_ns=HOUR_NS, starting_ns=1, replace_ns=HOUR_NS, election_ns=10 * SECOND_NS
     )
     parameters = TaskParameters(settled_tasks=1)
     made = founded(hanging, partitions=2, settings=settings, parameters=parameters)
@@ -117,3 +117,54 @@ def test_of_a_task_that_two_partitions_really_have_one_is_kept():
     made.run(SECOND_NS)
     assert (made.view(task).partition, made.rows(1)) == (0, {})
     assert made.submit("w", spec(key=made.key_in(1)))
+
+
+def test_a_call_that_was_recorded_elsewhere_has_that_result_at_its_first_peer_too():
+    made = founded(hanging, workers="cw")
+    made.isolate("c")
+    made.run(SECOND_NS)
+    given = spec(key=made.drawn_key("c"))
+    (task,) = made.submit("c", given, is_awaited=True)
+    Attempt(made, task).end(value="first")
+    made.submit("a", given, again=True, homes=(made["c"].id,), is_awaited=True)
+    made.run(SECOND_NS)
+    Attempt(made, task).end(value="second")
+    made.heal()
+    made.run(20 * SECOND_NS)
+    assert [made.look_up(name, task).view.value for name in "bc"] == [raw("second")] * 2
+    del made["c"].settled[task]
+    made.send("c", commands.AttachTasks, (task,))
+    made.run(SECOND_NS)
+    assert made["c"].settled[task].value == raw("second")
+
+
+def test_a_call_that_ended_at_a_peer_that_was_cut_off_is_still_found_there():
+    made = founded(hanging, workers="cw")
+    made.isolate("c")
+    made.run(SECOND_NS)
+    (task,) = made.submit("c", spec(key=made.drawn_key("c")), is_awaited=True)
+    Attempt(made, task).end(value="only")
+    assert made.look_up("c", task).view.value == raw("only")
+    made.heal()
+    made.run(20 * SECOND_NS)
+    assert made.look_up("c", task).view.value == raw("only")
+    del made["c"].settled[task]
+    made.send("c", commands.AttachTasks, (task,))
+    made.run(SECOND_NS)
+    assert made["c"].settled[task].value == raw("only")
+
+
+def test_a_deposed_leader_does_not_run_a_repeated_call_that_is_recorded():
+    made = founded(hanging, workers="aw")
+    made.isolate("a", is_noticed=False)
+    made.pause("a")
+    made.elect()
+    given = spec(key=made.drawn_key("b"))
+    (task,) = made.submit("b", given, is_awaited=True)
+    made.run(SECOND_NS)
+    Attempt(made, task).end(value="first")
+    assert made.is_recorded(task)
+    request = made.offer("a", given, again=True, homes=(made["b"].id,), is_awaited=True)
+    made.resume("a")
+    made.run(SECOND_NS)
+    assert (made.answers("a", request), made.starts(task)) == ([], 1)
