@@ -128,7 +128,9 @@ def test_what_a_deposed_leader_had_not_committed_is_never_released():
 
 
 def test_no_commit_is_lost_when_the_backlog_of_a_partition_is_full():
-    settings = PartitionParameters(balance_ns=HOUR_NS, replace_ns=HOUR_NS, backlog_bytes=1000)
+    settings = PartitionParameters(
+        balance_ns=HOUR_NS, starting_ns=1, replace_ns=HOUR_NS, backlog_bytes=1000
+    )
     made = founded(settings=settings)
     made.stall_disks()
     requests = []
