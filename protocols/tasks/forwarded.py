@@ -83,6 +83,8 @@ class Forwarded:
         is_busy = isinstance(answer, SubmitAnswer) and answer.refusal == "Busy"
         # A call that this submission has moved into its partition is local until the step ends.
         is_single = not isinstance(answer, SubmitAnswer) or answer.copies <= 1
+        if isinstance(answer, SubmitAnswer) and answer.refusal and not is_busy:
+            self._partitions.confirm(message.partition)  # A successor may have these tasks.
         mark = self._outbox.mark()
         self._outbox.send(link, answer, prompt=is_busy and all(task is None for task in tasks))
         if is_local and is_single and (message.is_awaited or message.partition == LOCAL):

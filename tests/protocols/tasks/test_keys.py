@@ -7,6 +7,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.parameters import TaskParameters
 from simulations.store import StoreImage
+from tests.protocols.members import down
 from tests.protocols.tasks.mesh import echo, hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of
 
@@ -237,3 +238,18 @@ def test_a_repeated_key_gets_its_task_although_no_live_peer_could_run_it(is_dire
     kind = refusal(made, "c", spec(key="new", value=5, **where))
     assert kind == ("UnknownPeer" if is_direct else "UnknownSkill")
     assert made.look_up("c", id_of("new")).view is None
+
+
+def test_a_deposed_leader_does_not_refuse_a_key_that_its_successor_has():
+    made = founded()
+    made.isolate("a", is_noticed=False)
+    made.pause("a")
+    made.elect()
+    made.submit("b", spec(key="k", value=5))
+    made.resume("a")
+    made["a"].command(down(made["w"].id))
+    request = made.offer("a", spec(key="k", value=5))
+    made.run(500 * MILLISECOND_NS)
+    assert not made.answers("a", request)
+    made.heal()
+    assert made.answer("a", request).tasks == (TASK,)
