@@ -224,7 +224,11 @@ class Callers:
         world.coverage[f"refused: {kind}"] += 1
         core, is_first = submission.home.core, not submission.homes
         is_transient = kind in ("Unavailable", "Unconfirmed")
-        if submission.manner == "keyless" or (is_first and not is_transient):
+        # No retry can succeed if the task does not exist and the peer that it names never returns.
+        to = submission.specs[0].to
+        is_final = kind == "UnknownPeer" and all(peer.peer != to for peer in world.members)
+        is_final = is_final and not submission.is_acknowledged
+        if submission.manner == "keyless" or is_final or (is_first and not is_transient):
             self._open.pop(submission, None)
         elif kind == "Unconfirmed" or not is_first:
             self._disconnect(submission)
