@@ -1,1 +1,1 @@
-"""What a custodian has in memory: its tasks with their steps, questions and timers."""
+"""A custodian's state in memory: its tasks with their steps, questions and timers."""

@@ -1,9 +1,9 @@
 """The outbox of a custodian, in which effects wait for the commits before them.
 
 Whatever a step sends or reports is held until every commit of that step and of all earlier steps
-has been reported. So nothing that rests on a change, or on a read, leaves before a majority has
+has been reported. So nothing that depends on a change, or on a read, leaves before a majority has
 confirmed it. The exceptions are marked: prompt messages, signals between the machines of this peer,
-and what is said of tasks in the local store.
+and effects that concern tasks in the local store.
 
 Invariants:
     nothing-early: held effects leave in order, and only after the commits that they wait for.
@@ -45,7 +45,7 @@ SIGNALS = frozenset(
         events.PlacesClaimed, events.ClaimsDecided, events.LeaseAsked,
     )
 )  # fmt: skip
-"""Events that rest on no commit. Most are signals between machines."""
+"""Events that do not depend on a commit. Most are signals between machines."""
 
 
 class _Held(NamedTuple):
@@ -69,7 +69,7 @@ class CustodianOutbox(TaskOutbox):
     )  # fmt: skip
 
     def __init__(self, boot: int, forsaken: dict[bytes, None]) -> None:
-        """Take the peers to which nothing is said, which another outbox keeps up to date."""
+        """`forsaken` lists the peers that get no messages. Another outbox keeps it up to date."""
         super().__init__(boot)
         self.forsaken = forsaken
         self.changed: dict[str, int] = {}
@@ -108,7 +108,7 @@ class CustodianOutbox(TaskOutbox):
         self._leaving.append(Emit(RowsChanged(partition, number, changes)))
 
     def ticket(self) -> int:
-        """Return a number by which `is_held` knows this step, which has to make a commit."""
+        """Return the ticket that identifies this step to `is_held`. The step must make a commit."""
         return self._released + len(self._held) + 1
 
     def is_held(self, ticket: int) -> bool:
@@ -116,11 +116,11 @@ class CustodianOutbox(TaskOutbox):
         return ticket > self._released
 
     def mark(self) -> int:
-        """Return where `local_since` begins."""
+        """Return the current position in this step's effects, for `local_since`."""
         return len(self._effects)
 
     def local_since(self, mark: int) -> None:
-        """Let what was said since a mark leave at once, because it is about local tasks."""
+        """Release the effects since a mark at once, because they concern only local tasks."""
         self._local.append((mark, len(self._effects)))
 
     def take(self) -> tuple[Effect, ...]:
@@ -147,7 +147,7 @@ class CustodianOutbox(TaskOutbox):
         self._local.clear()
         return tuple(leaving)
 
-    # What becomes of commits.
+    # The outcome of commits.
 
     def last(self, partition: int) -> int:
         """Return the number of the last commit that was made in a partition."""
@@ -158,7 +158,7 @@ class CustodianOutbox(TaskOutbox):
         return number <= self._committed.get(partition, 0)
 
     def committed(self, partition: int, number: int) -> None:
-        """Take the report of all commits up to a number. What waited leaves with this step."""
+        """Note that all commits up to a number succeeded, and release the effects that waited."""
         self._committed[partition] = max(number, self._committed.get(partition, 0))
         while self._held and all(self.is_committed(*one) for one in self._held[0].commits.items()):
             step = self._held.popleft()
@@ -172,12 +172,12 @@ class CustodianOutbox(TaskOutbox):
             ]
 
     def lose(self, partition: int, remaining: Container[str]) -> list[str]:
-        """Give up a partition's open commits, and what was to be said of tasks that are gone.
+        """Abandon a partition's open commits, and drop the held effects for tasks that are gone.
 
-        Answers that name no task are given up too, and those who asked will ask again.
+        Answers that name no task are dropped too, and their requesters will ask again.
 
         Returns:
-            The tasks whose ends were to be reported, and now are not.
+            The tasks whose end reports were dropped.
         """
         untold: list[str] = []
         is_affected = False
@@ -202,7 +202,7 @@ class CustodianOutbox(TaskOutbox):
         return self._held_count >= HELD_LIMIT or self._held_bytes >= HELD_BYTES
 
     def check(self) -> None:
-        """Assert the invariant in the module's docstring, and that the sums are right."""
+        """Check the invariant in the module docstring, and the counters."""
         if self._held:
             first = self._held[0].commits.items()
             assert not all(self.is_committed(*one) for one in first), "nothing-early: held in vain"
@@ -212,7 +212,7 @@ class CustodianOutbox(TaskOutbox):
 
 
 def _waits(effect: Effect) -> bool:
-    """Return whether an effect may say something that rests on a commit."""
+    """Return whether an effect may depend on a commit."""
     match effect:
         case Send() | Broadcast():
             return not effect.prompt

@@ -1,8 +1,9 @@
-"""Tasks that no handler runs: people answer them.
+"""Tasks that people answer, and that no handler runs.
 
-Whoever is no handler, and so has no steps, asks people by such a task: it is of the skill `PEOPLE`,
-which every custodian knows and nobody hosts. It holds one question, and waits for that alone; the
-answer is its result. All else is as for any task: keys, deadlines, cancelling, who is told.
+A caller that is not a handler has no steps, so it asks people by submitting a task of the skill
+`PEOPLE`. Every custodian knows this skill, and no peer hosts it. The task holds one question and
+waits only for that, and the answer is its result. Keys, deadlines, cancellation and notification
+work as for any other task.
 """
 
 from typing import Annotated
@@ -16,7 +17,7 @@ from protocols.wire import NameField, TextField, encode
 PEOPLE = "mesh.people"
 VERSION = "1"
 PLACE = "1"
-"""Where in such a task its question stands."""
+"""The place of the question among the steps of such a task."""
 DURATION = Annotated[int, msgspec.Meta(ge=0, le=2**40)]
 
 
@@ -35,20 +36,20 @@ _decoder = msgspec.msgpack.Decoder(Put)
 
 
 def question_of(task_input: msgspec.Raw) -> Question:
-    """The question that such a task is.
+    """Decode the question from the input of such a task.
 
     Raises:
-        msgspec.MsgspecError: it is none.
+        msgspec.MsgspecError: The input is not a question.
     """
     put = _decoder.decode(task_input)
     return Question(put.text, put.options, put.schema.encode(), put.about, put.who, put.timeout_ms)
 
 
 class CheckPut:
-    """Says what is wrong with an input; an object, so that a core's image may hold it."""
+    """Validates the input. It is a class so that an image of the core can hold it."""
 
     def __call__(self, value: object) -> str | None:
-        """None where nothing is."""
+        """Return what is wrong with the input, or None if it is valid."""
         try:
             question_of(msgspec.Raw(encode(value)))
         except msgspec.MsgspecError as error:
@@ -60,4 +61,4 @@ KNOWN = KnownSkill(
     SkillSpec(PEOPLE, VERSION, b'{"x-mesh": {"workflow": true}}', b"{}", retries=0),
     lambda _: CheckPut(),
 )
-"""The skill as every custodian knows it. As a workflow's, its answer is kept for a while."""
+"""The built-in skill. It is marked as a workflow, so its answer is retained for a while."""

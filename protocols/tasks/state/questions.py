@@ -1,12 +1,12 @@
-"""The questions of one custodian: what its tasks ask people, by ids short enough to type.
+"""The questions that a custodian's tasks ask people, indexed by ids short enough to type.
 
-A question is a step of kind `ASK` (`steps.py`): open until somebody answers (see `workflows/`),
-its time is up, or its task ends. This module finds it, shows it, and remembers of which questions
-people have been notified.
+A question is a step of kind `ASK` (`steps.py`). It is open until somebody answers (see
+`workflows/`), it times out, or its task ends. This module finds and shows questions, and remembers
+which ones people have been notified of.
 
 Invariants:
-    open-questions: every open question of an undecided task here is known by its id, and none
-        but these is open.
+    open-questions: every open question of an undecided task here is indexed by its id, and no other
+        question is listed as open.
 """
 
 import hashlib
@@ -36,22 +36,22 @@ from protocols.wire import NAME_LIMIT, encode
 
 ID_LENGTH = 10
 LIST_BYTES = 1024 * 1024
-"""Of the questions in one list."""
+"""The maximum size of the questions in one list."""
 ABOUT_LIMIT = 4 * 1024
-"""Bytes of what a question is about, above which a list says only how many they are."""
+"""If a question's `about` has more bytes than this, a list shows only its size."""
 CLOSED_LIMIT = 10_000
-"""Questions that have ended and are found by their ids; the oldest make room."""
+"""How many closed questions can still be found by id. The oldest are evicted first."""
 ABOVE_LIMIT = 64
-"""Tasks above one that are followed: clients may name parents that go round in a circle."""
+"""How many ancestors of a task are followed, since clients may name parents in a cycle."""
 _BASE32 = bytes(b"abcdefghijklmnopqrstuvwxyz234567"[index & 31] for index in range(256))
 _decoder = msgspec.msgpack.Decoder(Question)
 
 
 def question_id(task: Task, step: KeptStep) -> str:
-    """The short id of a question: the same at each custodian that keeps a workflow.
+    """Return the short id of a question. For a workflow it is the same at every leader.
 
-    What a workflow asks at that place once it has begun anew has another id, and so has
-    what the next attempt at a plain task asks: no answer is taken for another question's.
+    The id at a place changes after a continue-as-new with a state, and with each attempt at a plain
+    task, so that an answer is never applied to another question.
     """
     digest = hashlib.blake2b(
         f"{task.id} {step.place} {step.label}".encode(),
@@ -75,16 +75,16 @@ class Questions:
         """Task and place of each open question, the oldest first."""
         self._closed: dict[str, tuple[str, str]] = {}
         self._untold: dict[str, None] = {}
-        """Open ones of which whoever is to be told has not been told."""
+        """Open questions for which no notification has been sent yet."""
         self._told: dict[str, dict[str, None]] = {}
         """The other open ones, by task."""
         self._told_before: dict[str, None] = {}
-        """Until `restored`: those that an earlier leader, or an earlier process, told of."""
+        """Until `restored`: the questions that an earlier leader or process sent notice of."""
 
-    # From whoever keeps the steps.
+    # Changes of steps.
 
     def opened(self, task: Task, step: KeptStep) -> None:
-        """A task asks somebody outside."""
+        """Register and announce a question that a task has opened."""
         question = question_id(task, step)
         self._closed.pop(question, None)
         self._open[question] = (task.id, step.place)
@@ -109,7 +109,7 @@ class Questions:
         )  # fmt: skip
 
     def closed(self, task: Task, step: KeptStep) -> None:
-        """A question was answered, its time is up, or its task has ended."""
+        """Close a question that was answered or timed out, or whose task has ended."""
         question = question_id(task, step)
         if self._open.pop(question, None) is not None:
             self._untold.pop(question, None)
@@ -125,7 +125,7 @@ class Questions:
             del self._closed[next(iter(self._closed))]
 
     def _run_of(self, task: Task) -> str:
-        """The topmost task above it that is known here."""
+        """Return the id of the task's topmost ancestor that is known here."""
         for _ in range(ABOVE_LIMIT):
             parent = self._store.tasks.get(task.envelope.parent)
             if parent is None:
@@ -136,11 +136,11 @@ class Questions:
     # Restarts.
 
     def restore(self, questions: Iterable[str]) -> None:
-        """An earlier leader, or an earlier process, told of these."""
+        """Note that an earlier leader or process sent notifications for these questions."""
         self._told_before.update(dict.fromkeys(questions))
 
     def restored(self, tasks: Iterable[Task]) -> None:
-        """These tasks have been restored: their questions are among their steps."""
+        """Index the questions among the steps of restored tasks."""
         told, self._told_before = self._told_before, {}
         for task in tasks:
             for step in () if task.steps is None else task.steps.by_place.values():
@@ -157,34 +157,34 @@ class Questions:
                     self._untold[question] = None
 
     def told_at(self, task: Task) -> tuple[str, ...]:
-        """Of which open questions of a task somebody was told: what `restore` takes."""
+        """Return a task's open questions that people were notified of, as `restore` takes them."""
         return tuple(self._told.get(task.id, ()))
 
     def told_before(self, task: Task) -> tuple[str, ...]:
-        """The same of a task that is being restored."""
+        """Like `told_at`, for a task that is still being restored."""
         steps = () if task.steps is None else task.steps.by_place.values()
         asked = [question_id(task, step) for step in steps if step.kind == ASK]
         return tuple([question for question in asked if question in self._told_before])
 
-    # Telling of new ones.
+    # Notifications.
 
     @property
     def untold(self) -> tuple[str, ...]:
-        """The ids of open questions of which nobody was told, the oldest first."""
+        """The ids of open questions that nobody has been notified of, oldest first."""
         return tuple(self._untold)
 
     def told(self, questions: tuple[str, ...]) -> None:
-        """Somebody was told of these."""
+        """Record that notifications for these questions have been sent."""
         for question in [each for each in dict.fromkeys(questions) if each in self._untold]:
             del self._untold[question]
             task = self._store.tasks[self._open[question][0]]
             self._told.setdefault(task.id, {})[question] = None
             self._outbox.record(task, QuestionsToldRecorded((question,)))
 
-    # What peers ask, this one included.
+    # Requests from peers, including this one.
 
     def wanted(self, message: QuestionsWanted) -> QuestionsFound:
-        """What is open here, or one question."""
+        """Return the open questions, or the one question that the request names."""
         if message.question:
             found = self.find(message.question)
             views = () if found is None else (self._view(*found, is_whole=True),)
@@ -207,7 +207,7 @@ class Questions:
         return KeeperFound(message.request, *self._at(message.question))
 
     def find(self, question: str) -> tuple[Task, KeptStep] | None:
-        """The task and the step behind an id, also of one that has ended; None where not here."""
+        """Return the task and step of an open or closed question, or None if it is not here."""
         task_id, place = self._at(question)
         task = self._store.tasks.get(task_id)
         step = None if task is None or task.steps is None else task.steps.by_place.get(place)
@@ -216,16 +216,16 @@ class Questions:
         return task, step
 
     def _at(self, question: str) -> tuple[str, str]:
-        """Task and place of a question that is, or was, open here; two empty texts for others."""
+        """Return the task and place of an open or closed question, or two empty strings."""
         return self._open.get(question) or self._closed.get(question, ("", ""))
 
     def view(self, question: str) -> QuestionView | None:
-        """A question, as short as lists have it; None where it is not here."""
+        """Return a question in the short form used in lists, or None if it is not here."""
         found = self.find(question)
         return None if found is None else self._view(*found)
 
     def _view(self, task: Task, step: KeptStep, is_whole: bool = False) -> QuestionView:
-        # What has ended says how it begins, and no more.
+        # A closed question has no body any more, so only its label can be shown.
         question = Question(step.label) if step.body == NIL else _decoder.decode(step.body)
         size = len(question.about)
         if size > ABOUT_LIMIT and not is_whole:
@@ -239,7 +239,7 @@ class Questions:
         )  # fmt: skip
 
     def check(self) -> None:
-        """Asserts what is said on top."""
+        """Check the invariant in the module docstring."""
         for question, (task_id, place) in self._open.items():
             task = self._store.tasks.get(task_id)
             assert task is not None and task.steps is not None, "open-questions: its task is gone"

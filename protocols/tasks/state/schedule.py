@@ -1,7 +1,7 @@
-"""What a schedule is: a task of the skill `SCHEDULE`, which every custodian knows and nobody hosts.
+"""A schedule is a task of the skill `SCHEDULE`, which every custodian knows and no peer hosts.
 
-So it is replicated, listed and cancelled as any task is. `limits/schedule_firing.py` fires it,
-and `limits/schedule_control.py` pauses, resumes, triggers and edits it.
+It is therefore replicated, listed and cancelled like any other task. `limits/schedule_firing.py`
+fires it, and `limits/schedule_control.py` pauses, resumes, triggers and edits it.
 """
 
 import hashlib
@@ -28,9 +28,9 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The input of such a task.
 
     Attributes:
-        missed: what is made up of times at which it could not fire.
-        replaces: what the key of its name holds, where a schedule that is gone has left that.
-        skill: with all that follows, what it submits: as `TaskSpec` has it.
+        missed: which of the runs that it missed are started later.
+        replaces: the value that a schedule which is gone has left under the key of this name.
+        skill: this field and those after it describe the task to submit, as in `TaskSpec`.
         overlap: what happens when a run is due and the previous one has not ended.
     """
 
@@ -54,7 +54,7 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     overlap: Literal["allow", "skip", "queue"] = "allow"
 
     def spec(self, key: str = "", traceparent: str = "") -> TaskSpec:
-        """The task of one firing."""
+        """Return the spec of the task that one firing submits."""
         return TaskSpec(
             self.skill, self.input.copy(), self.version, key, timeout_ms=self.timeout_ms,
             deadline_ms=self.deadline_ms, retries=-1 if self.retries is None else self.retries,
@@ -64,7 +64,7 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         )  # fmt: skip
 
     def run_spec(self, task: Task, run: QueuedRun) -> TaskSpec:
-        """The task of one run of the schedule `task`. The same run always has the same key."""
+        """Return the spec of one run of the schedule `task`. A run always gets the same key."""
         key = f"{KEY_PREFIX}{self.name}/{run.second}/{task.id}"
         key += f"-{run.trigger}" if run.trigger else ""
         return self.spec(key, _traceparent(key))
@@ -99,10 +99,10 @@ def state_of(task: Task) -> ScheduleState:
 
 
 def current_schedule(task: Task) -> Schedule:
-    """The schedule that a task is, with its edits.
+    """Return a task's schedule with its edits applied.
 
     Raises:
-        ValueError: it is none.
+        ValueError: the task is not a valid schedule.
     """
     edits = state_of(task).edits
     return schedule_of(msgspec.Raw(edited(bytes(task.input), edits)) if edits else task.input)
@@ -125,10 +125,10 @@ def edited(fields: bytes, changes: bytes) -> bytes:
 
 
 def schedule_of(task_input: msgspec.Raw) -> Schedule:
-    """The schedule that such a task is.
+    """Decode a schedule from the input of its task.
 
     Raises:
-        ValueError: it is none.
+        ValueError: the input is not a valid schedule.
     """
     try:
         schedule = msgspec.msgpack.decode(task_input, type=Schedule)
@@ -140,10 +140,10 @@ def schedule_of(task_input: msgspec.Raw) -> Schedule:
 
 
 class CheckSchedule:
-    """Says what is wrong with an input; an object, so that a core's image may hold it."""
+    """Validates the input. It is a class so that an image of the core can hold it."""
 
     def __call__(self, value: object) -> str | None:
-        """None where nothing is."""
+        """Return what is wrong with the input, or None if it is valid."""
         try:
             schedule = schedule_of(msgspec.Raw(encode(value)))
             next_after(schedule.cron, schedule.zone, 0)

@@ -6,7 +6,7 @@ from protocols.tasks.state.task import Task
 
 
 def selected(tasks: list[Task], only: Selection) -> list[Task]:
-    """Those that fit. One pass for each condition, the cheap ones first: there may be 100,000."""
+    """Return the tasks that match. There may be 100,000, so the cheap filters run first."""
     if since := only.since_ns:
         tasks = [task for task in tasks if task.accepted_wall >= since]
     if only.roots:
@@ -32,7 +32,7 @@ def _words(task: Task) -> str:
 
 
 def run_of(store: TaskStore, top: str) -> list[Task]:
-    """A task and all below it, as far as they are here; a parent comes before its children."""
+    """Return a task and its descendants that are here, parents before children."""
     ids, seen = [top], {top}
     for each in ids:
         below = [child for child in store.children.get(each, ()) if child not in seen]

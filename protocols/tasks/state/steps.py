@@ -1,8 +1,9 @@
-"""The steps of one task: what its attempts had kept, by place. See docs/protocols/runs.md.
+"""The steps that a task's attempts have recorded, by place. See docs/protocols/runs.md.
 
 Invariants:
     one-step-a-place: a place holds one step, which ends once.
-    steps-add-up: open and ended steps are all that there are, and their bytes are a sum.
+    steps-add-up: every step is either open or ended, and the byte count equals the sum of the
+        sizes.
 """
 
 from collections.abc import Iterable, Iterator
@@ -44,13 +45,13 @@ if TYPE_CHECKING:
 MAIL = "mail"
 """The kind under which a message is kept for `RECEIVE`; its place is the message's id."""
 NO_MAIL: dict[str, KeptStep] = {}
-"""Of a task that never had any; stays empty."""
+"""The shared empty mailbox of tasks that never had a message. It is never modified."""
 BUSY_NS = 100 * MILLISECOND_NS
-"""After which a custodian may have room again for what it is to keep."""
+"""How long a caller waits before it retries a step or message that was refused as `Busy`."""
 STEP_BYTES = 64
-"""What a step that is told takes beside its texts and value."""
+"""The size of a step in a message, apart from its texts and value."""
 OWN_FUNCTION = (BEGIN, NOTE)
-"""Both are a function of the handler's own: begun, and ended."""
+"""The two kinds that record a function which the handler runs itself: its start and its end."""
 _BODIES: dict[str, msgspec.msgpack.Decoder[Call | Noted | Question | int | None]] = {
     CALL: msgspec.msgpack.Decoder(Call),
     NOTE: msgspec.msgpack.Decoder(Noted),
@@ -67,14 +68,14 @@ class Steps:
     Attributes:
         by_place: every step, in the order in which they were begun.
         ended: places, in the order in which their steps ended.
-        open: places of the others.
-        mail: messages by id, in the order in which they came, that no step took yet.
-        taken: the others; the oldest of their ids are forgotten.
+        open: places of the open steps.
+        mail: messages that no step has received yet, by id, in order of arrival.
+        taken: messages that a step has received; the oldest are forgotten.
         size: bytes of all values and bodies.
-        state: what the handler went on with, where it began anew.
-        awaited: places that a task that was put away waits for.
+        state: the state that the handler passed to its last continue-as-new.
+        awaited: places that a suspended task waits for.
         asked: open places that the current attempt has asked for; None before it asked for any.
-        status: what else is known of a workflow.
+        status: a workflow's warnings, pending end and other status.
         parts: what a workflow had yielded when it was last suspended.
         changed: of a replicated task, the (place, is a message) whose rows are to be written, and
             whether each has moved to the end of its order; None while no rows are kept.
@@ -110,7 +111,7 @@ class Steps:
         return len(self.by_place)
 
     def put(self, step: KeptStep) -> None:
-        """A step is new, or has gone on; what has ended stays as it is."""
+        """Add a step, or update an open one. A step that has ended cannot be updated here."""
         place = step.place
         before = self.by_place.get(place)
         if before is not None:
@@ -133,7 +134,7 @@ class Steps:
         self.by_place[step.place] = step
 
     def drop(self, places: Iterable[str]) -> list[KeptStep]:
-        """These steps are to be made anew, where they are asked for again."""
+        """Remove these steps, so that they run again if the handler requests them."""
         dropped = [self.by_place.pop(place) for place in places]
         self._moved([step.place for step in dropped])
         for step in dropped:
@@ -144,7 +145,7 @@ class Steps:
         return dropped
 
     def post(self, message: KeptStep) -> None:
-        """A message came or was given back; or a step took it, and then it is `DONE`."""
+        """Store a message that arrived or was given back, or one that a step received (`DONE`)."""
         if not self.mail and not self.taken:
             self.mail, self.taken = {}, {}
         before = self.mail.pop(message.place, None) or self.taken.pop(message.place, None)
@@ -166,13 +167,13 @@ class Steps:
             self._moved((oldest.place,), is_letter=True)
 
     def put_parts(self, first: int, parts: Iterable[msgspec.Raw]) -> None:
-        """Replace the parts of the stream from the number `first` on."""
+        """Replace the parts of the stream, starting at the number `first`."""
         before = sum(map(len, self.parts))
         self.parts = (*self.parts[:first], *(msgspec.Raw(each).copy() for each in parts))
         self.size += sum(map(len, self.parts)) - before
 
     def letter(self, name: str) -> KeptStep | None:
-        """The oldest message of a name that no step took."""
+        """Return the oldest message with this name that no step has received."""
         return next((each for each in self.mail.values() if each.label == name), None)
 
     def letter_by_id(self, message_id: str) -> KeptStep | None:
@@ -188,10 +189,10 @@ class Steps:
         return None
 
     def clear(self, state: msgspec.Raw | None = None) -> None:
-        """No step is on record any more.
+        """Remove all steps.
 
-        With a `state` the handler goes on from there, and the messages that steps took are gone
-        with them; without one they are there again.
+        With a `state` the handler continues from that state, and received messages stay consumed.
+        Without one they return to the mailbox.
         """
         if state is not None:
             self.state = state
@@ -207,20 +208,20 @@ class Steps:
         self.size = self._other_size
 
     def history(self, after: int) -> Iterator[KeptStep]:
-        """Those that ended, in the order of their ends, then the open ones; from one on."""
+        """Iterate over the ended steps in order, then the open ones, skipping the first `after`."""
         ended = islice(self.ended, after, None)
         rest = islice(self.open, max(0, after - len(self.ended)), None)
         return (self.by_place[place] for place in chain(ended, rest))
 
     @property
     def _other_size(self) -> int:
-        """Of messages, parts, and the state that the handler went on with."""
+        """The bytes of messages, stream parts and the continue-as-new state."""
         letters = (*self.mail.values(), *self.taken.values())
         size = sum(map(size_of, letters)) + sum(map(len, self.parts))
         return size + (len(self.state) if self.state != NIL else 0)
 
     def check(self) -> None:
-        """Asserts what is said on top."""
+        """Check the invariants listed in the module docstring."""
         for place in self.open:
             assert self.by_place[place].state == OPEN, "steps-add-up: it has ended"
         for place in self.ended:
@@ -233,12 +234,12 @@ class Steps:
 
 
 def size_of(step: KeptStep) -> int:
-    """What a step takes in memory beside its names."""
+    """Return the bytes that a step takes in memory, apart from its names."""
     return len(step.value) + len(step.body) + len(step.error_message) + len(step.fingerprint)
 
 
 def told_of(step: KeptStep) -> StepTold:
-    """A step as the attempt that wants it is told of it."""
+    """Return a step in the form that is sent to an attempt."""
     child = (step.child or step.source) if step.kind == CALL else ""
     return StepTold(
         step.place, step.kind, step.label, step.state, step.value, step.error_kind,
@@ -252,7 +253,7 @@ def told_bytes(step: KeptStep) -> int:
 
 
 def call_of(place: str, skill: str, child: str, wall: int, fingerprint: bytes) -> KeptStep:
-    """The step of a call that has begun."""
+    """Return the open step of a call that has just begun."""
     return KeptStep(
         place, CALL, skill, OPEN, child=child, begun_wall_ns=wall, fingerprint=fingerprint
     )
@@ -268,12 +269,12 @@ def ended_call(step: KeptStep, child: "Task", wall: int) -> KeptStep:
 
 
 def steps_of(task: "Task") -> Steps:
-    """The steps of a task, perhaps the first ones to be."""
+    """Return the steps of a task, or a new empty `Steps` that is not attached to it yet."""
     return Steps() if task.steps is None else task.steps
 
 
 def is_fresh(place: str) -> bool:
-    """Whether a place is that of a call which belongs to one attempt alone."""
+    """Return whether a place is that of a fresh call, which belongs to a single attempt."""
     _, mark, attempt = place.rpartition("!")
     return bool(mark) and attempt.isdigit()
 
@@ -284,7 +285,7 @@ def is_undo(place: str) -> bool:
 
 
 def busy(why: str) -> Refused:
-    """What is to be kept may find room a little later."""
+    """Return a `Busy` refusal that tells the caller to retry shortly."""
     return Refused("Busy", why, BUSY_NS)
 
 
@@ -292,11 +293,11 @@ Body = Call | Noted | Question | int | None
 
 
 def body_of(step: Step) -> Body:
-    """What a step says beside its kind, by that kind.
+    """Decode and validate the body of a step according to its kind.
 
     Raises:
-        Refused: it makes no sense, as its handler may have said it.
-        ValueError: no peer sends such a step.
+        Refused: The body is invalid in a way that a handler can cause.
+        ValueError: The step is malformed; no correct peer sends it.
     """
     if step.kind not in STEP_KINDS or not step.place:
         raise ValueError(f"{step.kind!r} at {step.place!r}")
@@ -327,10 +328,10 @@ def body_of(step: Step) -> Body:
 
 
 def withdrawal_of(step: Step) -> Withdrawal:
-    """What a `WITHDRAW` says.
+    """Decode the body of a `WITHDRAW` step.
 
     Raises:
-        ValueError: nothing that makes sense.
+        ValueError: The body is malformed.
     """
     try:
         withdrawal = msgspec.msgpack.decode(step.body, type=Withdrawal)
@@ -342,10 +343,10 @@ def withdrawal_of(step: Step) -> Withdrawal:
 
 
 def request_of(step: Step) -> Report | TurnWanted:
-    """What a `SPEND` or a `LIMIT` says.
+    """Decode the body of a `SPEND` or `LIMIT` step.
 
     Raises:
-        ValueError: nothing that makes sense.
+        ValueError: The body is malformed.
     """
     try:
         if step.kind == SPEND:

@@ -1,15 +1,17 @@
-"""All tasks of one custodian, who asks for them, how long their ends are kept, and the sums.
+"""The tasks of one custodian in memory, with their askers, retention and totals.
 
-A task that has ended is kept for a while, on one of three shelves: dead letters, workflows, and
-all others. What an undecided task had its custodian keep is no candidate, and what is below a
-workflow stays with it.
+An *asker* is a step, a parent or a client that wants a task's result. A task that has ended is
+retained for a while on one of three shelves: dead letters, workflows, and all others. A child that
+a step of an undecided task refers to is never evicted, and the descendants of a workflow are
+retained with it.
 
 Invariants:
     one-place: an accepted task waits in a queue or for its key, runs, waits for a retry or for
         steps, or is settled.
     one-attempt-out: a task has at most one attempt out, at one peer.
-    tasks-add-up: the counts and bytes of undecided and settled tasks are sums.
-    kept-below: a child is there as long as a step names it.
+    tasks-add-up: the counts and bytes of undecided and settled tasks equal the sums over those
+        tasks.
+    kept-below: a child is retained as long as a step refers to it.
 """
 
 from collections import OrderedDict
@@ -41,17 +43,17 @@ if TYPE_CHECKING:
     from protocols.tasks.placement.scheduler import Pool
 
 CLIENT = ("", "")
-"""Asks for a task, and goes on asking."""
+"""The asker that stands for a client. It never withdraws."""
 Asker = tuple[str, str]
-"""(task, place): of a step that names a child; the place is "" where no step does any more."""
+"""The (task, place) of a step that refers to a child. The place is "" if no step does now."""
 ADOPTION_NS = 5 * SECOND_NS
 """How long a new leader may take to adopt the attempts that are out."""
 NOT_UNDONE = ("the undo step ", "its undo steps ")
-"""How the warnings begin which say that work was not undone."""
+"""The prefixes of the warnings which say that work was not undone."""
 
 
 class Shelf:
-    """Tasks that have ended and are kept alike, with all that is below them."""
+    """Ended tasks that share one retention policy, counted with their descendants."""
 
     __slots__ = ("_age_ns", "_below", "_most_bytes", "_most_tasks", "bytes", "since", "tasks")
 
@@ -60,14 +62,14 @@ class Shelf:
         self._most_bytes = most_bytes
         self._age_ns = age_ns
         self.since: OrderedDict[Task, int] = OrderedDict()
-        """When each ended: by the monotonic clock, for a wall clock may jump by hours."""
+        """When each task ended, by the monotonic clock, because the wall clock may jump."""
         self._below: dict[Task, tuple[int, int]] = {}
-        """Tasks and bytes below those that have any."""
+        """The number and bytes of descendants, for the tasks that have any."""
         self.tasks = 0
         self.bytes = 0
 
     def put(self, task: Task, now: int, below: tuple[int, int]) -> None:
-        """A task that has just ended, or that nobody holds any more."""
+        """Add a task that has just ended, or that no step refers to any more."""
         self.since[task] = now
         if below != (0, 0):
             self._below[task] = below
@@ -75,18 +77,18 @@ class Shelf:
         self.bytes += task.size + below[1]
 
     def take(self, task: Task) -> None:
-        """A task goes on."""
+        """Remove a task from the shelf."""
         del self.since[task]
         self._taken(task)
 
     def pop(self) -> Task:
-        """The oldest is forgotten."""
+        """Remove and return the oldest task."""
         task = self.since.popitem(last=False)[0]
         self._taken(task)
         return task
 
     def sort(self) -> None:
-        """Tasks are in the order of their ends again."""
+        """Sort the tasks by the time at which they ended."""
         self.since = OrderedDict(sorted(self.since.items(), key=lambda each: each[0].settled_wall))
 
     def _taken(self, task: Task) -> None:
@@ -99,21 +101,21 @@ class Shelf:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether the oldest has to make room."""
+        """Whether the shelf exceeds its limit on tasks or bytes."""
         return self.tasks > self._most_tasks or self.bytes > self._most_bytes
 
     def is_over(self, now: int) -> bool:
-        """Whether the oldest has been here for long enough."""
+        """Return whether the oldest task has outlived its retention time."""
         return next(iter(self.since.values()), now) < now - self._age_ns
 
     def over_at(self) -> int:
-        """Return when the oldest will have been here for long enough."""
+        """Return when the retention time of the oldest task ends."""
         for since in self.since.values():
             return since + self._age_ns
         return NEVER
 
     def check(self) -> None:
-        """Asserts that sums are sums."""
+        """Check the shelf's totals."""
         below = self._below.values()
         tasks = len(self.since) + sum(tasks for tasks, _ in below)
         assert self.tasks == tasks, "tasks-add-up: tasks on a shelf"
@@ -145,13 +147,13 @@ class TaskStore:
         self.open_tasks = 0
         self.open_bytes = 0
         self.steps_bytes = 0
-        """Of the steps of undecided tasks."""
+        """The bytes of the steps of undecided tasks."""
         self.flights: dict[bytes, dict[Task, None]] = {}
         """Tasks with an attempt out, by peer."""
         self.children: dict[str, dict[str, None]] = {}
-        """Children of a task, whether or not that is known here."""
+        """The children of each task, even if the parent is not known here."""
         self.askers: dict[str, dict[Asker, None]] = {}
-        """Who asks for a task, where steps do; for all others it is a client, or their parent."""
+        """The askers of tasks that steps call. Any other task's asker is a client or its parent."""
         self._ended = Shelf(
             parameters.settled_tasks, parameters.settled_bytes, parameters.settled_age_ns
         )
@@ -159,27 +161,27 @@ class TaskStore:
         """Dead letters; they keep their inputs."""
         self._runs = Shelf(parameters.runs_tasks, parameters.runs_bytes, parameters.runs_age_ns)
         self._dead_below: dict[Task, None] = {}
-        """Dead letters that a step names."""
+        """Dead letters that a step refers to."""
 
     def may_lack(self, task: str, now: int) -> bool:
         """Whether another peer may be about to adopt the attempts at a task that is not here."""
         return now < self.unsure_until or task in self.frozen
 
     def may_have_moved(self, now: int) -> None:
-        """Tasks may have gone to another leader just now."""
+        """Note that tasks may have just moved to another leader."""
         self.unsure_until = max(self.unsure_until, now + ADOPTION_NS)
 
     def touch(self, task: Task | None) -> None:
-        """A task has changed: if it is replicated, its rows are written with this step."""
+        """Mark a task as changed, so that its rows are written with this step if it has any."""
         if task is not None and task.partition != LOCAL:
             self._changed[task.id] = task.partition
 
     def replicate(self, task: Task, partition: int) -> None:
-        """A task of the local store belongs to a partition from now on."""
+        """Move a task from the local store to a partition."""
         task.partition = self._changed[task.id] = partition
 
     def lineage(self, task: Task) -> dict[Task, None]:
-        """A task and those above it, as far as they are here."""
+        """Return a task and its ancestors that are here."""
         found: dict[Task, None] = {}
         above: Task | None = task
         while above is not None and above not in found:
@@ -188,7 +190,7 @@ class TaskStore:
         return found
 
     def add(self, task: Task) -> None:
-        """A task was accepted."""
+        """Add a task that was accepted."""
         self.tasks[task.id] = task
         self.touch(task)
         self.open_tasks += 1
@@ -200,11 +202,11 @@ class TaskStore:
     # Who asks for a task.
 
     def ask(self, task: str, asker: Asker) -> bool:
-        """A step names a task, or a client does; answers whether that is new."""
+        """Add an asker to a task, and return whether it is new."""
         askers = self.askers.get(task)
         if askers is None:
             there = self.tasks.get(task)
-            # Whoever had it accepted, where that was no step, goes on asking.
+            # The original submitter remains an asker, even though it was not a step.
             first = (there.envelope.parent, "") if there is not None else asker
             askers = self.askers[task] = {} if first[0] == asker[0] else {first: None}
         elif asker in askers:
@@ -220,16 +222,16 @@ class TaskStore:
         return True
 
     def restore_askers(self, task: str, askers: Iterable[Asker]) -> None:
-        """These ask for an undecided task that has just been restored."""
+        """Restore the askers of an undecided task."""
         for asker in askers:
             self.askers.setdefault(task, {})[asker] = None
             if asker[0]:
                 self.children.setdefault(asker[0], {})[task] = None
 
     def unask(self, task: str, asker: Asker, goes_on: bool = False) -> bool:
-        """A step names a task no more; answers whether it did, and was the last.
+        """Remove an asker, and return whether it was the last step that referred to the task.
 
-        `goes_on`: the step's task still asks for it, as long as that is there.
+        With `goes_on`, the step's task remains an asker for as long as it exists.
         """
         askers = self.askers.get(task)
         if askers is None or asker not in askers:
@@ -245,12 +247,12 @@ class TaskStore:
         return asker[1] != "" and not self.is_named(task)
 
     def is_named(self, task: str) -> bool:
-        """Whether a step names a task."""
+        """Return whether a step refers to a task."""
         askers = self.askers.get(task)
         return askers is not None and any(place for _, place in askers)
 
     def _disown(self, parent: str, task_id: str) -> None:
-        """A task is no child of one that asked for it, unless it was accepted for that one."""
+        """Remove a task from an asker's children, unless that asker is its original parent."""
         task = self.tasks.get(task_id)
         siblings = self.children.get(parent)
         if siblings is None or (task is not None and task.envelope.parent == parent):
@@ -262,9 +264,9 @@ class TaskStore:
     # Ends.
 
     def settle(self, task: Task, monotonic_ns: int) -> None:
-        """A task has just been settled: its end is kept for a while, and a dead letter's input.
+        """Retain the result of a task that has just settled, and the input of a dead letter.
 
-        One that a restart brings back is kept as if it had ended at the restart.
+        For a restored task, the retention time starts again when it is restored.
         """
         self.open_tasks -= 1
         self.open_bytes -= task.size
@@ -275,7 +277,7 @@ class TaskStore:
             and task.state != DEAD
             and not task.envelope.is_workflow
         ):
-            # Nearly all tasks.
+            # This shortcut handles nearly all tasks.
             task.size = size = len(task.value) + len(task.error_message) + len(task.input)
             ended = self._ended
             ended.since[task] = monotonic_ns
@@ -293,7 +295,7 @@ class TaskStore:
         self._shelve(task, monotonic_ns)
 
     def _shelve(self, ended: Task, now: int) -> None:
-        """A task has ended, or no step names it any more."""
+        """Shelve a task that has ended, unless a step still refers to it."""
         tasks = [ended]
         while tasks:
             task = tasks.pop()
@@ -316,7 +318,7 @@ class TaskStore:
                 self._make_room(shelf)
 
     def _hold(self, task: Task) -> None:
-        """A task that has ended is kept for a step's sake from now on."""
+        """Take an ended task off its shelf, because a step refers to it now."""
         self._shelf_of(task).take(task)
         if task.state == DEAD:
             self._dead_below[task] = None
@@ -332,7 +334,7 @@ class TaskStore:
 
     @contextmanager
     def loading(self) -> Iterator[None]:
-        """Tasks come from elsewhere. Once all are here, those that ended first make room."""
+        """Defer eviction while tasks are loaded, then evict those that ended first."""
         shelves = {shelf: shelf.tasks for shelf in (self._ended, self._dead, self._runs)}
         self._is_loading = True
         try:
@@ -345,12 +347,12 @@ class TaskStore:
                 self._make_room(shelf)
 
     def let_go(self, task: Task) -> list[Task]:
-        """The steps of a task name nothing any more; returns children that have ended."""
+        """Release the children of all of a task's steps, as `release` does."""
         assert task.steps is not None, "kept-below: it has no steps"
         return self.release(task, task.steps.by_place.values())
 
     def release(self, task: Task, steps: Iterable[KeptStep]) -> list[Task]:
-        """These steps of a task name nothing any more; returns ended tasks that none names now."""
+        """Release the children of these steps. Return the ended ones that no step refers to now."""
         ended: list[Task] = []
         for step in steps:
             if step.child and self.unask(step.child, (task.id, step.place)):
@@ -360,12 +362,12 @@ class TaskStore:
         return ended
 
     def reshelve(self, tasks: Iterable[Task], now: int) -> None:
-        """No step names these any more: they are kept as others are."""
+        """Shelve ended tasks that no step refers to any more."""
         for task in tasks:
             self._shelve(task, now)
 
     def _below(self, top: Task) -> tuple[int, int]:
-        """How many tasks, and bytes, a task holds that has ended."""
+        """Return the number and bytes of the descendants that an ended task retains."""
         if top.steps is None:
             return 0, 0
         seen = {top.id}
@@ -383,7 +385,7 @@ class TaskStore:
         return len(seen) - 1, size
 
     def weigh_again(self, restored: Iterable[Task]) -> None:
-        """All that is below these tasks is there at last."""
+        """Recompute the retained size of restored tasks, now that their descendants are loaded."""
         for task in restored:
             shelf = self._shelf_of(task)
             if task.steps is not None and task in shelf.since:
@@ -392,13 +394,13 @@ class TaskStore:
                 shelf.put(task, since, self._below(task))
 
     def forget_old(self, monotonic_ns: int) -> None:
-        """Settled tasks beyond their age vanish."""
+        """Forget the settled tasks whose retention time has passed."""
         for shelf in (self._ended, self._dead, self._runs):
             while shelf.is_over(monotonic_ns):
                 self._forget(shelf)
 
     def forget_at(self) -> int:
-        """Return when `forget_old` is wanted: a little late, so that tasks go together."""
+        """Return when to call `forget_old`: slightly late, so that tasks are evicted in batches."""
         due = min(self._ended.over_at(), self._dead.over_at(), self._runs.over_at())
         return min(due + SECOND_NS, NEVER)
 
@@ -413,9 +415,9 @@ class TaskStore:
         return [task.id for task in failed if skill in ("", task.envelope.skill)]
 
     def reopen(self, task: Task, redriven: Redriven, now: Now) -> None:
-        """A task that had ended is accepted once more, with the steps that `redriven` leaves it."""
+        """Accept an ended task again, with the steps that `redriven` keeps."""
         if task.envelope.parent and not redriven.is_child:
-            # Whoever has it redriven wants it, whatever became of its parent.
+            # The client that redrives it becomes an asker, whatever became of its parent.
             self.ask(task.id, CLIENT)
         self._dead_below.pop(task, None)
         if task in self._shelf_of(task).since:
@@ -470,11 +472,11 @@ class TaskStore:
         steps.awaited = ()
 
     def clear_steps(self, task: Task, state: msgspec.Raw | None, now: int) -> list[str]:
-        """No step of an undecided task is on record any more; returns children nobody asks for.
+        """Remove all steps of an undecided task, and return the children left without an asker.
 
-        With a `state` a workflow begins anew, and what goes on below it goes on. Otherwise a plain
-        handler does; then children with a caller's key go on until the next attempt asks, or
-        does not.
+        With a `state`, a workflow continues as new, and its open children keep running. Without
+        one, a plain handler is retried, and only children with a caller's key keep running, until
+        it is clear whether the next attempt asks for them.
         """
         steps = task.steps
         assert steps is not None, "one-step-a-place: a task without steps has none to clear"
@@ -499,12 +501,12 @@ class TaskStore:
         return unasked
 
     def replace(self, task: Task) -> None:
-        """A task that was stopped, since nobody asked for it, is accepted anew under its id."""
+        """Remove a task that was stopped for lack of askers, so that its id can be used again."""
         self._shelf_of(task).take(task)
         self._drop(task)
 
     def leave(self, task: Task) -> None:
-        """Another peer has a task from now on; one that is undecided has left its pool."""
+        """Remove a task that another peer has now. If undecided, it must have left its pool."""
         if task.state in UNDECIDED:
             self.open_tasks -= 1
             self.open_bytes -= task.size
@@ -516,7 +518,7 @@ class TaskStore:
         task.state = LEFT
 
     def _forget(self, shelf: Shelf) -> None:
-        """The oldest of a shelf vanishes, with all below it that nothing else holds."""
+        """Evict the oldest task of a shelf, with the descendants that nothing else refers to."""
         task = shelf.pop()
         if task.steps is None:
             self._drop(task)
@@ -539,31 +541,31 @@ class TaskStore:
         if parent:
             self._disown(parent, task.id)
 
-    # Room, and attempts that are out.
+    # Capacity, and attempts in flight.
 
     def has_room(self, count: int, size: int) -> bool:
-        """Whether so many more tasks, of so many bytes, may be undecided here."""
+        """Return whether `count` more undecided tasks, of `size` bytes in total, fit here."""
         return (
             self.open_tasks + count <= self._parameters.pending_tasks
             and self.open_bytes + size <= self._parameters.pending_bytes
         )
 
     def take_off(self, peer: bytes, task: Task) -> None:
-        """An attempt goes out."""
+        """Note that an attempt is in flight at a peer."""
         flights = self.flights.get(peer)
         if flights is None:
             flights = self.flights[peer] = {}
         flights[task] = None
 
     def land(self, peer: bytes, task: Task) -> None:
-        """An attempt is out no more."""
+        """Note that an attempt is no longer in flight."""
         flights = self.flights[peer]
         del flights[task]
         if not flights:
             del self.flights[peer]
 
     def check(self) -> None:
-        """Asserts what is said on top."""
+        """Check the invariants listed in the module docstring."""
         undecided = [task for task in self.tasks.values() if task.state in UNDECIDED]
         settled = [task for task in self.tasks.values() if task.state in SETTLED]
         assert self.open_tasks == len(undecided), "tasks-add-up: undecided tasks"
@@ -614,12 +616,12 @@ class TaskStore:
 
 
 def _is_void(step: KeptStep) -> bool:
-    """Whether a redrive on record in format 1 made a step anew."""
+    """Return whether a redrive that was recorded in format 1 dropped this step."""
     return step.state != DONE and (step.kind == CALL or step.state != OPEN)
 
 
 def size_of(task: Task) -> int:
-    """What a task takes that has ended: its result, and what steps of its own gave."""
+    """Return the retained bytes of an ended task: its input, result and own step results."""
     size = len(task.value) + len(task.error_message) + len(task.input)
     if task.steps is not None:
         # The value of a call is its child's.

@@ -36,7 +36,7 @@ DEAD = "dead"
 CANCELLED = "cancelled"
 EXPIRED = "expired"
 LEFT = "left"
-"""Of a task that another peer leads now: nothing that is still due here concerns it."""
+"""The state of a task that another peer leads now. Timers that remain here ignore it."""
 UNDECIDED = (ACCEPTED, RUNNING, WAITING)
 SETTLED = (DONE, FAILED, DEAD, CANCELLED, EXPIRED)
 WHY = {
@@ -73,18 +73,18 @@ REFUSED = "refused"
 CRASHED = "crashed"
 RETRIED_STATUSES = ("failed", "timeout", CRASHED)
 OWN_STATUSES = ("failed", "timeout")
-"""Ends that are an attempt's own: a plain handler's next one makes all its steps anew."""
+"""Failures of the attempt itself, after which a plain handler's retry repeats all its steps."""
 OUTCOME_STATUSES = (OK, *RETRIED_STATUSES, "rejected", "cancelled", SPENT)
 LEASE_RENEW_NS = 3 * SECOND_NS
 SUSPENDED_RENEW_NS = 20 * SECOND_NS
 HELD_FIRST_NS, HELD_MOST_NS = 100 * MILLISECOND_NS, 2 * SECOND_NS
-"""How soon a key that another holds is asked for again: doubled from the first to the most."""
+"""The first and the longest pause before a held key is requested again. The pause doubles."""
 ASKING, HELD, RESUMING, CONFIRMING = "asking", "held", "resuming", "confirming"
 ACQUIRE, RENEW, RELEASE = "acquire", "renew", "release"
 
 
 class Attempt:
-    """One try at a task. `slots` is None where it occupies none (any more)."""
+    """One attempt at a task. `slots` is None while it occupies no slot."""
 
     __slots__ = (
         "ended_wall",
@@ -130,28 +130,31 @@ class Attempt:
         """The outbox's ticket for the step that sent it, if that waited for a commit."""
         self.is_heard = False
         self.is_over = False
-        """Its worker has said how it ended, or that it never began: it runs nowhere."""
+        """Its worker has reported that it ended or never began, so it is not running anywhere."""
         self.token = 0
         self.is_parked = False
         self.is_resent = False
         self.is_restored = False
-        """An earlier custodian sent it: what it has asked for since is not known here."""
+        """An earlier leader or process sent it, so the steps it has asked for are not known."""
         self.spent: Amounts | None = None
-        """What its outcome says of that, until it is charged."""
+        """The spending that its outcome reported, until that is charged."""
         self.reclaimed_at = 0
-        """When it was asked back, to run elsewhere."""
+        """When its worker was asked to return it, so that it can run elsewhere."""
 
 
 class Task:
     """One task of this custodian.
 
-    `current` is the attempt that is out, `history` all attempts, `current` included;
-    `suspicions` are the peers at which an attempt may have ended its host.
-    `partition` is the one whose rows hold it, or `LOCAL` while it is in the local store.
-    `is_watched`: a client of this peer hears of its end from this custodian, and follows nobody.
-    `is_awaited`: whoever submitted it has its input, and awaits its end.
-    `is_fresh`: nobody had the id before this process, so it knows every attempt there ever was.
-    Of any other task an earlier process may have given attempts that its disk forgot.
+    Attributes:
+        current: The attempt that is in flight.
+        history: The attempts, including `current`.
+        suspicions: The peers at which an attempt may have crashed its host.
+        partition: The partition whose rows hold it, or `LOCAL` while it is in the local store.
+        is_watched: A client of this peer learns of its end directly from this custodian, without
+            following a leader.
+        is_awaited: Its submitter still has the input, and awaits the result.
+        is_fresh: The id was first used by this process, which therefore knows all its attempts. For
+            any other task, an earlier process may have sent attempts that its disk lost.
     """
 
     __slots__ = (
@@ -233,14 +236,14 @@ class Task:
         self.is_awaited = False
         self.is_fresh = False
         self.is_aside = False
-        """It waits at the gate or for its key, in no queue (see `placement/`)."""
+        """It waits at the gate or for its exclusive key, outside any queue (see `placement/`)."""
         self.lease: Lease | None = None
         self.steps: Steps | None = None
-        """What its attempts had kept; None where they never had anything."""
+        """The steps that its attempts have recorded, or None if there never were any."""
         self.is_unasked = False
-        """It was stopped since nobody asked for it any more."""
+        """It was stopped because it had no asker left."""
         self.due_wall = 0
-        """When its next attempt is due; 0 where none waits for a moment."""
+        """When its next attempt is due, or 0 if none is scheduled."""
         self.attempts = 0
         self.attempts_before = 0
         self.redriven_wall = 0
@@ -261,15 +264,15 @@ class Task:
         self.elapsed_us = 0
         self.progress = ""
         self.by = ""
-        """Who had it cancelled, as `records.End` has it."""
+        """Who cancelled it, in the format of `records.End`."""
         self.signature = b""
         self.account = UNUSED
         self.waits_for = ""
-        """Which of its bounds holds it up, in words."""
+        """A description of the limit that is holding it back."""
 
     @property
     def bounds(self) -> Bounds:
-        """What it is held to."""
+        """The limits that apply to it."""
         return self.envelope.bounds or UNBOUND
 
     def move(self, state: str) -> None:
@@ -280,7 +283,7 @@ class Task:
     def advance(self, places: Iterable[str]) -> None:
         """Note that a workflow has recorded new steps, so earlier losses have not stopped it.
 
-        Steps that are always made anew are no sign of progress.
+        Steps that every attempt repeats are no sign of progress.
         """
         if self.envelope.is_workflow and any("!" not in place for place in places):
             self.forgive()
@@ -292,7 +295,7 @@ class Task:
         self.losses, self.suspicions = 0, ()
 
     def reopen(self, deadline_wall: int, wall: int) -> None:
-        """A task that had ended is as it was when it was accepted, but for its history."""
+        """Reset an ended task to the state in which it was accepted, keeping its history."""
         self.envelope = msgspec.structs.replace(self.envelope, deadline_wall_ns=deadline_wall)
         self.move(ACCEPTED)
         self.redriven_wall = wall
@@ -306,18 +309,19 @@ class Task:
 
     @property
     def ending(self) -> End | None:
-        """How a workflow ends once its undo steps have run; None where they are not due."""
+        """How a workflow will end after its undo steps, or None if they are not due."""
         return None if self.steps is None else self.steps.status.ending
 
     @property
     def tries(self) -> int:
-        """1 + retries, since it was accepted or redriven."""
+        """The number of tries (1 + retries) since it was accepted or redriven."""
         return self.attempts - self.attempts_before - self.refusals
 
     def attempt(self, number: int, peer: bytes = b"") -> Attempt | None:
-        """The attempt of that number, perhaps at one peer; the newest first.
+        """Return the newest attempt with this number, optionally only at one peer.
 
-        There are two where a task was accepted anew while others might have it.
+        Two attempts can share a number if the task was accepted again while other peers might still
+        have had it.
         """
         for attempt in reversed(self.history):
             if attempt.number == number and peer in (b"", attempt.peer):
@@ -337,7 +341,7 @@ def end_of(task: Task) -> End:
 
 
 def own_message(task: Task, attempt: Attempt | None) -> str:
-    """How the deciding attempt ended, where that is not all that is said of the task's end."""
+    """Return the deciding attempt's message if it differs from the task's, and otherwise ""."""
     if attempt is None or attempt.message == task.error_message:
         return ""
     return attempt.message
@@ -359,12 +363,12 @@ class Lease:
         self.token = 0
         self.ends_ms = 0
         self.until = 0
-        """When an attempt under it must have stopped, by this custodian's clock."""
+        """When an attempt under this lease must have stopped, by this custodian's clock."""
         self.asked_at = 0
         self.due = 0
-        """When to ask: again, or for more time."""
+        """When to retry the request, or to renew the lease."""
         self.request = 0
-        """The question under way; 0 where there is none."""
+        """The number of the pending request, or 0 if there is none."""
         self.verb = ACQUIRE
         self.pause = HELD_FIRST_NS
         self.pending: Pending | None = None
@@ -372,12 +376,12 @@ class Lease:
         self.is_suspended = False
         """It is held for a workflow that is suspended."""
         self.is_wanted_below = False
-        """A task below its own waits for the same key."""
+        """A descendant of its task waits for the same key."""
         self.ttl_ms = LEASE_TTL_MS
         """How long the last request asked for."""
 
     def granted(self, token: int, ends_ms: int, now: Now) -> None:
-        """The log has granted it, or more time: counted from before that was asked."""
+        """Note that the log granted or renewed the lease. Its time counts from the request."""
         left_ns = ends_ms * MILLISECOND_NS - now.wall_ns
         by_wall = now.monotonic_ns + left_ns
         by_own = self.asked_at + LEASE_TTL_MS * MILLISECOND_NS
@@ -391,7 +395,7 @@ class Lease:
 
 
 class Pending(NamedTuple):
-    """A result that counts if the lease turns out to have been held when it came."""
+    """A result that is accepted once the log confirms that the lease was held when it arrived."""
 
     outcome: Outcome
     link: bytes

@@ -1,8 +1,7 @@
-"""What is due when, for the few tasks that wait for a moment: a next attempt, or a deadline.
+"""Timers for the few tasks that need one: retries, deadlines and claims.
 
-Or, where an attempt begins again, what it must have asked for until then.
-
-A heap with lazy deletion: an entry whose task has moved on means nothing.
+A claim timer limits how long a new attempt has to ask for the children of earlier ones. The timers
+are a heap with lazy deletion: an entry is ignored if its task has moved on.
 """
 
 import heapq
@@ -15,11 +14,11 @@ RETRY, DEADLINE, CLAIM = 0, 1, 2
 STALE_LIMIT = 4096
 _LIVE = {RETRY: (WAITING,), DEADLINE: UNDECIDED, CLAIM: (RUNNING,)}
 Entry = tuple[int, int, int, Task, int]
-"""When it is due, its order, what is due, for which task, and `_occasion` when it was set."""
+"""The due time, a tie-breaker, the kind of timer, the task, and its `_occasion` at the time."""
 
 
 class Timers:
-    """Retries and deadlines."""
+    """The retry, deadline and claim timers of one custodian."""
 
     def __init__(self) -> None:
         self._heap: list[Entry] = []
@@ -27,15 +26,15 @@ class Timers:
         self._sweep_size = STALE_LIMIT
 
     def retry(self, at: int, task: Task) -> None:
-        """The task's next attempt is due then."""
+        """Schedule a task's next attempt."""
         self._put(at, RETRY, task)
 
     def deadline(self, at: int, task: Task) -> None:
-        """The task expires then."""
+        """Schedule a task's expiry."""
         self._put(at, DEADLINE, task)
 
     def claim(self, at: int, task: Task) -> None:
-        """Children of earlier attempts that were not asked for until then are stopped."""
+        """Schedule when to stop the children of earlier attempts that were not asked for again."""
         self._put(at, CLAIM, task)
 
     def _put(self, at: int, what: int, task: Task) -> None:
@@ -47,7 +46,7 @@ class Timers:
             self._sweep_size = max(STALE_LIMIT, 2 * len(self._heap))
 
     def next(self) -> int:
-        """When something is due."""
+        """Return when the next timer is due."""
         heap = self._heap
         if not heap:
             return NEVER
@@ -63,7 +62,7 @@ class Timers:
 
 
 def _occasion(what: int, task: Task) -> int:
-    """Tells this wait of a task from a later one, and this deadline from that of a redrive."""
+    """Return a value that tells this timer from that of a later retry or of a redrive."""
     return task.due_wall if what == RETRY else task.redriven_wall
 
 
