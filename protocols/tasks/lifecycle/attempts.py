@@ -1,7 +1,8 @@
-"""Attempts of this custodian: sent out, heard of, answered, lost.
+"""Sends attempts to workers, and handles their heartbeats, results and loss.
 
-An attempt is recorded before it is sent, and counts until it is released; its
-result counts for ever, from the peer that it was given to.
+An attempt is recorded before it is sent, and is current until it is released. A valid result is
+accepted even after that, but only from the peer that the attempt was sent to, and not if the
+attempt ran under a lease or the task's undo steps are due.
 """
 
 from collections.abc import Iterable
@@ -69,14 +70,14 @@ from protocols.tasks.state.task import (
 from protocols.tasks.state.timers import Timers
 
 JOB_BYTES = 248
-"""What a job takes beside its input and its tracestate, at most."""
+"""An upper bound on the size of a job, apart from its input and tracestate."""
 OBSERVED_NS = 100 * MILLISECOND_NS
 GIVEN_UP = ("cancelled", LOST)
-"""The statuses of attempts that a custodian has ended, although they may still run."""
+"""The statuses of attempts that a leader has abandoned, although they may still be running."""
 
 
 class Attempts:
-    """Sends attempts, and hears of them."""
+    """Sends attempts, and handles what workers report about them."""
 
     def __init__(
         self,
@@ -108,13 +109,13 @@ class Attempts:
         self._promotion = promotion
         self._outbox = outbox
         self._suspected: dict[bytes, None] = {}
-        """Peers with attempts out that do not answer gossip, and said nothing here since."""
+        """Peers with attempts in flight that gossip suspects, and that have been silent since."""
         self._inherited: dict[bytes, dict[JobKey, None]] = {}
-        """Attempts of earlier leaders that their workers may hold for them still, by worker."""
+        """Attempts of earlier leaders that are still to be adopted, by worker."""
         self.vacated: dict[Slots, int] = {}
-        """Slots that parked attempts of this step gave back."""
+        """The slots that parked attempts have released in this step."""
 
-    # Out.
+    # Sending.
 
     def fill(self, pool: Pool, now: Now) -> None:
         """Binds waiting tasks to slots that have room."""
@@ -183,7 +184,7 @@ class Attempts:
         return TERM if task.partition == LOCAL else self._leaders.terms[task.partition]
 
     def adopt(self, peer: bytes, tasks: Iterable[Task]) -> None:
-        """Asks a worker to report to this custodian on attempts that an earlier one sent it."""
+        """Ask a worker to report here on attempts that an earlier leader or process sent it."""
         keys = [
             JobKey(task.id, task.current.number)
             for task in tasks
@@ -192,9 +193,10 @@ class Attempts:
         self._send_adoptions(peer, keys)
 
     def inherit(self, tasks: Iterable[Task]) -> None:
-        """Adopts the attempts that were given up, too, at once or when their workers are back.
+        """Adopt abandoned attempts too, at once or when their workers are back.
 
-        Such a worker may never have heard of it, and would wait for the earlier leader for ever.
+        Such a worker may not know that its attempt was abandoned, and would wait for the earlier
+        leader for ever.
         """
         for task in tasks:
             for attempt in task.history if task.partition != LOCAL else ():
@@ -230,15 +232,15 @@ class Attempts:
                 )
 
     def touch(self, task: Task) -> None:
-        """A task waits for a slot again."""
+        """Mark a task's pool for scheduling, because the task waits for a slot again."""
         self._dirty[task.pool] = None
 
     def await_claims(self, task: Task, now: Now) -> None:
-        """An attempt has a while to ask for what earlier ones began."""
+        """Start the time in which an attempt can ask for the children of earlier attempts."""
         self._timers.claim(now.monotonic_ns + self._parameters.claim_ns, task)
 
     def _begin_again(self, task: Task, now: Now) -> int:
-        """What earlier attempts had kept may answer this one; returns the bytes that go with it."""
+        """Prepare an attempt after the first. Return the bytes of state that it carries."""
         if task.id in self._store.children:
             self.await_claims(task, now)
         if task.steps is None:
@@ -257,10 +259,10 @@ class Attempts:
         by: str = "",
         signature: bytes = b"",
     ) -> None:
-        """An undecided task is over, and with it the attempt that is out.
+        """End an undecided task, and cancel its current attempt.
 
-        `by` and `signature` say who had it cancelled, as `records.End` has them. The attempt at a
-        workflow that has undo steps is not stopped: it learns that they are due, and winds down.
+        `by` and `signature` say who cancelled it, as in `records.End`. The attempt at a workflow
+        that has undo steps is not cancelled: it learns that they are due, and winds down.
         """
         if task.ending is not None:
             return
@@ -282,7 +284,7 @@ class Attempts:
         return attempt
 
     def reclaim(self, pool: Pool, now: Now) -> None:
-        """Asks back what waits behind something slow, where other slots are free."""
+        """Reclaim jobs that are queued behind a slow one while other slots are free."""
         for slots, tasks in pool.behind(now.monotonic_ns):
             keys: list[JobKey] = []
             for task in tasks:
@@ -295,7 +297,7 @@ class Attempts:
     # Results.
 
     def results(self, link: bytes, message: Results, now: Now) -> None:
-        """Outcomes from a worker; acknowledged once the step's record is on disk."""
+        """Handle outcomes from a worker. They are acknowledged once they are stored durably."""
         self._suspected.pop(link, None)
         tasks = self._store.tasks
         sums: dict[Slots, list[int]] = {}
@@ -345,12 +347,12 @@ class Attempts:
             self._outbox.local_since(mark)
 
     def _would_know(self, task: Task, attempt: int) -> bool:
-        """Whether nobody else can have given an attempt: another peer may lead its partition."""
+        """Return whether only this peer, and no other leader, can have sent the attempt."""
         is_ours = task.partition == LOCAL or attempt <= task.attempts
         return task.is_fresh and task.state not in SETTLED and is_ours
 
     def rejected(self, link: bytes, message: Rejected, now: Now) -> None:
-        """A worker's peer will not run these; slots that it does not honour are given up."""
+        """Handle attempts that a worker rejected, and give up the slots that it does not honour."""
         for key in message.jobs:
             task = self._store.tasks.get(key.task)
             attempt = task.current if task is not None else None
@@ -368,7 +370,7 @@ class Attempts:
     # Leases.
 
     def lease_told(self, command: LeaseTold, now: Now) -> None:
-        """The log's answer: a result counts or does not, an attempt goes on or is lost."""
+        """Handle the log's answer on a lease: accept a pending result, or give up the attempt."""
         lease = self._exclusion.told(command, now)
         if lease is None or lease.task.current is None:
             return
@@ -392,10 +394,10 @@ class Attempts:
         self._outcomes.lost(task, "its lease ended", now)
 
     def _fault(self, pool: Pool, outcome: Outcome) -> str | None:
-        """What is wrong with a result, by its skill's schema.
+        """Return how a result violates its skill's output schema, or None.
 
-        After a restart the peer that a task is for may be gone, and then what others
-        say of the same version holds; where nobody is known yet, what was known before.
+        After a restart the task's target peer may be gone. Then the schema that other peers publish
+        for the same version is used, or, if none is known yet, the remembered one.
         """
         skill = self._catalogue.skill
         known = (
@@ -439,7 +441,7 @@ class Attempts:
             self._outcomes.failed(task, status, kind, message, now, after_ms)
 
     def _late(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
-        """A result of an attempt that was given up: as good as any."""
+        """Accept the result of an attempt that was given up, if it is valid."""
         pool = task.pool
         if self._fault(pool, outcome) is not None:
             return
@@ -491,13 +493,13 @@ class Attempts:
             )
             self._outbox.emit(observed)
 
-    # Signs of life.
+    # Heartbeats and progress.
 
     def beat(self, link: bytes, message: Beat, now: Now) -> None:
-        """A worker names all attempts that it holds for this custodian.
+        """Handle a heartbeat, which lists all attempts that a worker holds for this custodian.
 
-        What it still holds of a task that has ended is stopped: an attempt that was
-        written off while its peer was silent may not even have begun by then.
+        Attempts at tasks that have ended are cancelled, because one that was given up while its
+        peer was silent may not even have started yet.
         """
         self._suspected.pop(link, None)
         tasks = self._store.tasks
@@ -518,7 +520,7 @@ class Attempts:
             self._outbox.send(link, CancelJobs(tuple(unwanted[at : at + BATCH_LIMIT])))
 
     def progress(self, link: bytes, message: Progress) -> None:
-        """A running handler says how far it is."""
+        """Handle a progress report from a running handler."""
         task = self._store.tasks.get(message.task)
         if task is None or task.current is None:
             return
@@ -529,7 +531,7 @@ class Attempts:
             )
 
     def parked(self, link: bytes, message: Parked, now: Now) -> None:
-        """Attempts wait for children and give their slots back, or have taken them again."""
+        """Handle attempts that released their slots to wait for children, or took them again."""
         for key in message.jobs:
             task = self._store.tasks.get(key.task)
             attempt = task.current if task is not None else None
@@ -567,34 +569,34 @@ class Attempts:
     # Losses.
 
     def suspect(self, peer: bytes, now: Now) -> None:
-        """A peer does not answer gossip: what it is silent about is not sent to it once more."""
+        """Note that gossip suspects a peer, so that unacknowledged attempts are not sent again."""
         flights = self._store.flights.get(peer)
         if flights:
             self._suspected[peer] = None
             self._sweep_peer(peer, tuple(flights), now)
 
     def cleared(self, peer: bytes) -> None:
-        """Gossip holds the peer alive."""
+        """Note that gossip considers a peer alive, and adopt its attempts where needed."""
         self._suspected.pop(peer, None)
         self._adopt_given_up(peer)
         self.adopt(peer, self._store.flights.get(peer, ()))
 
     def peer_lost(self, peer: bytes, why: str, has_ended: bool, now: Now) -> None:
-        """A peer, or its process (`has_ended`), is gone, and all attempts there with it."""
+        """Give up all attempts at a lost peer. `has_ended` means that its process has exited."""
         self._suspected.pop(peer, None)
         self.lost(self._store.flights.get(peer, ()), peer, why, has_ended, now)
 
     def lost(
         self, flights: Iterable[Task], peer: bytes, why: str, has_ended: bool, now: Now
     ) -> None:
-        """These attempts at a peer are gone."""
+        """Give up these attempts at a peer, except those whose results await confirmation."""
         tasks = tuple(task for task in flights if not has_result(task))
         for task in tasks:
             self._dirty[task.pool] = None
         self._outcomes.peer_lost(tasks, peer, why, has_ended, now)
 
     def sweep(self, now: Now) -> None:
-        """Looks for attempts that nobody speaks of any more, and for overlong ones."""
+        """Look for attempts whose heartbeats have stopped, and for those that have timed out."""
         for peer in tuple(self._store.flights):
             self._sweep_peer(peer, tuple(self._store.flights[peer]), now)
             self.adopt(peer, self._store.flights.get(peer, ()))
@@ -611,10 +613,10 @@ class Attempts:
             if has_result(task):
                 continue
             if self._outbox.is_held(attempt.ticket):
-                # Its worker has not been told yet, so its time has not begun.
+                # The attempt has not been sent yet, so its timeouts have not started.
                 attempt.started = attempt.seen = now.monotonic_ns
                 continue
-            # Of what a suspect was sent, the first sending counts: it answers nobody.
+            # A suspect peer answers nobody, so its silence is measured from the first send.
             is_unheard = is_suspected and not attempt.is_heard
             last = attempt.started if is_unheard else attempt.seen
             if now.monotonic_ns - last >= silence:
@@ -627,7 +629,7 @@ class Attempts:
                     job = job_of(task, attempt, now.wall_ns, self._term_of(task))
                     again.setdefault((task.pool, attempt.lot), []).append(job)
             elif task.envelope.timeout_ms:
-                # The worker counts from when the job begins; others of its slot come first.
+                # The worker's timeout starts with the job, which may be queued behind others.
                 patience = task.envelope.timeout_ms * MILLISECOND_NS * attempt.patience
                 if now.monotonic_ns - attempt.started >= patience + self._parameters.grace_ns:
                     self._dirty[task.pool] = None
@@ -640,12 +642,12 @@ class Attempts:
                 self._outbox.send(peer, Assign(shown, pool.skill, pool.version, (job,)))
 
     def sweep_at(self, now: int) -> int:
-        """When to sweep next, while anything is out."""
+        """Return when to sweep next, or `NEVER` if no attempt is in flight."""
         return now + min(self._parameters.beat_ns, SECOND_NS) if self._store.flights else NEVER
 
 
 def job_of(task: Task, attempt: Attempt, wall: int, term: int) -> Job:
-    """One attempt, with what remains of its deadline."""
+    """Return the job for an attempt, with the time that remains until its deadline."""
     envelope = task.envelope
     deadline_ms = 0
     if envelope.deadline_wall_ns and task.ending is None:
@@ -667,5 +669,5 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int) -> Job:
 
 
 def has_result(task: Task) -> bool:
-    """Whether a result is here that the log has yet to confirm: nothing more is expected."""
+    """Return whether a task has a result that only awaits the log's confirmation of its lease."""
     return task.lease is not None and task.lease.pending is not None

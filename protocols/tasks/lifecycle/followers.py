@@ -1,6 +1,6 @@
-"""The peers that a custodian tells how its tasks end; `following.py` is their side.
+"""The peers that a leader notifies when its tasks end. `following.py` is their side.
 
-What is told may be lost, and a new leader does not know who followed its tasks. So followers ask
+A notification may be lost, and a new leader does not know who followed its tasks. So followers ask
 again from time to time, and at once when a partition has another leader.
 """
 
@@ -29,14 +29,14 @@ from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.task import SETTLED, Task
 
 FOLLOWERS_LIMIT = 262_144
-"""Pairs of a task and a peer that is told of it. Peers beyond that find out by asking."""
+"""The maximum number of (task, follower) pairs. Further followers find out by polling."""
 ANSWER_BYTES = 8 * 1024 * 1024
-"""Results in the answer to one question, above which the others are told as `LATER`."""
+"""The bytes of results in one answer, above which further tasks are reported as `LATER`."""
 END_BYTES = 128
 
 
 class Followers:
-    """Whom this custodian tells how its tasks end."""
+    """The followers of this custodian's tasks."""
 
     def __init__(self, partitions: LedPartitions, outbox: CustodianOutbox) -> None:
         self._partitions = partitions
@@ -45,18 +45,18 @@ class Followers:
         self._count = 0
 
     def add(self, peer: bytes, task: str) -> None:
-        """Have a peer told how an undecided task ends."""
+        """Register a peer to be notified when an undecided task ends."""
         peers = self._peers.get(task, ())
         if peer not in peers and self._count < FOLLOWERS_LIMIT:
             self._peers[task] = (*peers, peer)
             self._count += 1
 
     def has(self, peer: bytes, task: str) -> bool:
-        """Return whether a peer is to be told how a task ends."""
+        """Return whether a peer follows a task."""
         return peer in self._peers.get(task, ())
 
     def asked(self, peer: bytes, message: FollowTasks) -> None:
-        """Tell a peer at once what there is to say of some tasks, and later the rest."""
+        """Report the state of some tasks to a peer, and notify it later when the open ones end."""
         ends: list[TaskEnd] = []
         moved: list[tuple[str, int]] = []
         size, is_local = 0, True
@@ -135,5 +135,5 @@ class Followers:
 def end_of(settled: Settled) -> TaskEnd:
     """Return a task's end as other peers are told of it."""
     end = TaskEnd(*msgspec.structs.astuple(settled))
-    # No bytes at all would break the message that it is put into.
+    # An empty `Raw` would corrupt the message that contains it.
     return end if len(end.value) else msgspec.structs.replace(end, value=NIL)

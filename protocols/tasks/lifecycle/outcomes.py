@@ -1,14 +1,15 @@
-"""What becomes of a task when an attempt at it ends: done, tried again, or over.
+"""Decides what happens to a task when an attempt ends: it succeeds, is retried, or fails.
 
-A valid result ends the task: out of wherever it is, onto the disk, and told. A failure of
-the handler uses up a retry and waits its backoff; a loss of the peer uses none, goes to the
-front, and is bounded on its own; a refusal costs nothing until it is the third. A workflow
-that is put away, or begins anew, has lost nothing. What all that means for the steps of the
-task, and for whoever called it, is done by `workflows/consequences.py`, from `changed`.
+A valid result ends the task: it leaves its queue or slot, and the result is stored and reported. A
+handler failure uses up a retry and waits for the backoff. The loss of a peer uses no retry: the
+task goes to the front of the queue, and losses have a limit of their own. A refusal costs nothing,
+but from the third on the task waits before it is offered again. Suspension and continue-as-new are
+not failures. `workflows/consequences.py` reads `changed`, and applies the effects on the task's
+steps and callers.
 
-A task that ends whoever runs it is stopped. A *suspicion* is one attempt that may have ended
-its host. Two at different peers make a task poison. What could as well have been somebody
-else's doing is no suspicion, or does not convict; the rule, and what it cannot tell, is on
+A task that crashes the processes that run it is stopped. A *suspicion* is one attempt that may have
+crashed its host, and two at different peers make a task poison. A crash that could as well have had
+another cause raises no suspicion, or does not convict. The rule and its limits are in
 docs/protocols/tasks.md, "Poison".
 """
 
@@ -79,19 +80,19 @@ from protocols.tasks.state.timers import Timers
 MESSAGE_LIMIT = 4096
 """Characters of an error's message that are kept."""
 POISON_PEERS = 2
-"""A task that ended its host at so many different peers is tried at no other."""
+"""A task that crashed its host at this many different peers is not tried again."""
 DEATHS_LIMIT = 64
 UNREST_NS = 60 * SECOND_NS
-"""Where another process ended within this time without the task, something else ends processes."""
+"""If another process died within this time without the task, the task is not blamed."""
 POISON = "PoisonTask"
-"""The kind of error of a task that ends whoever runs it."""
+"""The error kind of a task that crashes its hosts."""
 REFUSALS_FREE = 3
-"""Refusals after which a task waits a little before it is offered again."""
+"""From this many refusals on, a task waits briefly before it is offered again."""
 AVOID_MOST = 16
 GROWTHS_MOST = 64
-"""A backoff grows so many times at most."""
+"""The maximum number of times that a backoff grows."""
 SILENCES_MOST = 8
-"""A peer that fell silent is avoided for a beat, then for two, four, and so on: so many times."""
+"""A silent peer is avoided for one heartbeat interval, doubled at most this many times."""
 
 
 OVER, REDRIVEN, PUT, LATE, UNDO_DUE = "over", "redriven", "put", "late", "undo-due"
@@ -100,11 +101,15 @@ CANNOT_REPLAY = ("WorkflowChanged", "InvalidInput", "PeerGone")
 
 
 class Change(NamedTuple):
-    """The end of an attempt that concerns its task's steps, by status; or more, as `what` says.
+    """An event that affects a task's steps. `what` is an attempt's status, or one of these.
 
-    `OVER`: the task has ended. `REDRIVEN`: it goes on. `PUT`: people are to answer it. `LATE`: an
-    earlier attempt gave the result, so nobody awaits what the newest one began. `UNDO_DUE`: a
-    workflow is to run its undo steps. `state` is what a workflow goes on with.
+    - `OVER`: the task has ended.
+    - `REDRIVEN`: the task was redriven.
+    - `PUT`: people are to answer the task.
+    - `LATE`: an earlier attempt gave the result, so nobody awaits the newest one's children.
+    - `UNDO_DUE`: a workflow is to run its undo steps.
+
+    `state` is the state for a continue-as-new.
     """
 
     task: Task
@@ -157,11 +162,11 @@ class Outcomes:
         self._local = _Ended()
         self._replicated = _Ended()
         self.stand_ins: list[Task] = []
-        """Those that have begun to wait for the tasks that they stand for."""
+        """Stand-ins that have just begun to wait for their shared tasks."""
         self.has_ended = False
         """Whether there is anything to `flush`."""
         self.changed: list[Change] = []
-        """What concerns steps, in its order."""
+        """The events that affect steps, in order."""
 
     def _ended_as(self, task: Task) -> _Ended:
         self.has_ended = True
@@ -170,10 +175,10 @@ class Outcomes:
         self._outbox.touch(task)
         return self._replicated
 
-    # The task is over.
+    # The task ends.
 
     def done(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
-        """A valid result."""
+        """End a task with a valid result."""
         self.leave(task)
         task.move(DONE)
         attempt.status = outcome.status
@@ -206,10 +211,10 @@ class Outcomes:
         by: str = "",
         signature: bytes = b"",
     ) -> None:
-        """An end without result. `attempt` is the one that decided it, its status set.
+        """End a task without a result. `attempt` is the deciding one, with its status already set.
 
-        `by` and `signature` say who had it cancelled, as `records.End` has them. A workflow that
-        may have undo steps runs them first, and ends like this afterwards.
+        `by` and `signature` say who cancelled it, as in `records.End`. A workflow that may have
+        undo steps runs them first, and ends like this afterwards.
         """
         end = End(
             task.id, state, 0 if attempt is None else attempt.number, "", NIL, kind,
@@ -226,7 +231,7 @@ class Outcomes:
             self.settle(task, end, now, attempt)
 
     def _compensate(self, task: Task, end: End, attempt: Attempt | None, now: Now) -> None:
-        """A workflow is to end, and runs its undo steps first. `attempt` has just failed.
+        """Start the undo steps of a workflow that is to end. `attempt`, if any, has just failed.
 
         The undo steps start without suspicions, unless the handler was convicted: finding them
         means replaying it.
@@ -242,7 +247,7 @@ class Outcomes:
         self.changed.append(Change(task, UNDO_DUE, task.steps))
 
     def compensated(self, task: Task, trouble: str, now: Now, attempt: Attempt | None) -> None:
-        """A workflow ends as it was to before its undo steps; `trouble` says what is not undone."""
+        """End a workflow after its undo steps, as planned. `trouble` says what was not undone."""
         end = task.ending
         assert end is not None, "only a workflow that is ending is compensated"
         message = end.error_message
@@ -252,7 +257,7 @@ class Outcomes:
             message = (
                 f"{first[: MESSAGE_LIMIT // 4]} ({trouble[: MESSAGE_LIMIT // 4]}){newline}{rest}"
             )
-        # Meanwhile somebody may have asked for it again, and has to hear of this end.
+        # The task may have a new asker by now, who must be told of this end.
         is_unasked = end.is_unasked and task.id not in self._store.askers
         end = msgspec.structs.replace(
             end, error_message=message[:MESSAGE_LIMIT], is_unasked=is_unasked
@@ -274,7 +279,7 @@ class Outcomes:
         self.update(task, now, warnings=tuple(every)[-WARNINGS_LIMIT:])
 
     def settle(self, task: Task, end: End, now: Now, attempt: Attempt | None) -> None:
-        """A task ends without a result, now."""
+        """End a task without a result at once, without running undo steps."""
         task.is_unasked = end.is_unasked
         task.by, task.signature = end.by, end.signature
         self.leave(task)
@@ -293,19 +298,19 @@ class Outcomes:
         self._close(task, end, now)
 
     def put_to_people(self, task: Task) -> None:
-        """A new task waits for people (`state/people.py`), and joins no queue."""
+        """Let a new task wait for people (`state/people.py`) instead of joining a queue."""
         task.move(WAITING)
         task.pool.delayed += 1
         self.changed.append(Change(task, PUT, None))
 
     def wait_for_shared(self, task: Task) -> None:
-        """A stand-in waits for the task that it stands for, and joins no queue."""
+        """Let a stand-in wait for its shared task instead of joining a queue."""
         task.move(WAITING)
         task.pool.delayed += 1
         self.stand_ins.append(task)
 
     def end_like(self, task: Task, end: Settled, now: Now) -> None:
-        """A stand-in ends as the task that it stands for has."""
+        """End a stand-in with the outcome of its shared task."""
         if end.state != DONE:
             self.end(task, end.state, end.error_kind, end.error_message, now, None)
             return
@@ -314,14 +319,14 @@ class Outcomes:
         self._done_without_attempt(task, end.value.copy(), end.confidence, now)
 
     def answered(self, task: Task, step: KeptStep, now: Now) -> None:
-        """People have answered a task, or did not in time."""
+        """End a task that people have answered, or whose question has timed out."""
         if step.state != DONE:
             self.end(task, FAILED, step.error_kind, step.error_message, now, None)
             return
         self._done_without_attempt(task, step.value, -1, now)
 
     def cached(self, task: Task, value: msgspec.Raw, confidence: int, now: Now) -> None:
-        """An equal task has computed its result."""
+        """End a task with the cached result of an identical task."""
         self._outbox.emit(CacheHit(task.id, task.envelope.skill))
         self._done_without_attempt(task, value, confidence, now)
 
@@ -342,7 +347,7 @@ class Outcomes:
         target_ms = 0 if known is None else known.target_ms
         if target_ms or task.bounds.not_before_wall_ns:
             ended.timed.append(_timing(task, target_ms))
-        # Its input points into all that it came with.
+        # Copy the input, because it points into the whole message that it arrived in.
         task.input = task.input.copy() if _keeps_input(task) else NIL
         store = self._store
         if (
@@ -355,7 +360,7 @@ class Outcomes:
         store.settle(task, now.monotonic_ns)
 
     def leave(self, task: Task) -> None:
-        """The task leaves where it waits or runs."""
+        """Remove a task from its queue, wait or slot."""
         if task.current is not None:
             self.release(task)
             return
@@ -368,7 +373,7 @@ class Outcomes:
             self._exclusion.leave(task)
 
     def release(self, task: Task) -> None:
-        """The attempt that is out is out no more; its slot is free."""
+        """Release a task's current attempt, and free its slot."""
         attempt = task.current
         assert attempt is not None, "one-attempt-out: nothing is out"
         pool = task.pool
@@ -387,21 +392,21 @@ class Outcomes:
         self._gate.touch(task)
 
     def tell_again(self, task: Task) -> None:
-        """Somebody asks how a task ended."""
+        """Report the end of a settled task again."""
         self._ended_as(task).settled.append(told_of(task))
 
-    # Only the attempt is.
+    # The attempt is over, but the task may not be.
 
     def failed(
         self, task: Task, status: str, kind: str, message: str, now: Now, after_ms: int = 0
     ) -> None:
-        """The attempt that is out ended with `status`, which is not ``ok``.
+        """Handle a current attempt that ended with a `status` other than ``ok``.
 
-        `after_ms` is when its handler says that the next one makes sense, 0 where it does not.
+        `after_ms` is the retry delay that its handler asked for, or 0 if it asked for none.
         """
         attempt = self._ended(task, status, message, now)
         if status == "cancelled":
-            # Nobody here asked for it, so its worker let go of it.
+            # This leader did not cancel it, so its worker dropped it.
             self._lose(task, attempt, message or "its worker stopped it", now)
             return
         breaker = task.pool.breaker_of(attempt.peer)
@@ -431,12 +436,12 @@ class Outcomes:
         self.end(task, FAILED, kind, message, now, attempt)
 
     def lost(self, task: Task, why: str, now: Now) -> None:
-        """The attempt that is out was lost with its peer."""
+        """Give up the current attempt as lost."""
         attempt = self._ended(task, LOST, why, now)
         self._lose(task, attempt, why, now)
 
     def silent(self, task: Task, now: Now) -> None:
-        """Its peer is there, and no longer speaks of the attempt: better ask another."""
+        """Give up an attempt whose peer is alive but no longer reports it, and avoid that peer."""
         attempt = task.current
         assert attempt is not None, "one-attempt-out: nothing is out"
         pause = self._parameters.beat_ns << min(task.losses, SILENCES_MOST)
@@ -458,7 +463,7 @@ class Outcomes:
         self._gate.enter(task, True)
 
     def refused(self, task: Task, reason: str, now: Now) -> None:
-        """The worker's peer would not run it."""
+        """Queue a task again after a worker refused to run it."""
         attempt = self._ended(task, REFUSED, reason, now)
         is_returned = reason == RETURNED
         if is_returned:
@@ -467,7 +472,7 @@ class Outcomes:
             task.refusals += 1
         attempt.is_over = not attempt.is_resent
         if task.pool.placing or reason in (SUSPECT, LEASE_OVER):
-            # A peer that takes nothing has little to do, and would be asked again and again.
+            # A peer that refuses everything looks idle, and would be chosen again and again.
             self._avoid(task, attempt.peer, now.monotonic_ns)
         if task.refusals >= REFUSALS_FREE and not is_returned:
             self._wait(task, self._pause(min(task.refusals - REFUSALS_FREE + 1, 4)), now)
@@ -479,7 +484,7 @@ class Outcomes:
         self._gate.enter(task, True)
 
     def put_away(self, task: Task, awaited: tuple[str, ...], now: Now) -> None:
-        """A workflow waits for these steps, and holds no slot meanwhile."""
+        """Suspend a workflow until one of these steps ends. It holds no slot meanwhile."""
         attempt = self._paused(task, AWAY, awaited, now)
         task.attempts_before += 1
         task.move(WAITING)
@@ -492,9 +497,9 @@ class Outcomes:
     def begin_anew(
         self, task: Task, state: msgspec.Raw, now: Now, move: Callable[[], None]
     ) -> None:
-        """A workflow begins again with a state, and otherwise as if it had just been accepted.
+        """Continue a workflow as new with a state, as if it had just been accepted.
 
-        `move` is called while it is in no queue, and may give it another version.
+        `move` is called while the task is in no queue, and may change its version.
         """
         attempt = self._paused(task, ANEW, (), now)
         move()
@@ -515,18 +520,18 @@ class Outcomes:
         return attempt
 
     def _shorten(self, task: Task, newest: Attempt) -> None:
-        """Of attempts that ended as they should, only the newest are remembered."""
+        """Trim a long history by its oldest suspension or continue-as-new."""
         if len(task.history) <= HISTORY_LIMIT:
             return
         for attempt in task.history:
             if attempt.status in (AWAY, ANEW) and attempt is not newest:
                 task.history.remove(attempt)
-                # Of an attempt that is not remembered, nobody is blamed for a result.
+                # A peer must not be blamed for the result of an attempt that was forgotten.
                 task.is_fresh = False
                 return
 
     def due(self, task: Task) -> None:
-        """The backoff is over, or a step has ended that it waits for."""
+        """Queue a waiting task, because its backoff is over or an awaited step has ended."""
         assert task.state == WAITING, "one-place: only a task that waits is due"
         task.due_wall = 0
         self._outbox.touch(task)
@@ -560,7 +565,7 @@ class Outcomes:
         first, growth, most = task.envelope.backoff
         times = min(task.failures - 1, GROWTHS_MOST)
         pause = min(first * (growth / 1000) ** times, most) * MILLISECOND_NS
-        # Never less than was asked for, and not all at once.
+        # The jitter only lengthens the requested pause, and spreads retries out.
         return int(pause * (1 + self._rng.random() / 10))
 
     def _pause(self, times: int) -> int:
@@ -569,7 +574,7 @@ class Outcomes:
         return int(pause * (0.5 + self._rng.random()))
 
     def _avoid(self, task: Task, peer: bytes, due: int) -> None:
-        """Another peer next time, if there is one."""
+        """Prefer another peer for the next attempt, if there is one."""
         avoid = (*(each for each in task.avoid if each != peer), peer)[-AVOID_MOST:]
         envelope = task.envelope
         hosts = self._catalogue.hosts(envelope.skill, envelope.version, envelope.requires)
@@ -590,14 +595,14 @@ class Outcomes:
         entry = (task.id, attempt.number, attempt.status, attempt.message, retried)
         self._ended_as(task).failed.setdefault(attempt.peer, []).append(entry)
 
-    # Whoever ran it ended, too.
+    # Crashes of the process that ran the task.
 
     def crashed(self, task: Task, kind: str, message: str) -> None:
-        """A worker process ended while it ran the task; `judge` follows when all are known."""
+        """Note that a worker process died running a task. `judge` follows once all are known."""
         self._crashed[task] = (kind, message)
 
     def judge(self, peer: bytes, now: Now) -> None:
-        """All that a worker process took with it at a peer is known."""
+        """Fail the attempts that died with a peer's worker process, and stop a poison task."""
         if not self._crashed:
             return
         crashed, self._crashed = self._crashed, {}
@@ -613,7 +618,7 @@ class Outcomes:
     def peer_lost(
         self, tasks: tuple[Task, ...], peer: bytes, why: str, has_ended: bool, now: Now
     ) -> None:
-        """A peer is gone with these tasks; `has_ended` where its process is, for certain."""
+        """Handle the loss of a peer with these tasks. `has_ended`: its process certainly exited."""
         poison = self._suspicions.peer_ended(tasks, peer, now) if has_ended else None
         for task in tasks:
             if task is poison:
@@ -622,7 +627,7 @@ class Outcomes:
                 self.lost(task, why, now)
 
     def _stop(self, task: Task, status: str, message: str, now: Now) -> None:
-        """A task that is poison is tried at no other peer."""
+        """End a poison task as a dead letter, without trying another peer."""
         attempt = self._ended(task, status, message, now)
         self._tell_failed(task, attempt, False)
         for peer in task.suspicions:
@@ -635,7 +640,7 @@ class Outcomes:
     # Steps, and restarts.
 
     def flush(self, is_local: bool) -> tuple[Settled, ...]:
-        """Records and tells all that ended since the last call, of one kind, and returns it."""
+        """Record, report and return the ends of local or replicated tasks since the last call."""
         ended, outbox = self._local if is_local else self._replicated, self._outbox
         if ended.ends and is_local:
             outbox.persist(EndsRecorded(ended.settled_wall, tuple(ended.ends)))
@@ -657,7 +662,7 @@ class Outcomes:
         return settled
 
     def wait_on(self, task: Task, now: Now) -> bool:
-        """Whether a task that is restored waits: for steps, or for its next attempt to be due."""
+        """Let a restored task go on waiting for steps or a retry, and return whether it waits."""
         steps = task.steps
         if task.envelope.stands_for:
             self.wait_for_shared(task)
@@ -680,14 +685,14 @@ class Outcomes:
             return False
         task.state = WAITING
         task.pool.delayed += 1
-        # A clock that was set back meanwhile makes nobody wait for longer.
+        # If the clock was set back meanwhile, the wait must not get longer.
         left = min(left, max(0, due - task.history[-1].ended_wall))
         task.due_wall = now.wall_ns + left
         self._timers.retry(now.monotonic_ns + left, task)
         return True
 
     def restore_end(self, task: Task, end: End, wall: int, now: Now) -> None:
-        """A task's end, read from disk, while no task is in a queue yet."""
+        """Restore a task's end from storage, before restored tasks are queued."""
         current = task.current
         if current is not None:
             self.release(task)
@@ -718,9 +723,9 @@ class Outcomes:
         self._store.settle(task, now.monotonic_ns)
 
     def restore_ending(self, task: Task, ending: Ending, wall: int) -> None:
-        """An attempt's end without result, read from disk, while no task is in a queue yet.
+        """Restore the end of an attempt without a result, before restored tasks are queued.
 
-        A task that waited for its next attempt is due at once.
+        A task that was waiting for a retry keeps its due time, which `wait_on` turns into a timer.
         """
         attempt = task.current
         if attempt is None or attempt.number != ending.attempt:
@@ -748,7 +753,7 @@ class Outcomes:
 
 
 class _Death(NamedTuple):
-    """The end of a peer's process, with the task that had just begun there alone, if any."""
+    """The death of a peer's process, and its only task if that had just started."""
 
     when: int
     peer: bytes
@@ -756,17 +761,17 @@ class _Death(NamedTuple):
 
 
 class Suspicions:
-    """What this custodian has seen of processes that ended."""
+    """Decides from the process deaths that this custodian has seen which tasks are poison."""
 
     def __init__(self, parameters: TaskParameters) -> None:
         self._parameters = parameters
         self._deaths: deque[_Death] = deque(maxlen=DEATHS_LIMIT)
 
     def worker_ended(self, tasks: Sequence[Task], peer: bytes) -> Task | None:
-        """A worker process ended while it ran these tasks; the one that is poison, or None.
+        """Note that a worker process died running these tasks. Return the poison task, or None.
 
-        All are suspects from now on. Only one that was a suspect elsewhere before is
-        convicted, and only where no other of them was.
+        All of them are suspects from now on. A task is convicted only if it is the only one among
+        them that was already a suspect at another peer.
         """
         before = [task for task in tasks if _elsewhere(task, peer)]
         for task in tasks:
@@ -774,10 +779,10 @@ class Suspicions:
         return before[0] if len(before) == 1 else None
 
     def peer_ended(self, tasks: Sequence[Task], peer: bytes, now: Now) -> Task | None:
-        """A peer's process ended with these tasks; the one that is poison, or None.
+        """Note that a peer's process died with these tasks. Return the poison task, or None.
 
-        A process may be ended by anyone. So a task is a suspect only if it was alone there, had
-        not run for long, had recorded no new step there, and no other process has ended lately.
+        Anyone may kill a process. So a task is a suspect only if it was alone there, had not run
+        for long, had recorded no new step there, and no other process has died recently.
         """
         mono = now.monotonic_ns
         recent = [death for death in self._deaths if mono - death.when <= UNREST_NS]
@@ -798,12 +803,12 @@ class Suspicions:
 
 
 def _keeps_input(task: Task) -> bool:
-    """Dead letters and workflows may be redriven or replayed; of others it is there to be read."""
+    """Dead letters and workflows keep inputs for redrive or replay, others only small ones."""
     return task.state == DEAD or task.envelope.is_workflow or len(task.input) <= INPUT_KEPT_BYTES
 
 
 def must_compensate(task: Task) -> bool:
-    """Whether a workflow may have undo steps that have not been called for yet."""
+    """Return whether a workflow may have undo steps that are not due yet."""
     return task.steps is not None and UNDO in task.steps.open and task.envelope.is_workflow
 
 
@@ -824,7 +829,7 @@ def _suspect(task: Task, peer: bytes) -> None:
 
 
 def told_of(task: Task) -> Settled:
-    """What is told of a task that has ended."""
+    """Return the report of a task that has ended."""
     return Settled(
         task.id, task.state, task.value, task.error_kind, task.error_message,
         task.tries, task.incomplete, task.producer, task.confidence,

@@ -1,4 +1,4 @@
-"""What is asked of a custodian about its tasks; nothing is changed by it.
+"""Read-only queries about a custodian's tasks.
 
 Clients reach the custodian that has a task through `requests/`.
 """
@@ -59,17 +59,17 @@ AWAITED = {
     ASK: "an answer to:",
     RECEIVE: "a message",
 }
-"""How what an open step waits for is said, before its label."""
+"""The words that come before its label when an awaited step is described."""
 CALLS_CHECKED = 64
 """How many of the calls that a task waits for are checked for a missing host."""
 VIEW_LIMIT = INPUT_LIMIT + 64 * 1024
 INPUT_SHOWN_BYTES = 64 * 1024
 TOLD_BYTES = 8 * 1024 * 1024
-"""Of the tasks in one `TasksTold`."""
+"""The size at which the list of tasks in one `TasksTold` ends."""
 
 
 class Queries:
-    """Answers what is asked of one custodian."""
+    """Answers queries about the tasks of one custodian."""
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class Queries:
         catalogue: Catalogue,
         decisions: Mapping[str, ClaimsDecided],
     ) -> None:
-        """Takes, beside the usual, what was decided of claims from the blackboard, by lot."""
+        """`decisions` holds the decisions on claims from the blackboard, by lot."""
         self._me = me
         self._store = store
         self._leaders = leaders
@@ -107,7 +107,7 @@ class Queries:
         return TasksTold(message.request, tuple(views), skip, max(0, left))
 
     def _first(self, limit: int, wanted: TasksWanted) -> tuple[Sequence[Task], int]:
-        """So many of the tasks that are wanted, and how many those are in all."""
+        """Return the first `limit` matching tasks, and the total number of matches."""
         only, states = wanted.only, wanted.states
         if only is not None and only.run:
             tasks = run_of(self._store, only.run)
@@ -132,7 +132,7 @@ class Queries:
         return msgspec.structs.replace(view, steps=_steps_of(task)) if has_steps else view
 
     def shown(self, task: Task, now: Now) -> bytes:
-        """A task as another peer is shown it."""
+        """Return the encoded view of a task for another peer, shortened if it is too large."""
         shown = self.whole(task, now)
         view = msgspec.msgpack.encode(shown)
         if len(view) > VIEW_LIMIT:
@@ -141,7 +141,7 @@ class Queries:
         return view
 
     def whole(self, task: Task, now: Now) -> TaskView:
-        """With what only its custodian can say of how it was placed."""
+        """Return the full view of a task, with its input and the details of its placement."""
         view = self._view(task)
         lots = dict.fromkeys(attempt.lot for attempt in view.history)
         has_input = task.input != NIL and len(task.input) <= INPUT_SHOWN_BYTES
@@ -160,7 +160,7 @@ class Queries:
         return view
 
     def _missing_host(self, task: Task) -> str:
-        """That a task, or one of its calls, waits for a skill that nobody hosts; else empty."""
+        """Describe the missing host that a task or one of its calls waits for, or return ""."""
         children = [self._store.tasks.get(step.child) for step in _awaited(task)[:CALLS_CHECKED]]
         for each in filter(None, (task, *children)):
             envelope = each.envelope
@@ -178,7 +178,7 @@ class Queries:
 def view_of(
     task: Task, me: bytes, store: TaskStore, leaders: Leaders, with_value: bool = True
 ) -> TaskView:
-    """All that its custodian knows of a task."""
+    """Return the view of a task, with everything that its custodian knows of it."""
     envelope = task.envelope
     children = tuple(store.children.get(task.id, ()))[:CHILDREN_LIMIT]
     held_by = task.waits_for if task.state in UNDECIDED else ""
@@ -241,7 +241,7 @@ def _schedule_of(task: Task) -> ScheduleView | None:
     try:
         it = current_schedule(task)
     except ValueError:
-        return None  # another peer took it for one
+        return None  # another peer accepted the input as a schedule
     state = state_of(task)
     return ScheduleView(
         it.name, it.cron, it.zone, it.skill, it.missed, task.account.fired, it.version, it.overlap,
@@ -250,7 +250,7 @@ def _schedule_of(task: Task) -> ScheduleView | None:
 
 
 def awaits(task: Task) -> str:
-    """Which of its steps an undecided task waits for, in words; "" for none."""
+    """Describe the steps that an undecided task waits for, or return "" if there are none."""
     if task.envelope.stands_for and task.state in UNDECIDED:
         return f"the task {task.envelope.stands_for}, which has its key"
     awaited = _awaited(task)
@@ -304,7 +304,7 @@ def _attempt_view(attempt: Attempt) -> AttemptView:
 
 
 def views_of(breakers: Breakers, skill: str, now: int) -> list[BreakerView]:
-    """The breakers of a skill (of all where ""), those with nothing to show left out."""
+    """Return the breakers of a skill (of all if ""), omitting closed ones without outcomes."""
     views = []
     for breaker, faults, outcomes in breakers.all_faults(now):
         name, version, peer = breaker.key

@@ -1,7 +1,7 @@
 """Redrive: dead letters, and workflows that failed, are accepted once more.
 
 A redriven task keeps its id, so whoever has its idempotency key finds the task and not its
-tombstone. Its attempts are counted anew, while their numbers go on, because they fence effects.
+tombstone. Its retry count is reset, but attempt numbers keep rising, because they fence effects.
 `redrive_plan.py` decides what becomes of a workflow's steps and children.
 """
 
@@ -30,11 +30,11 @@ BUSY_RETRY_NS = 100 * MILLISECOND_NS
 REMEMBERED_NS = 10 * SECOND_NS
 """How long a request that was carried out may still arrive a second time."""
 UNKNOWN_HERE = "not known here"
-"""What a custodian says of a task that it does not keep."""
+"""The reason given for a task that this custodian does not have."""
 REASON_LIMIT = 4096
 
 Answer = tuple[tuple[str, ...], tuple[tuple[str, str], ...]]
-"""The tasks that go on, and (task, why not) of those that do not."""
+"""The tasks that were redriven, and (task, reason) for those that were refused."""
 
 
 class Redrives:
@@ -62,10 +62,10 @@ class Redrives:
         self._catalogue = catalogue
         self._outbox = outbox
         self._done: dict[tuple[bytes, int, int], int] = {}
-        """Requests that were carried out, by peer, boot and number: until when they may come."""
+        """Until when a duplicate of a completed request may arrive, by peer, boot and number."""
 
     def redrive(self, link: bytes, message: RedriveWanted, now: Now) -> RedriveTold | None:
-        """A peer wants tasks redriven. Asked twice, it is done and answered once."""
+        """Redrive tasks for a peer. A duplicate of a request that redrove some is ignored."""
         member, mono = self._catalogue.members.get(link), now.monotonic_ns
         asked = (link, 0 if member is None else member.boot, message.request)
         if mono < self._done.pop(asked, 0):
@@ -116,7 +116,7 @@ class Redrives:
 
     def _reopen(self, entries: dict[Task, Redriven], now: Now) -> None:
         for task in entries:
-            # Queues forget an ended task only when they come across it.
+            # Queues drop ended tasks lazily, so an old entry may still be there.
             task.pool.queue.purge()
             self._exclusion.purge(task)
         for task, entry in entries.items():

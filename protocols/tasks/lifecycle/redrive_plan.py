@@ -22,7 +22,7 @@ STEP_ERRORS = ("StepFailed", "TaskFailed", "Unanswered")
 """Kinds of errors that only a failed step raises."""
 ADVICE = "submit it anew"
 CUT_SHORT = (LOST, CRASHED, CANCELLED, "timeout")
-"""How an attempt ends that could not record the step which it was running."""
+"""The statuses of an attempt that could not record the step which it was running."""
 
 
 class Objection(Exception):
@@ -43,7 +43,7 @@ class Plan:
         self.entries: dict[Task, Redriven] = {}
 
     def add(self, task: Task) -> None:
-        """Add a task that somebody wants redriven, with the children that go on with it.
+        """Add a task that somebody wants redriven, with the children that resume with it.
 
         Raises:
             Objection: nothing was added.
@@ -86,7 +86,7 @@ class Plan:
         return added | {task: entry}
 
     def _go_on(self, task: Task, added: dict[Task, Redriven], path: tuple[Task, ...]) -> None:
-        """Plan for the last task of `path`, each of which called the next."""
+        """Plan the redrive of the last task in `path`, a chain of callers."""
         _check_input(task)
         dropped: list[str] = []
         resumed: list[str] = []
@@ -102,7 +102,7 @@ class Plan:
     def _is_resumed(
         self, step: KeptStep, added: dict[Task, Redriven], path: tuple[Task, ...]
     ) -> bool:
-        """Whether a step goes on from where it was; otherwise it is made anew."""
+        """Return whether a step resumes where it was. Otherwise it runs again from the start."""
         if step.kind == BEGIN:
             return step.place != UNDO  # Nobody knows how it ended, and it must not run again.
         if step.kind != CALL:
@@ -123,7 +123,7 @@ class Plan:
             raise Objection(f"{name} is still running its undo steps: try again when it has ended")
         if child.state in (*UNDECIDED, DONE) or child in added or child in self.entries:
             return True
-        # Asking for a key again would find the same failure.
+        # Calling the key again would only find the same failure, so that child is redriven.
         must_go_on = child.envelope.is_workflow or (child.key and not child.is_unasked)
         if not (must_go_on or self._can_keep_its_id(child)):
             return False
@@ -134,7 +134,7 @@ class Plan:
         return True
 
     def _can_keep_its_id(self, child: Task) -> bool:
-        """Whether a child was only stopped. One that failed is made anew, with today's inputs."""
+        """Return whether a child was only cancelled. A failed one is called with new inputs."""
         hosts = self._catalogue.hosts(child.envelope.skill, child.envelope.version)
         return child.state == CANCELLED and child.input != NIL and bool(hosts)
 
@@ -188,7 +188,7 @@ def _steps_to_retry(task: Task, steps: Steps) -> list[KeptStep]:
     elif attempt is not None and attempt.status in RAISED:
         causes = _unreported_causes(task, steps)
     places = _with_retries(steps, causes)
-    # The event loop's time limits begin anew, as the run's own deadline does.
+    # The event loop's timeouts start again, as the run's own deadline does.
     places |= {
         place: None
         for place in steps.open
@@ -203,7 +203,7 @@ def _steps_to_retry(task: Task, steps: Steps) -> list[KeptStep]:
 
 
 def _with_retries(steps: Steps, places: tuple[str, ...]) -> dict[str, None]:
-    """Those of the places that are on record, with the waits between the tries of their steps."""
+    """Return the recorded ones among these places, and the sleeps between their retries."""
     wanted = frozenset(places)
     return {
         place: None
@@ -213,7 +213,7 @@ def _with_retries(steps: Steps, places: tuple[str, ...]) -> dict[str, None]:
 
 
 def _unreported_causes(task: Task, steps: Steps) -> tuple[str, ...]:
-    """The failed steps after which the handler did nothing, for a worker that sent no report.
+    """Infer the causes if the worker sent no report: failed steps that no other step followed.
 
     Raises:
         Objection: a failed step ended the run, and the handler went on after every one.

@@ -1,10 +1,10 @@
-"""Stops what is below a task, once nobody asks for it any more.
+"""Stops the descendants of a task once they have no asker left.
 
-A child has as many askers as there are steps and clients that name it; see docs/protocols/runs.md.
+Every step and client that refers to a child is one of its askers; see docs/protocols/runs.md.
 
 Invariants:
-    nothing-below: nothing that is below a task goes on when it was cancelled, expired or failed,
-        but for what somebody else asks for, too, and for undo steps.
+    nothing-below: no descendant of a cancelled, expired or failed task keeps running, except those
+        that have another asker, and undo steps.
 """
 
 from collections import deque
@@ -29,7 +29,7 @@ UNCLAIMED = "the next attempt of its parent did not ask for it"
 
 
 class Stopping:
-    """Tasks of one custodian that nobody asks for any more."""
+    """Stops the tasks of one custodian that have no asker left."""
 
     def __init__(
         self,
@@ -47,7 +47,7 @@ class Stopping:
         self._looked_at = 0
 
     def stop_below(self, top: str, why: str) -> None:
-        """Whatever a task called is to stop, at any depth, but for what others ask for."""
+        """Stop the descendants of a task at any depth, except those that have other askers."""
         seen = {top: None}
         above = [top]
         while above:
@@ -63,7 +63,7 @@ class Stopping:
                     above.append(child_id)
 
     def stop_unnamed(self, parent: str, why: str) -> None:
-        """What was submitted in the name of a task, and is no step of it, is to stop."""
+        """Stop the children that were submitted with this parent but are not steps of it."""
         for child_id in tuple(self._store.children.get(parent, ())):
             child = self._store.tasks.get(child_id)
             if (
@@ -74,7 +74,7 @@ class Stopping:
                 self.leave(parent, child, why)
 
     def leave(self, parent: str, child: Task, why: str) -> None:
-        """A task asks for a child no more; what it has on record goes on naming it."""
+        """Withdraw a parent's interest in a child. Its recorded steps still refer to the child."""
         above = self._store.tasks.get(parent)
         is_over = above is not None and above.state in SETTLED
         for asker in tuple(self._store.askers.get(child.id, ())):
@@ -84,7 +84,7 @@ class Stopping:
             self.queue.append((child.id, why))
 
     def stop_next(self, now: Now) -> None:
-        """Stops the first of the queue, unless somebody asks for it again."""
+        """Stop the first task in the queue, unless it has an asker again."""
         self._looked_at = now.monotonic_ns
         child_id, why = self.queue.popleft()
         child = self._store.tasks.get(child_id)
@@ -93,7 +93,7 @@ class Stopping:
         self._attempts.stop(child, CANCELLED, "Cancelled", why, now, is_unasked=True)
 
     def claimed(self, task: Task, now: Now) -> None:
-        """An attempt has had its time to ask for what earlier ones began: the rest is stopped.
+        """Stop the children of earlier attempts that the current one has not asked for in time.
 
         The children of a workflow belong to its history, not to an attempt, unless they are fresh.
         """
@@ -102,7 +102,7 @@ class Stopping:
             return
         asked = steps.asked if steps is not None else None
         if task.envelope.is_workflow and asked is None and not attempt.is_restored:
-            # It has not begun: a workflow asks for its history first.
+            # The attempt has not started: a workflow asks for its history first.
             self._attempts.await_claims(task, now)
             return
         for child_id in tuple(self._store.children.get(task.id, ())):
@@ -123,7 +123,7 @@ class Stopping:
                 step.begun_wall_ns >= attempt.started_wall or step.place in (asked or ())
                 for step in kept
             )
-            # What was asked before a restart is forgotten; who awaits a child has said so since.
+            # A restart or failover forgets requests, but a worker follows the children it awaits.
             if attempt.is_restored and self._followers.has(attempt.peer, child_id):
                 is_claimed = True
             if not is_claimed:
@@ -134,11 +134,11 @@ class Stopping:
                 self.leave(task.id, child, UNCLAIMED)
 
     def deadline(self) -> int:
-        """When more are to be stopped: at once, where one step of the machine was not enough."""
+        """Return when to stop more tasks: at once, if one step of the machine was not enough."""
         return self._looked_at if self.queue else NEVER
 
     def restored(self, tasks: Iterable[Task], now: Now) -> None:
-        """All records are read: what nobody asks for stops."""
+        """After tasks were restored, stop the descendants that have no asker left."""
         self._looked_at = now.monotonic_ns
         for task in tasks:
             if task.current is not None and task.current.number > 1:
@@ -147,7 +147,7 @@ class Stopping:
                 self.stop_below(task.id, WHY[task.state])
 
     def check(self) -> None:
-        """Asserts what is said on top."""
+        """Check the invariant in the module docstring."""
         if self.queue:
             return
         for task in self._store.tasks.values():

@@ -1,7 +1,8 @@
-"""From what a client submits to tasks in their queues: checked, written down, told.
+"""Validates, records, queues and acknowledges submitted tasks.
 
-A submission is accepted whole or refused whole: `Checks` change nothing. A workflow's call of a
-skill that the mesh has known is accepted although nobody hosts it just now, and waits in its queue.
+A submission is accepted or refused as a whole, and `Checks` changes nothing. If a workflow calls a
+skill that the mesh has known but nobody hosts at the moment, the call is accepted and waits in its
+queue.
 """
 
 from collections.abc import Callable
@@ -54,11 +55,11 @@ STRATEGIES = ("auction", "board", "direct", "least_loaded")
 BUSY_RETRY_NS = 100 * MILLISECOND_NS
 NAME_LIMIT = 128
 HINTS = 8
-"""How many names a refusal offers at most."""
+"""The maximum number of names that a refusal suggests."""
 TRACE_LIMIT = 64
 KEY_LIMIT = 256
 NUMBER_LIMIT = DURATION_LIMIT_MS
-"""Milliseconds, priorities, microseconds of weight: far below what arithmetic here minds."""
+"""The limit on milliseconds, priorities and weights, far below where arithmetic overflows."""
 
 
 class InputRefused(Refused):
@@ -70,14 +71,14 @@ class InputRefused(Refused):
 
 
 def refusal_of(request: int, refused: Refused) -> SubmissionRefused:
-    """What is told of a submission that is refused after a while."""
+    """Return the event that reports a submission which is refused asynchronously."""
     index = refused.index if isinstance(refused, InputRefused) else -1
     retry_ns = refused.retry_after_ns or 0
     return SubmissionRefused(request, refused.kind, refused.message, retry_ns, index)
 
 
 class Planned(msgspec.Struct):
-    """One task to be: its id, or "" where that is drawn when it is accepted."""
+    """A task that is about to be accepted. Its id is "" if it is generated on acceptance."""
 
     task: str
     spec: TaskSpec
@@ -85,11 +86,11 @@ class Planned(msgspec.Struct):
 
 
 class Group(msgspec.Struct):
-    """Tasks in a row that were submitted alike."""
+    """Consecutive tasks that were submitted with the same options."""
 
     envelope: Envelope
     known: KnownSkill | None
-    """None for tasks that exist, and were not checked again."""
+    """None for existing tasks, which were not validated again."""
     tasks: list[Planned]
 
 
@@ -145,14 +146,14 @@ class Submissions:
                 task.is_watched = True
 
     def call(self, parent: Task, specs: tuple[TaskSpec, ...], now: Now) -> list[str] | None:
-        """Accepts, in a task's own partition, what its handler calls or what a schedule fires.
+        """Accept a handler's calls, or a schedule's runs, in the parent's partition.
 
         Returns:
-            The children: new ones are asked for by the places that `specs` name, others are not
-            yet. None where a skill's spec is not here: it has been asked for.
+            The ids of the children. New ones have the places in `specs` as askers, and existing
+                ones do not yet. None if a skill's spec is missing and has been requested.
 
         Raises:
-            Refused: nothing has changed.
+            Refused: Nothing has changed.
         """
         placed = [
             msgspec.structs.replace(spec, id=self.id_below(parent, spec.space, spec.key))
@@ -170,7 +171,7 @@ class Submissions:
         )
 
     def id_below(self, parent: Task, space: str, key: str) -> str:
-        """The id of a key that counts in one partition only, such as that of a schedule's run."""
+        """Return the id for a key that is unique only in one partition, as for scheduled runs."""
         return with_hint(keyed_id(space, key), self.hint_below(parent))
 
     def hint_below(self, parent: Task) -> str:
@@ -188,7 +189,7 @@ class Submissions:
         now: Now,
         hint: str = "",
     ) -> list[str]:
-        """Accepts what is checked in a partition that is led here, or locally; returns the ids.
+        """Accept validated tasks locally or in a partition that this peer leads. Return their ids.
 
         `by` is the peer at which their run was submitted.
 
@@ -266,7 +267,7 @@ class Submissions:
             self._set_deadline(task, now)
 
     def _joined(self, task: Task, spec: TaskSpec) -> Accepted | None:
-        """Somebody names a task that is there; returns what is to be recorded of that."""
+        """Join a submission to an existing task, and return the entry to record, if any."""
         if task.state in SETTLED:
             self._outcomes.tell_again(task)
             return None
@@ -280,7 +281,7 @@ class Submissions:
         self._timers.deadline(now.monotonic_ns + max(remaining, 0), task)
 
     def resume(self, task: Task, now: Now) -> None:
-        """A task that was restored, or redriven, goes on."""
+        """Set the deadline of a restored or redriven task, and mark its pool for scheduling."""
         if task.envelope.deadline_wall_ns:
             self._set_deadline(task, now)
         self._pools.touch(task.pool)
@@ -298,7 +299,7 @@ def _accepted(request: int, ids: list[str], groups: list[Group], copies: int) ->
 
 
 class Checks:
-    """What is checked before tasks are accepted. Nothing is changed here."""
+    """Validates tasks before they are accepted, without changing anything."""
 
     def __init__(
         self,
@@ -307,14 +308,14 @@ class Checks:
         catalogue: Catalogue,
         may_submit: Callable[[str], bool],
     ) -> None:
-        """Takes what is asked; `may_submit(parent)` is False for what a draining peer refuses."""
+        """`may_submit(parent)` is False for calls that a draining peer refuses."""
         self._parameters = parameters
         self._store = store
         self._catalogue = catalogue
         self._may_submit = may_submit
 
     def plan(self, command: SubmitTasks, now: Now) -> list[Group] | bytes:
-        """All tasks of a submission, checked; or the digest of a spec that is not here yet.
+        """Return the validated tasks of a submission, or the digest of a spec that is missing.
 
         Raises:
             Refused: with the reason; nothing has changed.
@@ -331,7 +332,7 @@ class Checks:
         for index, spec in enumerate(specs):
             there = known[index]
             if there is not None:
-                # It needs no check, and its skill may just not be up again.
+                # An existing task needs no check, and its skill may not be hosted again yet.
                 planned = (
                     self._keyed(index, spec, batch) if spec.key else Planned(spec.id, spec, b"")
                 )
@@ -378,7 +379,7 @@ class Checks:
         return None if there is None or there.is_unasked else there
 
     def question(self, index: int, question: Question) -> None:
-        """Refuses what nobody could answer."""
+        """Refuse a question whose answer schema is invalid."""
         fault = self._catalogue.fault_of_schema(question.schema)
         if fault:
             raise _refused(index, "InvalidInput", f"the schema of the answer: {fault}")
@@ -457,7 +458,7 @@ class Checks:
         return Group(self._envelope(spec, version, to, known, requires, now), known, [])
 
     def _absent(self, spec: TaskSpec, now: Now) -> Group | None:
-        """Tasks of a skill that nobody hosts just now; None where the mesh never knew it."""
+        """Return a group for a skill that nobody hosts now, or None if it was never known."""
         version = spec.version or self._catalogue.last_version(spec.skill)
         known = self._catalogue.remembered(spec.skill, version) if version else None
         if version is None or known is None:
@@ -469,7 +470,7 @@ class Checks:
     def _check_labels(
         self, index: int, name: str, requires: tuple[str, ...], version: str, to: bytes
     ) -> None:
-        """Refuses what no live host of a skill is fit for."""
+        """Refuse a task if no live host of its skill has all the required labels."""
         hosts = [to] if to else self._catalogue.hosts(name.removesuffix(f"@{version}"), version)
         lacking = [self._catalogue.lacks(peer, requires) for peer in hosts]
         if not all(lacking):
@@ -572,7 +573,7 @@ class Checks:
         )
 
     def _bounds(self, spec: TaskSpec, known: KnownSkill, now: Now) -> Bounds | None:
-        """What a task is held to; None for nothing, and then the gatekeeper never hears of it."""
+        """Return a task's limits, or None if it has none; the gatekeeper then never sees it."""
         if spec.skill in (PEOPLE, SCHEDULE):
             return UNBOUND
         parent = self._store.tasks.get(spec.parent)
@@ -583,7 +584,7 @@ class Checks:
             return None
         terms, skill, budgets = spec.terms or NO_TERMS, known.terms, above.budgets
         if spec.to:
-            # That very peer's answer is wanted: a voter's, for one.
+            # The caller wants this peer's own answer (a vote, for example), so skip the cache.
             skill = msgspec.structs.replace(skill, cache_ms=0)
         if terms.budget is not None:
             budgets += (Budget(terms.budget, terms.ask, "" if spec.parent else spec.principal),)
@@ -599,14 +600,14 @@ class Checks:
 
 
 def _least(one: int, other: int) -> int:
-    """The tighter of two limits; 0 is none."""
+    """Return the tighter of two limits, where 0 means no limit."""
     return min(one, other) or one or other
 
 
 def replace(store: TaskStore, task: Task) -> None:
-    """A task that was stopped, since nobody asked for it, is accepted anew under its id.
+    """Accept a task under the id of one that was stopped for lack of askers.
 
-    Its attempts go on counting: workers know those that there were.
+    Attempt numbers continue from the old task, because workers remember the earlier ones.
     """
     before = store.tasks[task.id]
     task.attempts = task.attempts_before = before.attempts
@@ -622,5 +623,5 @@ def key_conflict(index: int, key: str) -> InputRefused:
 
 
 def _refused(index: int, kind: str, message: str) -> InputRefused:
-    # Which input it is, is said by the index alone: only the caller knows how it counts them.
+    # Only the index identifies the input, because only the caller knows how it numbers them.
     return InputRefused(index, kind, message)

@@ -1,7 +1,7 @@
 """The outcomes that only workflows have: suspension, continue-as-new, and compensation.
 
 An attempt at a workflow also sends a report with its outcome. This module stores what the report
-says, so that people see its warnings and a redrive knows which steps to make anew.
+says, so that people see its warnings and a redrive knows which steps to run again.
 """
 
 from functools import partial
@@ -32,7 +32,7 @@ from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import OK, Attempt, Task
 
 RAISED = ("failed", "rejected", SPENT)
-"""How an attempt ends whose handler raised an error."""
+"""The statuses of an attempt whose handler raised an error."""
 _places = msgspec.msgpack.Decoder(tuple[PlaceField, ...])
 _parts = msgspec.msgpack.Decoder(tuple[msgspec.Raw, ...])
 
@@ -101,11 +101,11 @@ class WorkflowOutcomes:
             awaited = ()
         if not awaited:
             raise Refused("InvalidOutput", "was put away, and waits for no step")
-        # The request to record its first step may have been lost; then it goes on at once.
+        # The request to record its first step may have been lost. It then resumes at once.
         steps = task.steps = steps_of(task)
         if report.parts != NIL:
             self._store_parts(task, report, now)
-        # What the handler waits for may have ended since, and it has not seen that.
+        # A step that the handler waits for may have ended without the handler seeing it.
         unseen = frozenset(awaited).intersection(steps.by_place).difference(steps.open)
         seen = len(steps.ended)
         if unseen:
