@@ -1,1 +1,1 @@
-"""The steps that handlers have their leader keep: calls, questions, messages and timers."""
+"""The steps that a leader records for handlers: calls, questions, messages and timers."""

@@ -1,9 +1,9 @@
-"""Judges what people and clients want a custodian to keep: answers, and messages for tasks.
+"""Validates and stores answers to questions, and messages for tasks.
 
-Somebody answers at any peer. That peer signs who answered what, and its word is kept with the
-step: it proves the peer, which alone says who the person was. The first answer that fits the
-question counts, and is on disk before anybody is told that it does. Whoever repeats it is told
-the same; any other answer is refused with the one that stands.
+A person can answer at any peer. That peer signs who answered what, and the signature is stored with
+the step. It authenticates only the peer; the person's name is that peer's claim. The first valid
+answer wins, and is stored durably before it is acknowledged. A repeat of that answer gets the same
+acknowledgement, and any other answer is refused with the winning one.
 """
 
 import hashlib
@@ -37,16 +37,16 @@ from protocols.trust import Trust
 from protocols.wire import TEXT_LIMIT, Signed, decode_as, encode, tag_of
 
 ANSWERED = tag_of(Answered)
-"""Under which tag the answering peer signs."""
+"""The tag under which the answering peer signs."""
 SHOWN_LIMIT = 200
-"""Characters of an answer in a refusal."""
+"""How many characters of an answer a refusal quotes."""
 _question_decoder = msgspec.msgpack.Decoder(Question)
 _answered_decoder = msgspec.msgpack.Decoder(Answered)
 _signed_decoder = msgspec.msgpack.Decoder(Signed)
 
 
 def shown(value: msgspec.Raw) -> str:
-    """An answer in a sentence, in JSON, cut where it is long."""
+    """Format an answer as JSON for an error message, truncated if it is long."""
     try:
         text = json.dumps(msgspec.msgpack.decode(value), ensure_ascii=False, default=str)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, TypeError, ValueError):
@@ -55,10 +55,10 @@ def shown(value: msgspec.Raw) -> str:
 
 
 class AnsweredAlready(Refused):
-    """Another answer stands.
+    """The question already has another answer.
 
     Attributes:
-        by: who gave it, as `records.KeptStep` has it.
+        by: Who gave it, in the format of `records.KeptStep`.
     """
 
     def __init__(self, by: str, answer: str) -> None:
@@ -86,7 +86,7 @@ class Answers:
         self._outbox = outbox
 
     def message(self, link: bytes, message: MessageGiven, now: Now) -> None:
-        """A peer brings somebody's message for a task."""
+        """Handle a message for a task that a peer has forwarded."""
         taken = GivenTaken(message.request)
         try:
             if len(message.value) > ANSWER_LIMIT:
@@ -99,7 +99,7 @@ class Answers:
         self._outbox.send(link, taken)
 
     def answer(self, link: bytes, message: AnswerGiven, now: Now) -> None:
-        """A peer brings somebody's answer."""
+        """Verify and handle an answer that a peer has forwarded."""
         try:
             said = decode_as(_answered_decoder, message.said, "what was answered")
             if not self._keyring.verify(ANSWERED, link, message.said, message.signature):
@@ -120,10 +120,10 @@ class Answers:
         self._outbox.send(link, taken)
 
     def _taken(self, link: bytes, message: AnswerGiven, said: Answered, now: Now) -> str:
-        """Keeps an answer, unless it is there; returns who gave it.
+        """Store an answer unless it is a repeat, and return who gave it.
 
         Raises:
-            Refused: it does not count.
+            Refused: The answer is not accepted.
         """
         by = f"{text_id(link)} {said.user}"
         task, step = self._question(said)
@@ -145,7 +145,7 @@ class Answers:
         """The task and the step that an answer is for.
 
         Raises:
-            Refused: another stands there now, or none.
+            Refused: the place holds another question now, or none.
         """
         task = self._store.tasks.get(said.task)
         step = None if task is None or task.steps is None else task.steps.by_place.get(said.place)
@@ -168,7 +168,7 @@ class Answers:
             raise Refused("QuestionEnded", f"its task is {task.state}, and its questions ended")
 
     def _check_role(self, role: str, link: bytes, credential: bytes, now: Now) -> None:
-        """Refuses the answer of a peer without the role that is asked for."""
+        """Refuse an answer from a peer that lacks the required role."""
         if not role:
             return
         wanted = f"only peers with the role {role!r} may answer it"
@@ -197,9 +197,9 @@ class Answers:
 
 
 def _is_same(step: KeptStep, by: str, key: str) -> bool:
-    """Whether an answer that stands came from this very caller."""
+    """Return whether the stored answer came from this same caller."""
     if step.by == by:
         return True
-    # Through another peer, since the first one was lost before it could say so.
+    # The caller may retry through another peer if the first was lost before it could reply.
     envelope = _signed_decoder.decode(step.signature)
     return key != "" and _answered_decoder.decode(envelope.body).key == key

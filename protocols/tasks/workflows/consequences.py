@@ -1,8 +1,8 @@
-"""What the ends of tasks and attempts mean for steps, for callers, and for what is below.
+"""Applies the ends of tasks and attempts to steps, callers and descendants.
 
-`Outcomes.changed` says what has ended. Whoever called a task is told how it ended, the steps of an
-attempt that failed are made anew, and what nobody asks for any more is stopped: all that is done
-before anything new begins.
+`Outcomes.changed` lists what has ended. Callers are told how their children ended, the steps of a
+plain handler's failed attempt are cleared, and tasks without an asker are stopped. All of this
+happens before any new work starts.
 """
 
 import msgspec
@@ -33,12 +33,12 @@ from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.wire import encode
 
 STOPS_LIMIT = 10_000
-"""Tasks below an ended one that are stopped in one step of the machine; others follow at once."""
+"""How many descendants are stopped in one step of the machine. The rest follow at once."""
 SUPERSEDED = "an earlier attempt of its parent gave the result"
 
 
 class Consequences:
-    """Follows the ends of one custodian's tasks and attempts."""
+    """Applies the consequences of the ends of one custodian's tasks and attempts."""
 
     def __init__(
         self,
@@ -59,11 +59,11 @@ class Consequences:
         self._outbox = outbox
 
     def follow(self, now: Now) -> None:
-        """Does what the ends of tasks and attempts mean for steps, and for what is below."""
+        """Apply the pending ends of tasks and attempts to steps and descendants."""
         changed, stopping = self._outcomes.changed, self._stopping
         stops = 0
         while changed or (stopping.queue and stops < STOPS_LIMIT):
-            # More may join while these are looked at.
+            # The list may grow during this loop.
             for change in changed:
                 self._follow(change, now)
             changed.clear()
@@ -105,12 +105,12 @@ class Consequences:
             self._clear(task, None, now)
 
     def _put(self, task: Task, now: Now) -> None:
-        """A task that people answer has one step: its question."""
+        """Open the single step of a task that people answer: its question."""
         if task.state != WAITING:
             return  # it was stopped at once
         try:
             question = question_of(task.input)
-        except msgspec.MsgspecError as error:  # another peer took it for one
+        except msgspec.MsgspecError as error:  # another peer accepted it as a question
             self._outcomes.end(task, FAILED, "InvalidInput", str(error), now, None)
             return
         label = question.text.partition("\n")[0][:NAME_LIMIT]
@@ -124,36 +124,36 @@ class Consequences:
         self._outbox.record(task, record)
 
     def _over(self, task: Task, steps: Steps | None, now: Now) -> None:
-        """A task has ended: whoever called it is told, and what is below it stops."""
+        """Notify the callers of an ended task, and stop its descendants unless it is done."""
         for parent_id, place in tuple(self._store.askers.get(task.id, ())):
             parent = self._store.tasks.get(parent_id) if place else None
             if parent is not None and parent.state in UNDECIDED and parent.steps is not None:
                 step = parent.steps.by_place.get(place)
-                # A dead letter that was redriven ends once more, and its step does not.
+                # A redriven dead letter ends a second time, but its step must not.
                 if step is not None and step.state == OPEN and step.child == task.id:
                     self._open_steps.end(parent, ended_call(step, task, now.wall_ns), now)
         if steps is not None:
             self._close(task, steps)
         if task.state == DEAD:
-            self._promotion.want_later(task)  # somebody may have it redriven
+            self._promotion.want_later(task)  # somebody may redrive it
         if task.state != DONE:
             self._stopping.stop_below(task.id, WHY[task.state])
         elif task.partition == LOCAL:
             for child_id in self._store.children.get(task.id, ()):
                 child = self._store.tasks.get(child_id)
                 if child is not None and child.state in UNDECIDED:
-                    # It goes on, and whoever awaited its parent does not know of it.
+                    # The child outlives its parent, whose client would not submit it again.
                     self._promotion.want_later(child)
 
     def _close(self, task: Task, steps: Steps) -> None:
-        """Open steps end with their task."""
+        """Close the open questions, sleeps and receives of a task."""
         for place in steps.open:
             step = steps.by_place[place]
             if step.kind in (ASK, SLEEP, RECEIVE):
                 self._open_steps.close(task, step, CANCELLED)
 
     def _clear(self, task: Task, state: msgspec.Raw | None, now: Now) -> None:
-        """All steps are made anew; with a `state`, what goes on below goes on."""
+        """Clear all steps of a task. With a `state`, its open children keep running."""
         steps = task.steps
         assert steps is not None, "one-step-a-place: a task without steps makes them anew"
         self._close(task, steps)

@@ -57,7 +57,7 @@ def check_workflow(task: Task) -> None:
 
 
 def page_of(task: Task, wanted: ExportWanted, catalogue: Catalogue) -> HistoryPage:
-    """The page of a task's history that begins after so many items.
+    """Return the page of a task's history that starts after `wanted.after` items.
 
     Raises:
         Refused: NoWorkflow, NoHistory, or Sensitive.
@@ -108,7 +108,7 @@ def _summary_of(task: Task) -> RunSummary:
 
 
 def _marked_skill(task: Task, catalogue: Catalogue) -> str:
-    """The workflow, or a skill whose result it has on record, if its schema marks anything."""
+    """Return the workflow or a called skill whose schema has sensitive fields, or ""."""
     skill, version = task.envelope.skill, task.envelope.version
     own = catalogue.spec(skill, version)
     if own is not None and _SENSITIVE.search(own.input_schema + own.output_schema):

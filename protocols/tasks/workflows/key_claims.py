@@ -134,7 +134,7 @@ class KeyClaims:
         return claim
 
     def _is_overtaken(self, partition: int, claim: Claim) -> bool:
-        """Return whether a partition was granted an id of its own, which another has claimed since.
+        """Return whether an id that was granted to its own partition has been claimed since.
 
         No row records such a grant, so it holds only for as long as the id has no forwarding row.
         """
@@ -212,7 +212,7 @@ class KeyClaims:
         if task.partition == claimant:
             return GRANTED
         if task.is_unasked and not self._store.is_named(task.id):
-            self._store.replace(task)  # Nobody wanted it, so its key is free.
+            self._store.replace(task)  # It had no asker left, so its key is free.
             return NOT_HERE
         # An earlier release may have made the task's fingerprint in another way.
         if claim.fingerprint not in (
@@ -237,10 +237,10 @@ class KeyClaims:
             if led is not None and led.forwards.get(task) == Forward(message.claimant, nonce):
                 self._partitions.change(led.number).set_forward(task, None)
 
-    # Leaderships, and time.
+    # Leadership changes and timers.
 
     def leadership_started(self, partition: int, now: int) -> None:
-        """Begin to look after the forwarding rows of a partition."""
+        """Schedule the verification of a partition's forwarding rows."""
         if self._partitions.by_number[partition].forwards:
             self._verify_at = min(self._verify_at, now + VERIFY_NS)
 
@@ -250,13 +250,13 @@ class KeyClaims:
             self.used(claimant, task)
 
     def leaders_changed(self) -> None:
-        """Ask again at once for what is undecided."""
+        """Send the undecided claims again at once."""
         for claim in self._claims.values():
             if claim.verdict == PENDING:
                 claim.due = self._due = 0
 
     def end_step(self, now: int) -> None:
-        """Send the claims and the questions that are due."""
+        """Send the claims and verifications that are due."""
         if self._verify_at <= now:
             for led in self._partitions.by_number.values():
                 self._to_verify |= dict.fromkeys((led.number, task) for task in led.forwards)
@@ -300,7 +300,7 @@ class KeyClaims:
                     self._outbox.send(leader, VerifyClaims(claimant, batch))
 
     def deadline(self) -> int:
-        """Return when `end_step` is wanted."""
+        """Return when to call `end_step`."""
         return 0 if self.news else min(self._due, self._verify_at)
 
 

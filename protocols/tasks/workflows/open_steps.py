@@ -1,10 +1,10 @@
-"""Steps that are open: what they wait for, and what their ends mean for their task.
+"""Tracks what open steps wait for, and resumes their tasks when they end.
 
-A question, a message or a sleep ends from outside, or by the clock; a call ends with its child.
-Whoever runs the task is told, and a task that was put away until then goes on.
+A question, a receive or a sleep ends by outside input or by a timer, and a call ends with its
+child. The current attempt is then notified, or the task resumes if it was suspended.
 
 Invariants:
-    awaited-step-wakes: a task that waits for steps waits for open ones alone.
+    awaited-step-wakes: a task that waits for steps waits only for open ones.
 """
 
 import heapq
@@ -60,16 +60,16 @@ class OpenSteps:
         self._clock: list[tuple[int, int, Task, str]] = []
         """Steps that end by the wall clock: a heap with lazy deletion."""
         self._patience: list[tuple[int, int, Task, str, int]] = []
-        """The same by the monotonic clock, should the wall clock be set back meanwhile."""
+        """The same steps by the monotonic clock, in case the wall clock is set back."""
         self._order = 0
         self._looked = Now(0, 0)
 
     # Steps begin.
 
     def begin(self, task: Task, step: Step, body: Body, now: Now) -> list[KeptStep]:
-        """A step waits for its time, or for somebody, unless a message for it is there already.
+        """Open a sleep, a question or a receive. A receive ends at once if its message is there.
 
-        Returns what is to be recorded. Whoever calls this does that, and counts the bytes.
+        Returns the steps to record. The caller records them, and accounts for their bytes.
         """
         assert task.steps is not None, "one-step-a-place: a task without steps begins some"
         steps, wall = task.steps, now.wall_ns
@@ -99,13 +99,13 @@ class OpenSteps:
         return [kept]
 
     def wait(self, task: Task, step: KeptStep, now: Now) -> None:
-        """An open step waits for its time, or for somebody."""
+        """Set the timer of an open step, and announce it if it is a question."""
         self._time(task, step, now)
         if step.kind == ASK:
             self._questions.opened(task, step)
 
     def _time(self, task: Task, step: KeptStep, now: Now) -> None:
-        """A step may end by the clock."""
+        """Set the timer of a step that has a due time."""
         if step.due_wall_ns:
             self._order += 1
             due, left = step.due_wall_ns, max(0, step.due_wall_ns - now.wall_ns)
@@ -116,7 +116,7 @@ class OpenSteps:
     # Steps end.
 
     def end(self, task: Task, step: KeptStep, now: Now) -> None:
-        """An open step of an undecided task has ended: whoever waits for it goes on."""
+        """End an open step of an undecided task, and notify or resume the task."""
         steps = task.steps
         assert steps is not None, "one-step-a-place: a task without steps ends one"
         before = steps.size
@@ -125,7 +125,7 @@ class OpenSteps:
         self._store.steps_bytes += steps.size - before
         if steps.asked is not None and step.place in steps.asked:
             steps.asked.discard(step.place)
-            # How a child ended is told to all that follow it.
+            # The end of a child is reported to its followers instead.
             if not step.child:
                 self._telling.add(task, step.place)
         if task.state == WAITING and step.place in steps.awaited:
@@ -136,7 +136,7 @@ class OpenSteps:
                 self.go_on(task)
 
     def go_on(self, task: Task) -> None:
-        """A task that was put away waits for steps no more."""
+        """Resume a suspended task."""
         assert task.steps is not None, "awaited-step-wakes: it has no steps"
         task.steps.awaited = ()
         self._outcomes.due(task)
@@ -155,25 +155,25 @@ class OpenSteps:
         *,
         now: Now,
     ) -> None:
-        """Ends an open step from outside: somebody answers an `ASK`, or cuts a `SLEEP` short.
+        """End an open step from outside: somebody answers an `ASK`, or cuts a `SLEEP` short.
 
-        It is on disk when the step of the machine ends, and whoever runs the task, or
-        waits for it to be run, is told. `StepEnded` follows.
+        The end is recorded with this step of the machine. The current attempt is notified, or the
+        suspended task resumes. `StepEnded` follows.
 
         Args:
-            task: whose step it is.
-            place: where in that task it stands.
+            task: The id of the step's task.
+            place: The step's place in that task.
             state: ``done``, or how it failed: ``failed``, ``expired``, ``cancelled``.
-            value: the encoded answer, checked by the caller.
-            error_kind: what the handler is raised, where it failed.
-            error_message: and what that says.
-            by: who answered: the peer's id as text, a space, and the system user's name.
-            signature: of that peer, over what `state/questions.py` says.
-            now: the time of this step of the machine.
+            value: The encoded answer, which the caller has validated.
+            error_kind: The kind of error that is raised in the handler if the step failed.
+            error_message: The message of that error.
+            by: Who answered: the peer's id as text, a space, and the system user's name.
+            signature: That peer's signed statement of the answer (see `answers.py`).
+            now: The time of this step of the machine.
 
         Raises:
-            Refused: ``UnknownTask``, ``UnknownStep``, or ``Ended`` where the task or the
-                step has ended already. Nothing has changed.
+            Refused: ``UnknownTask``, ``UnknownStep``, or ``Ended`` if the task or the step has
+                already ended. Nothing has changed.
         """
         there = self._undecided(task)
         step = there.steps.by_place.get(place) if there.steps is not None else None
@@ -196,7 +196,7 @@ class OpenSteps:
         self.close(task, ended, ended.state)
 
     def close(self, task: Task, step: KeptStep, state: str) -> None:
-        """Nobody outside is waited for any more."""
+        """Report that a step no longer waits for outside input, and close its question if any."""
         if step.kind == ASK:
             self._questions.closed(task, step)
         self._outbox.emit(StepEnded(task.id, step.place, step.kind, state, step.by))
@@ -210,23 +210,22 @@ class OpenSteps:
         return task
 
     def mail(self, task: str, message_id: str, name: str, value: msgspec.Raw, *, now: Now) -> bool:
-        """Keeps a message for `RECEIVE`: the oldest open step of that name has it at once.
+        """Store a message for `RECEIVE`, or deliver it to the oldest open step with its name.
 
         Args:
-            task: to whom.
-            message_id: drawn by the sender; at most 64 characters. One that came before
-                changes nothing, so a message without an answer is simply sent again.
-            name: what the handler asks for.
-            value: encoded.
-            now: the time of this step of the machine.
+            task: The id of the receiving task.
+            message_id: An idempotency key of at most 64 characters, chosen by the sender. A
+                duplicate changes nothing, so an unacknowledged message can be sent again.
+            name: The name under which the handler receives it.
+            value: The encoded value.
+            now: The time of this step of the machine.
 
         Returns:
-            False where the id came before.
+            False if the message is a duplicate.
 
         Raises:
-            Refused: ``UnknownTask``, ``Ended``, ``TooLarge``, ``KeyConflict`` where the id came
-                with another message, or ``Busy`` where too many wait there already. Nothing has
-                changed.
+            Refused: ``UnknownTask``, ``Ended``, ``TooLarge``, ``KeyConflict`` if the id was used
+                for another message, or ``Busy`` if too many are waiting. Nothing has changed.
         """
         digest = call_digest("", name, "", value)
         if self._came_before(task, message_id, name, digest):
@@ -241,7 +240,7 @@ class OpenSteps:
             raise busy(f"{MAIL_LIMIT} messages wait for this task already")
         if self._store.steps_bytes + len(value) > self._parameters.histories_bytes:
             raise busy("the steps of all tasks take too much room here")
-        # Whoever sent it does not keep it, as a task's client does the input.
+        # Replicate the task: unlike a client with its input, the sender keeps no copy.
         self._promotion.want(there)
         there.steps = steps
         letter = KeptStep(
@@ -252,7 +251,7 @@ class OpenSteps:
         return True
 
     def _came_before(self, task_id: str, message_id: str, name: str, digest: bytes) -> bool:
-        """Whether a task has had this message, also where it has ended since.
+        """Return whether a task already got this message, even if it has ended since.
 
         Raises:
             Refused: it has had another message under the same id.
@@ -293,9 +292,9 @@ class OpenSteps:
     # Time.
 
     def wake(self, now: Now) -> None:
-        """Ends what is due by either clock.
+        """End the steps that are due by either clock.
 
-        The wall clock alone counts what passed while this machine, or this peer, was stopped.
+        Only the wall clock counts the time during which this host or this peer was stopped.
         """
         self._looked = now
         while self._clock and self._clock[0][0] <= now.wall_ns:
@@ -306,7 +305,7 @@ class OpenSteps:
             self._time_out(due, task, place, now)
 
     def _timed(self, due: int, task: Task, place: str) -> KeptStep | None:
-        """The step that an entry of the clock is about, where it still is."""
+        """Return the step of a timer entry, or None if the entry is stale."""
         if task.state not in UNDECIDED or task.steps is None:
             return None
         step = task.steps.by_place.get(place)
@@ -333,7 +332,7 @@ class OpenSteps:
         self._end_outside(task, ended, now)
 
     def deadline(self) -> int:
-        """When `wake` is wanted."""
+        """Return when to call `wake`."""
         least = NEVER
         while self._clock and self._timed(self._clock[0][0], *self._clock[0][2:]) is None:
             heapq.heappop(self._clock)
@@ -345,11 +344,11 @@ class OpenSteps:
         return min(least, self._patience[0][0]) if self._patience else least
 
     def looked(self, now: Now) -> None:
-        """A step of the machine ends: `deadline` counts from here."""
+        """Note the time at the end of a step of the machine. `deadline` counts from it."""
         self._looked = now
 
     def restored(self, tasks: Collection[Task], now: Now) -> None:
-        """All records are read: clocks run, and questions are open."""
+        """Restart the timers of restored tasks, and index their questions."""
         self._looked = now
         for task in tasks:
             if task.state in UNDECIDED and task.steps is not None:
@@ -358,7 +357,7 @@ class OpenSteps:
         self._questions.restored(tasks)
 
     def check(self) -> None:
-        """Asserts what is said on top, and what `state/steps.py` does."""
+        """Check the invariants listed in the docstrings of this module and of `state/steps.py`."""
         for task in self._store.tasks.values():
             steps = task.steps
             if steps is None:
@@ -370,6 +369,6 @@ class OpenSteps:
 
 
 def taken_of(letter: KeptStep, task: Task) -> KeptStep:
-    """A message that a step took. A plain handler may have to receive it once more."""
+    """Mark a message as received. It keeps its value if a plain handler may need it again."""
     value = NIL if task.envelope.is_workflow else letter.value
     return msgspec.structs.replace(letter, state=DONE, value=value)

@@ -70,7 +70,7 @@ class RunRequests:
             self._open_steps.go_on(task)  # The new code may have undo steps to announce.
 
     def _envelope_for(self, task: Task, version: str) -> Envelope:
-        """The envelope of a task in another version, if some peer can run it there."""
+        """Return a task's envelope for another version, or refuse if no peer can run that."""
         skill = task.envelope.skill
         if not self._catalogue.hosts(skill, version):
             raise Refused("UnknownSkill", f"no live peer hosts {skill}@{version}")

@@ -19,7 +19,7 @@ from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, WAITING, Task
 
 REMOTE = "@"
-"""Stands before the id of an asker that lives in another partition."""
+"""The prefix of the id of an asker that lives in another partition."""
 
 
 class SharedChildren:
@@ -48,7 +48,7 @@ class SharedChildren:
                     self._following.add(CUSTODIAN, (asker.removeprefix(REMOTE),), b"", now)
 
     def end_step(self, now: Now) -> None:
-        """Follow the tasks of new stand-ins, and take the ends that have come."""
+        """Follow the shared tasks of new stand-ins, and apply the ends that have arrived."""
         for task in self._outcomes.stand_ins:
             self._stand_ins.setdefault(task.envelope.stands_for, {})[task.id] = None
             self._following.add(CUSTODIAN, (task.envelope.stands_for,), b"", now.monotonic_ns)

@@ -1,8 +1,8 @@
-"""Tells attempts how the steps stand that they had kept: when they ask, and when more have ended.
+"""Sends attempts the state of their steps, on request and when steps end.
 
 Invariants:
-    ends-are-told: a step's end is told in the step of the machine in which it came, to an attempt
-        that asked for it.
+    ends-are-told: the end of a step is reported to an attempt that asked for it, in the same step
+        of the machine in which it happened.
 """
 
 from collections.abc import Iterable
@@ -16,18 +16,19 @@ from protocols.tasks.state.task import Task
 
 
 class Telling:
-    """What one custodian tells the attempts at its tasks of their steps."""
+    """Sends one custodian's replies about steps."""
 
     def __init__(self, followers: Followers, outbox: CustodianOutbox) -> None:
         self._followers = followers
         self._outbox = outbox
         self._news: dict[Task, dict[str, None]] = {}
-        """Places whose ends the current attempt is to be told."""
+        """The places whose ends are still to be reported to each task's current attempt."""
 
     def answer(self, task: Task, link: bytes, number: int, places: Iterable[str]) -> None:
-        """Answers a request. What does not fit into a message follows, and is open until then.
+        """Answer a request. Results that do not fit are reported as open, and follow separately.
 
-        Whoever asks for a call follows its child. Without a number only ends are told.
+        A worker that asks for a call becomes a follower of its child. If `number` is 0, only ended
+        steps are reported.
         """
         assert task.current is not None, "one-attempt-out: nobody asks"
         steps = task.steps
@@ -56,11 +57,11 @@ class Telling:
             self._followers.asked(link, FollowTasks(tuple(late)))
 
     def add(self, task: Task, place: str) -> None:
-        """The current attempt is to be told how this step ended."""
+        """Queue the end of a step for the current attempt."""
         self._news.setdefault(task, {})[place] = None
 
     def end_step(self) -> None:
-        """Tells current attempts which of the steps that they asked for have ended."""
+        """Report to current attempts which of their requested steps have ended."""
         if not self._news:
             return
         news, self._news = self._news, {}
@@ -86,5 +87,5 @@ class Telling:
                 self._outbox.send(attempt.peer, StepsTold(task.id, attempt.number, 0, tuple(told)))
 
     def check(self) -> None:
-        """Asserts what is said on top."""
+        """Check the invariant in the module docstring."""
         assert not self._news, "ends-are-told: some wait"

@@ -1,7 +1,8 @@
-"""Keeps what attempts ask for, and answers them: steps by place, and the history of a task.
+"""Handles the requests of attempts to record steps and to read their task's history.
 
-An attempt asks for steps by place, all or none, and is answered once they are on disk. What stands
-at a place already is joined. See docs/protocols/runs.md.
+An attempt requests steps by place. They are recorded all or none, and the answer leaves once they
+are stored durably. A request for a place that already has a step joins that step. See
+docs/protocols/runs.md.
 
 Invariants:
     few-wait: at most `WANTED_LIMIT` requests wait for the spec of a skill.
@@ -71,20 +72,20 @@ from protocols.tasks.workflows.withdrawals import Withdrawals
 
 DRAINING_MS = 1_000
 Wanted = tuple[bytes, str, int, int]
-"""Who asked for steps, for which attempt, and under which number."""
+"""Identifies a request: the worker's peer, the task, the attempt and the request number."""
 UNREPLICATED = ""
 """What a call with a key waits for while its caller is still in the local store."""
 
 
 class _KeysUndecided(Exception):
-    """The partition of a call's key has yet to say whose the key is."""
+    """The partition of a call's key has not decided the claim on it yet."""
 
     def __init__(self, child: str) -> None:
         self.child = child
 
 
 class Keeping:
-    """What attempts have this custodian keep."""
+    """Records the steps that attempts request from this custodian."""
 
     def __init__(
         self,
@@ -116,10 +117,10 @@ class Keeping:
         self._claiming: dict[Wanted, tuple[StepsWanted, str]] = {}
         """Requests that wait for the partitions of their keys, and the id that they wait for."""
 
-    # What attempts want.
+    # Requests from attempts.
 
     def wanted(self, link: bytes, message: StepsWanted, now: Now) -> None:
-        """An attempt wants steps kept, all or none."""
+        """Record the steps that an attempt requests, all or none, and answer it."""
         key = (link, message.task, message.attempt, message.number)
         task = self._current(link, message.task, message.attempt)
         if task is None:
@@ -157,7 +158,7 @@ class Keeping:
         self._parked.pop(key, None)
 
     def history(self, link: bytes, message: HistoryWanted, now: Now) -> None:
-        """An attempt wants the steps on record, a page at a time."""
+        """Send an attempt one page of its task's recorded steps."""
         task = self._current(link, message.task, message.attempt)
         if task is None:
             self._supersede(link, message, now)
@@ -180,7 +181,7 @@ class Keeping:
         )
 
     def _current(self, link: bytes, task_id: str, number: int) -> Task | None:
-        """The task whose current attempt this is, at that peer, which is told how steps stand."""
+        """Return the task if this is its current attempt at that peer, and otherwise None."""
         task = self._store.tasks.get(task_id)
         attempt = task.current if task is not None else None
         if task is None or attempt is None:
@@ -213,10 +214,10 @@ class Keeping:
         )  # fmt: skip
 
     def _park(self, key: Wanted, message: StepsWanted, now: Now) -> None:
-        """A skill's spec is not here yet.
+        """Hold a request until the spec of its skill arrives.
 
         Raises:
-            Refused: it has, or too many wait.
+            Refused: The request has waited too long, or too many are waiting.
         """
         if key not in self._parked:
             if len(self._parked) >= WANTED_LIMIT:
@@ -228,32 +229,32 @@ class Keeping:
             raise Refused("UnknownSkill", text, self._parameters.describe_ns)
 
     def specs_changed(self, now: Now) -> None:
-        """A spec came, or time passed: requests that wait are looked at again."""
+        """Retry the requests that wait for a spec, because one arrived or time has passed."""
         for (link, _, _, _), (message, _) in tuple(self._parked.items()):
             self.wanted(link, message, now)
 
     def keys_changed(self, children: Container[str], now: Now) -> None:
-        """Claims were decided, or tasks were replicated: the calls that waited for that go on."""
+        """Retry the calls that waited for these claims, or for their tasks to be replicated."""
         for key in [key for key, (_, child) in self._claiming.items() if child in children]:
             self.wanted(key[0], self._claiming.pop(key)[0], now)
 
     def wake(self, now: Now) -> None:
-        """Looks again at what has waited for a spec for long enough."""
+        """Retry the requests that wait for a spec, if one of them has timed out."""
         if any(due <= now.monotonic_ns for _, due in self._parked.values()):
             self.specs_changed(now)
 
     def deadline(self) -> int:
-        """When `wake` is wanted."""
+        """Return when to call `wake`."""
         return min(due for _, due in self._parked.values()) if self._parked else NEVER
 
-    # Keeping.
+    # Recording steps.
 
     def _keep(self, task: Task, message: StepsWanted, now: Now) -> list[str] | None:
-        """Keeps what is new; returns all places, or None where a spec is not here yet.
+        """Record the new steps. Return all requested places, or None if a spec is missing.
 
         Raises:
-            Refused: nothing was kept.
-            ValueError: a step is none.
+            Refused: Nothing was recorded.
+            ValueError: A step is malformed.
         """
         steps = steps_of(task)
         fresh: dict[str, tuple[int, Step, Body]] = {}
@@ -301,7 +302,7 @@ class Keeping:
 
         Raises:
             Refused: nothing has changed.
-            ValueError: no peer sends that.
+            ValueError: the request is malformed.
         """
         withdrawal = withdrawal_of(step)
         if not task.envelope.is_workflow:
@@ -313,7 +314,7 @@ class Keeping:
         }
         self._check_room(task, steps, unknown)
         task.steps = steps
-        # What is not on record may be on its way: it must find its place taken.
+        # A request for an unrecorded step may still be in flight, and must find its place taken.
         blank = KeptStep(step.place, withdrawal.kind, step.label, OPEN, begun_wall_ns=now.wall_ns)
         withdrawn = [
             steps.by_place.get(place) or msgspec.structs.replace(blank, place=place)
@@ -347,7 +348,7 @@ class Keeping:
     def _call(
         self, task: Task, fresh: dict[str, tuple[int, Step, Body]], now: Now
     ) -> list[str] | None:
-        """Accepts children, through the checks of any submission.
+        """Accept the children of new calls, after the same checks as any submission.
 
         Raises:
             Refused: nothing was accepted.
@@ -397,7 +398,7 @@ class Keeping:
         return claim
 
     def _check_circle(self, index: int, task: Task, key: str) -> None:
-        """Refuses a call of what waits for the caller, or is the caller."""
+        """Refuse a keyed call of the caller itself, or of a task that waits for the caller."""
         child = keyed_id(task.envelope.space, key)
         if child not in self._store.tasks:
             return
@@ -422,7 +423,7 @@ class Keeping:
         children: list[str],
         now: Now,
     ) -> None:
-        """Puts new steps on record."""
+        """Record new steps."""
         assert task.steps is not None, "one-step-a-place: a task without steps begins some"
         steps, wall = task.steps, now.wall_ns
         before = steps.size
@@ -431,11 +432,11 @@ class Keeping:
         for (step, call), child_id in zip(calls, children, strict=True):
             kept = call_of(step.place, call.skill, child_id, wall, step.fingerprint)
             if self._store.ask(child_id, (task.id, step.place)):
-                # It was there already, so its own record does not say who calls it.
+                # The child existed already, so its own record does not name this caller.
                 recorded.append(kept)
             else:
                 steps.put(kept)
-        # In the order of the records, first new children, then all else: so a restart finds them.
+        # Add the steps in the order of the records, new children first, as a restart would.
         for kept in recorded:
             steps.put(kept)
             child = self._store.tasks[kept.child]
@@ -465,7 +466,7 @@ class Keeping:
             self._make_room(task, steps, now)
 
     def _make_room(self, task: Task, steps: Steps, now: Now) -> None:
-        """The oldest ended steps of a plain handler are forgotten: it may call others for ever."""
+        """Forget the oldest ended steps of a plain handler, which may make calls for ever."""
         most = self._parameters.steps
         count = max(len(steps.ended) - most + most // 8, len(steps.ended) // 8, 1)
         before = steps.size
@@ -474,12 +475,12 @@ class Keeping:
         self._store.reshelve(self._store.release(task, dropped), now.monotonic_ns)
 
     def check(self) -> None:
-        """Asserts what is said on top."""
+        """Check the invariant in the module docstring."""
         assert len(self._parked) <= WANTED_LIMIT, "few-wait: too many do"
 
 
 def _check_same(index: int, step: Step, kind: str, label: str) -> None:
-    """Refuses a step at a place where another stands."""
+    """Refuse a step whose place already holds a different one."""
     is_same = kind == step.kind or (kind in OWN_FUNCTION and step.kind in OWN_FUNCTION)
     if not is_same or label != step.label:
         text = (
@@ -489,7 +490,7 @@ def _check_same(index: int, step: Step, kind: str, label: str) -> None:
 
 
 def _spec_of(task: Task, step: Step, call: Call) -> TaskSpec:
-    """A child as it is submitted: what is not said of it is as its parent's."""
+    """Return the spec of a child. It inherits its parent's space, principal and submitter."""
     envelope = task.envelope
     return TaskSpec(
         call.skill, call.input.copy(), call.version, call.key, call.strategy, call.to,
@@ -501,7 +502,7 @@ def _spec_of(task: Task, step: Step, call: Call) -> TaskSpec:
 
 
 def _noted(steps: Steps, step: Step, body: Noted, wall: int) -> KeptStep:
-    """A step that has ended where the handler runs, and may have begun on record."""
+    """Return the record of a step that ran in the handler, keeping any recorded start time."""
     there = steps.by_place.get(step.place)
     begun = there.begun_wall_ns if there is not None else wall
     return KeptStep(

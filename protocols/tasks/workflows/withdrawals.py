@@ -1,11 +1,11 @@
-"""Steps that a workflow no longer waits for: the losers of a race, and all before its undo steps.
+"""Withdraws steps that a workflow no longer waits for, after a race or before its undo steps.
 
-A withdrawn step stays in the history, so that a replay neither runs it nor is shown its end. A
-question is closed, a child is stopped unless somebody else asks for it, and a message that the step
-had taken goes back to the front of the mailbox.
+A withdrawn step stays in the history, so that a replay neither runs it nor sees its end. A question
+is closed, a child is stopped unless it has another asker, and a message that the step had received
+goes back to the front of the mailbox.
 
 Invariants:
-    no-message-swallowed: a message that a withdrawn step took is there for another step.
+    no-message-swallowed: a message that a withdrawn step received is available to another step.
 """
 
 from collections.abc import Iterable
@@ -80,7 +80,7 @@ class Withdrawals:
         return withdrawn
 
     def _letter_of(self, task: Task, step: KeptStep) -> list[KeptStep]:
-        """The message that a step took, as it was before."""
+        """Return the message that a step received, if any, as it was before that."""
         if (step.kind, step.state) != (RECEIVE, DONE) or task.steps is None:
             return []
         taken = task.steps.taken.get(step.source)
@@ -95,10 +95,10 @@ class Withdrawals:
         )
 
     def wind_down(self, task: Task, now: Now) -> None:
-        """A workflow's undo steps are due: tell it so, and stop all that it waits for.
+        """Tell a workflow that its undo steps are due, and stop everything that it waits for.
 
-        Its own children stay steps of it while they end, so that it can let them run their undo
-        steps first. A function that has begun may still record its end.
+        Children that have no other asker remain its steps while they end, so that it can let them
+        run their undo steps first. A function that has begun may still record its end.
         """
         steps, ending = task.steps, task.ending
         assert steps is not None and ending is not None, "only a workflow that is ending does"
