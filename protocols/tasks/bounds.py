@@ -1,4 +1,4 @@
-"""What a task is held to, and what it has used: the data of docs/protocols/bounds.md."""
+"""The limits on a task, and what it has used: the data types of docs/protocols/bounds.md."""
 
 import hashlib
 from collections.abc import Iterable
@@ -11,17 +11,17 @@ from protocols.tasks.fingerprints import canonical_input
 from protocols.wire import CountField, NameField
 
 HOLDS_LIMIT = 1024
-"""Reservations that one attempt has, or waits for."""
+"""The maximum number of reservations that one attempt holds or waits for."""
 SCHEDULE_QUEUE_LIMIT = 100
 """Runs of one schedule that wait for the previous run to end."""
 SCHEDULE_REQUESTS_LIMIT = 128
 """Requests to one schedule that are remembered, so that a repeated one changes nothing."""
 CALLS, SECONDS = 2, 3
-"""Where these units stand among amounts."""
+"""The indexes of these units in `Amounts`."""
 
 Amount = Annotated[int, msgspec.Meta(ge=0, le=AMOUNT_LIMIT)]
 Amounts = Annotated[tuple[Amount, ...], msgspec.Meta(min_length=len(UNITS), max_length=len(UNITS))]
-"""A number for each of `mesh.limits.UNITS`. As a limit, `AMOUNT_LIMIT` is none."""
+"""A number for each of `mesh.limits.UNITS`. As a limit, `AMOUNT_LIMIT` means unlimited."""
 Duration = Annotated[int, msgspec.Meta(ge=0, le=DURATION_LIMIT_MS)]
 NOTHING: Amounts = (0,) * len(UNITS)
 _sorted = msgspec.msgpack.Encoder(order="deterministic")
@@ -39,23 +39,23 @@ def plus(*amounts: Amounts) -> Amounts:
 
 
 def minus(one: Amounts, other: Amounts) -> Amounts:
-    """What one has more than the other."""
+    """Return the difference in each unit, but at least 0."""
     return tuple([max(0, a - b) for a, b in zip(one, other, strict=True)])
 
 
 def only(unit: int, amount: int) -> Amounts:
-    """So much of one unit."""
+    """Return amounts that are 0 in all units but one."""
     return tuple([amount if each == unit else 0 for each in range(len(UNITS))])
 
 
 def in_words(unit: int, amount: int) -> str:
-    """``20,000 tokens``, ``1.5 usd``."""
+    """Format an amount, such as ``20,000 tokens`` or ``1.5 usd``."""
     name, scale = tuple(UNITS.items())[unit]
     return f"{amount / scale:,.9f}".rstrip("0").rstrip(".") + f" {name}"
 
 
 def call_digest(space: str, skill: str, version: str, task_input: msgspec.Raw) -> bytes:
-    """What equal calls have in common, in whatever order their inputs were written."""
+    """Return a digest that identical calls share, whatever the order of their input's keys."""
     said = canonical_input(task_input)
     return hashlib.blake2b(_sorted.encode((space, skill, version, said)), digest_size=16).digest()
 
@@ -69,15 +69,15 @@ class Rate(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Terms(msgspec.Struct, frozen=True):
-    """What a caller asks of a task; 0 for nothing.
+    """The limits that a caller sets on a task. 0 means no limit.
 
     Attributes:
-        delay_ms: it begins no sooner than so long after it was accepted.
-        at_ms: nor before this time of its custodian's wall clock.
-        budget: the most that it may spend, with all below it.
-        ask: at the end of that budget people are asked for more.
-        repeats: the most equal calls below it.
-        depth: the most levels of calls below it.
+        delay_ms: The minimum time between its acceptance and its start.
+        at_ms: Its earliest start, by its leader's wall clock.
+        budget: The most that it and its descendants may spend.
+        ask: Whether people are asked for more when that budget is used up.
+        repeats: The maximum number of identical calls among its descendants.
+        depth: The maximum number of levels of calls below it.
     """
 
     delay_ms: Duration = 0
@@ -89,7 +89,7 @@ class Terms(msgspec.Struct, frozen=True):
 
 
 class SkillTerms(msgspec.Struct, frozen=True):
-    """What a skill asks of its tasks, under ``x-mesh`` in its input schema."""
+    """The limits that a skill sets on its tasks, under ``x-mesh`` in its input schema."""
 
     rate: Rate | None = None
     cache_ms: Duration = 0
@@ -101,7 +101,7 @@ NO_TERMS, NO_SKILL_TERMS = Terms(), SkillTerms()
 
 
 class Budget(msgspec.Struct, frozen=True, array_like=True):
-    """Limits, and whose they are: a principal's, else those of the task `payer` ("" for itself)."""
+    """Spending limits of a principal, or else of the task `payer` ("" for the task itself)."""
 
     limits: Amounts
     asks: bool
@@ -109,18 +109,18 @@ class Budget(msgspec.Struct, frozen=True, array_like=True):
     payer: str = ""
 
     def limit(self, unit: int, raised: int) -> int:
-        """A limit after an answer or a redrive has allowed as much again, so many times."""
+        """Return a limit after answers or redrives have added its amount `raised` times."""
         return self.limits[unit] * (1 + raised if self.asks or not self.principal else 1)
 
 
 class Bounds(msgspec.Struct, frozen=True, array_like=True):
-    """All that a task is held to: by its caller, its skill, and the tasks above it.
+    """All limits on a task: from its caller, its skill, and its ancestors.
 
     Attributes:
-        not_before_wall_ns: when it may begin.
-        budgets: those that it draws from, the outermost first.
-        repeats: the most equal calls below the task `run` ("" for itself).
-        deepest: the greatest depth of anything below it.
+        not_before_wall_ns: When it may start.
+        budgets: The budgets that it draws from, outermost first.
+        repeats: The maximum number of identical calls below the task `run` ("" for itself).
+        deepest: The maximum depth of its descendants.
     """
 
     skill: SkillTerms = NO_SKILL_TERMS
@@ -138,7 +138,7 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def limits(self) -> Amounts | None:
-        """The tightest of each unit."""
+        """The tightest limit in each unit among its budgets, or None if it has none."""
         each = zip(*[budget.limits for budget in self.budgets], strict=True)
         return tuple(map(min, each)) or None
 
@@ -180,7 +180,7 @@ class ScheduleState(msgspec.Struct, frozen=True, array_like=True):
     Attributes:
         edits: an encoded map of the fields that replace those of its input; empty for none.
         queue: runs that have not started yet, the oldest first.
-        skipped: how many times its overlap policy has skipped.
+        skipped: how many runs its overlap policy has skipped.
         last_task: the task that it submitted last.
         requests: digests of the latest requests that it has carried out.
     """
@@ -197,15 +197,17 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     """What a task has used.
 
     Attributes:
-        spent_by: by skill, of itself and all below it; `held` is what these have reserved.
-        raised: how often people allowed its budget once more.
-        tab: of the attempt that is out, or is the next.
-        is_charged: it was counted as a call.
-        digest: see `call_digest`; it is the `nth` call of that in its run.
-        limited_ms: how long it waited for rate limits.
-        is_cached: its result is another task's.
-        fired_wall_ns: a schedule has fired all that was due until then, `fired` tasks in all.
-        schedule: the rest of a schedule's state.
+        spent_by: What it and its descendants have spent, by skill.
+        held: What it and its descendants have reserved.
+        raised: How many times people have raised its budget.
+        tab: The spending of the current or the next attempt.
+        is_charged: It has been counted as a call.
+        digest: See `call_digest`. It is the `nth` call with that digest in its run.
+        limited_ms: How long it waited for rate limits.
+        is_cached: Its result came from the cache.
+        fired_wall_ns: A schedule has fired everything that was due until then, `fired` tasks in
+            all.
+        schedule: The rest of a schedule's state.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -223,7 +225,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def spent(self) -> Amounts:
-        """Of all skills."""
+        """The total spending across all skills."""
         return total([spent for _, spent in self.spent_by])
 
 
@@ -231,9 +233,10 @@ UNUSED = Account()
 
 
 class Report(msgspec.Struct, frozen=True, array_like=True):
-    """An attempt says all that it has spent, and which reservations it has or waits for.
+    """An attempt's total spending, and the reservations that it holds or waits for.
 
-    With `most` it wants that reserved under this report's number, which grows with each.
+    If `most` is set, it asks to reserve that amount under this report's number. The number grows
+    with each report.
     """
 
     number: CountField
@@ -243,7 +246,7 @@ class Report(msgspec.Struct, frozen=True, array_like=True):
 
 
 class TurnWanted(msgspec.Struct, frozen=True, array_like=True):
-    """An attempt wants so much of a rate; `unused_ms` is a turn that it could not use in time."""
+    """Asks for `amount` under a rate limit. `unused_ms` is a turn that was not used in time."""
 
     rate: Rate
     amount: Amount
@@ -251,7 +254,7 @@ class TurnWanted(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Shortage(NamedTuple):
-    """Why something does not fit into a budget. Unless it `is_final`, it may when others settle."""
+    """Why a need does not fit a budget. Unless `is_final`, it may fit once others settle."""
 
     unit: int
     is_final: bool
@@ -263,7 +266,7 @@ class Shortage(NamedTuple):
 def shortage_of(
     budget: Budget, raised: int, spent: Amounts, held: Amounts, need: Amounts, is_new: bool
 ) -> Shortage | None:
-    """What a budget lacks for a need. No task that `is_new` begins under one that is used up."""
+    """Return what a budget lacks for a need. A new task cannot start on a used-up budget."""
     found = None
     for unit in range(len(UNITS)):
         limit = budget.limit(unit, raised)

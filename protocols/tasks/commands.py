@@ -1,4 +1,4 @@
-"""What clients, workers and the other machines tell the tasks machine."""
+"""The commands that clients, workers and other machines send to the tasks machine."""
 
 import msgspec
 
@@ -16,16 +16,16 @@ from protocols.tasks.skills import SkillSpec
 
 
 class TaskSpec(msgspec.Struct, frozen=True):
-    """What a client asks for: the envelope without what the custodian fills in.
+    """A task as a client submits it: the envelope without the fields that the leader sets.
 
-    Durations in milliseconds, 0 for none. `retries` -1 takes the skill's own.
+    Durations are in milliseconds, 0 for none. If `retries` is -1, the skill's value is used.
     `to` (strategy ``direct``) is a peer id, or an empty string of bytes.
     """
 
     skill: str
     input: msgspec.Raw
     version: str = ""
-    """"" takes the newest version that anyone hosts."""
+    """If empty, the newest version that any peer hosts is used."""
     key: str = ""
     """Idempotency key; the task id is then H(space, key)."""
     strategy: str = "auction"
@@ -35,7 +35,7 @@ class TaskSpec(msgspec.Struct, frozen=True):
     retries: int = -1
     priority: int = 0
     weight_us: int = 0
-    """The caller's estimate of the duration, for longest first; 0 where unknown."""
+    """The caller's estimate of the duration, for longest-first scheduling; 0 if unknown."""
     budget: int = 0
     traceparent: str = ""
     parent: str = ""
@@ -43,33 +43,33 @@ class TaskSpec(msgspec.Struct, frozen=True):
     space: str = "default"
     principal: str = ""
     requires: tuple[str, ...] = ()
-    """Labels that the peer that runs it must have, beside those that the skill asks for."""
+    """Labels that the executing peer must have, in addition to those that the skill requires."""
     exclusive: str | None = None
-    """At most one attempt under this key has a valid lease at any time; "" is the task's own."""
+    """At most one attempt under this key has a valid lease at a time. "" means the task's id."""
     submitter: str = ""
-    """Tasks of one submitter share a lane in the queue; the principal where it is empty."""
+    """Tasks of one submitter share a lane in the queue. A principal, if set, takes its place."""
     tracestate: str = ""
     backoff: tuple[int, ...] = ()
-    """First delay in ms, growth in thousandths, most in ms; empty for the skill's own."""
+    """The first delay (ms), growth factor (thousandths), longest delay (ms); empty: the skill's."""
     attempt: int = 0
     """The attempt at `parent` whose handler submits it; 0 for the newest one here."""
     place: str = ""
-    """Where in that handler the call stands; "" has it counted among equal ones."""
+    """The call's place in that handler. If empty, it is numbered among identical calls."""
     fresh: bool = False
-    """An earlier attempt's child does not answer for it."""
+    """Do not reuse the child that an earlier attempt created for this call."""
     terms: Terms | None = None
     fingerprint: bytes = b""
-    """Of the step at `place`."""
+    """The fingerprint of the step at `place`."""
     id: str = ""
-    """Set by peers alone, where the id is fixed before the task is accepted."""
+    """Set only by peers, when the id is fixed before the task is accepted."""
     stands_for: str = ""
-    """Set by peers alone: see `records.Envelope`."""
+    """Set only by peers; see `records.Envelope`."""
 
 
 class SubmitTasks(msgspec.Struct, frozen=True):
-    """Accept these tasks, all or none. `request` names the answer.
+    """Accept these tasks, all or none. The answer carries the same `request`.
 
-    That is `TasksAccepted` if the local store has them, `ChildrenAccepted` if leaders do, or
+    It is `TasksAccepted` if the local store has them, `ChildrenAccepted` if leaders do, or
     `SubmissionRefused`.
 
     Raises `Refused`: UnknownSkill, InvalidInput, TooLarge, Busy (with a retry time),
@@ -79,19 +79,19 @@ class SubmitTasks(msgspec.Struct, frozen=True):
     request: int
     tasks: tuple[TaskSpec, ...]
     again: bool = False
-    """Those with keys may have been accepted before."""
+    """This is a retry, so tasks with keys may have been accepted already."""
     homes: tuple[bytes, ...] = ()
     """The peers at which they were submitted before."""
     is_awaited: bool = False
-    """Whoever submits has the inputs, and awaits the ends: no second disk is needed yet."""
+    """The submitter keeps the inputs and awaits the results, so replication can wait."""
     is_local: bool = False
-    """Their keys were drawn for the local store, and their client retries at this peer alone."""
+    """The keys were generated for the local store, and the client retries only at this peer."""
     wait_ms: int = 0
-    """The longest that it may wait for a partition that has no leader; 0 for the usual time."""
+    """How long to wait at most for a partition without a leader; 0 for the default."""
 
 
 class CancelTasks(msgspec.Struct, frozen=True):
-    """Stop these tasks wherever they run; `request` is answered by `CancelAnswered`."""
+    """Cancel a task and its descendants, wherever they run; answered by `CancelAnswered`."""
 
     request: int
     task: str
@@ -110,9 +110,9 @@ class LookUpTask(msgspec.Struct, frozen=True):
 
 
 class SwapRegister(msgspec.Struct, frozen=True):
-    """Have a register hold `wanted` if it holds `expected`; answered by `RegisterSwapped`.
+    """Compare-and-swap a register from `expected` to `wanted`; answered by `RegisterSwapped`.
 
-    None stands for nothing. If the two are equal, the register is only read.
+    None means that there is no value. If the two are equal, the register is only read.
     """
 
     request: int
@@ -122,16 +122,16 @@ class SwapRegister(msgspec.Struct, frozen=True):
 
 
 class AskAboutRun(msgspec.Struct, frozen=True):
-    """Have the custodian of a run export or move it; answered by `RunAnswered`."""
+    """Ask the leader of a run to export or move it; answered by `RunAnswered`."""
 
     request: int
     wanted: ExportWanted | MoveWanted
 
 
 class ListTasks(msgspec.Struct, frozen=True):
-    """All tasks in these states (all where empty); answered by `TasksListed`.
+    """List the tasks in these states (all if empty); answered by `TasksListed`.
 
-    The state ``scheduling`` is that of schedules that go on.
+    The state ``scheduling`` selects schedules that have not ended.
     """
 
     request: int
@@ -139,7 +139,7 @@ class ListTasks(msgspec.Struct, frozen=True):
     limit: int = 100
     only_workflows: bool = False
     histories: bool = False
-    """With all attempts of each."""
+    """Include all attempts of each task."""
     only: Selection | None = None
 
 
@@ -153,43 +153,43 @@ class RedriveTasks(msgspec.Struct, frozen=True):
     tasks: tuple[str, ...] = ()
     skill: str = ""
     with_failed: bool = False
-    """Where no tasks are named: also workflows that ended ``failed``."""
+    """If no tasks are named, also redrive the workflows that ended ``failed``."""
     raise_budget: bool = False
-    """Each may spend as much again as its own budget allows."""
+    """Raise each task's budget by its original amount."""
 
 
 class AttachTasks(msgspec.Struct, frozen=True):
-    """Tell (again) how these tasks ended; answered by `TasksAttached`, then by their ends."""
+    """Subscribe to the ends of these tasks; answered by `TasksAttached`, then by the ends."""
 
     request: int
     tasks: tuple[str, ...]
 
 
 class AwaitTasks(msgspec.Struct, frozen=True):
-    """Tell again how a handler's children ended, which a custodian keeps: `ChildrenSettled`."""
+    """Report the ends of a handler's children again, as `ChildrenSettled`."""
 
     custodian: bytes
     tasks: tuple[str, ...]
 
 
 class HostSkills(msgspec.Struct, frozen=True):
-    """Every skill that this peer hosts now, with its slots: replaces what was said before."""
+    """Every skill that this peer hosts now, with its slots. It replaces the previous list."""
 
     skills: tuple[tuple[SkillSpec, int], ...]
     sick: tuple[tuple[str, str], ...] = ()
-    """(name, version) of those whose agents cannot work now: what runs goes on, nothing begins."""
+    """The (name, version) of unhealthy skills. Their attempts go on, but no new one starts."""
     labels: tuple[str, ...] = ()
-    """What this peer is fit for, beside its skills."""
+    """This peer's labels, which tasks and skills can require."""
 
 
 class JobsEnded(msgspec.Struct, frozen=True):
-    """Attempts that this peer's workers ended; `custodian` tells whose."""
+    """Attempts that ended at this peer's workers, each with the peer that sent it."""
 
     ends: tuple[tuple[bytes, Outcome], ...]
 
 
 class JobParked(msgspec.Struct, frozen=True):
-    """A running attempt here awaits a child (`waiting`), or wants to go on."""
+    """A running attempt here starts to await a child (`waiting`), or wants to resume."""
 
     custodian: bytes
     task: str
@@ -198,7 +198,7 @@ class JobParked(msgspec.Struct, frozen=True):
 
 
 class JobProgress(msgspec.Struct, frozen=True):
-    """A running attempt here says how far it is; fraction in millionths."""
+    """A running attempt here reports its progress. `fraction` is in millionths."""
 
     custodian: bytes
     task: str
@@ -208,7 +208,7 @@ class JobProgress(msgspec.Struct, frozen=True):
 
 
 class AddPart(msgspec.Struct, frozen=True):
-    """A running attempt here has yielded a part; with the `number` 0 its parts begin again."""
+    """A running attempt here has yielded a part. If `number` is 0, its stream starts again."""
 
     task: str
     attempt: int
@@ -218,7 +218,7 @@ class AddPart(msgspec.Struct, frozen=True):
 
 
 class ReadParts(msgspec.Struct, frozen=True):
-    """The next parts of a task, from the peer `source` or any; answered by `PartsRead`."""
+    """Read a task's next parts from the peer `source`, or from any; answered by `PartsRead`."""
 
     wanted: PartsWanted
     source: bytes = b""
@@ -258,8 +258,8 @@ class ClaimSeen(msgspec.Struct, frozen=True):
 class LeaseTold(msgspec.Struct, frozen=True):
     """From the ordered log: the answer to `LeaseAsked`.
 
-    `reason`, where it was not done: ``held`` by another, ``ended``, or why nothing is known yet,
-    which `text` says to people.
+    If the request was not carried out, `reason` is ``held`` (by another), ``ended``, or why the
+    outcome is not known yet. `text` explains it for people.
     """
 
     request: int
@@ -273,9 +273,9 @@ class LeaseTold(msgspec.Struct, frozen=True):
 
 
 class KeepStep(msgspec.Struct, frozen=True):
-    """A running attempt here wants something kept; answered by `StepAnswered` when it has ended.
+    """Record a step for a running attempt; answered by `StepAnswered` when the step has ended.
 
-    A `BEGIN` is answered when it is on disk. Raises `Refused` where no such attempt runs here.
+    A `BEGIN` is answered once it is stored durably. Raises `Refused` if no such attempt runs here.
     """
 
     request: int
@@ -285,7 +285,7 @@ class KeepStep(msgspec.Struct, frozen=True):
 
 
 class RecallSteps(msgspec.Struct, frozen=True):
-    """A running attempt here wants the steps on record; answered by `StepsRecalled`."""
+    """Read the recorded steps for a running attempt; answered by `StepsRecalled`."""
 
     request: int
     task: str
@@ -295,9 +295,9 @@ class RecallSteps(msgspec.Struct, frozen=True):
 
 
 class ListQuestions(msgspec.Struct, frozen=True):
-    """The open questions of all live custodians; answered by `QuestionsListed`.
+    """List the open questions at all live members; answered by `QuestionsListed`.
 
-    With an id: that one alone, whole, also where it was answered.
+    With an id, only that question is returned, in full, even if it has been answered.
     """
 
     request: int
@@ -306,10 +306,10 @@ class ListQuestions(msgspec.Struct, frozen=True):
 
 
 class AnswerQuestion(msgspec.Struct, frozen=True):
-    """Somebody at this peer answers a question, wherever it is kept; `GivenAnswered` follows.
+    """Answer a question, whichever peer has it; `GivenAnswered` follows.
 
-    `user` is the system user's name, `credential` this peer's chain. `key` is drawn by the
-    caller: the same again is the same answer. Raises `Refused`: TooLarge, Busy.
+    `user` is the system user's name, and `credential` is this peer's chain. `key` is an idempotency
+    key that the caller chooses. Raises `Refused`: TooLarge, Busy.
     """
 
     request: int
@@ -321,9 +321,9 @@ class AnswerQuestion(msgspec.Struct, frozen=True):
 
 
 class SendToTask(msgspec.Struct, frozen=True):
-    """A message for a task, which has it by `ctx.receive(name)`; `GivenAnswered` follows.
+    """Send a message that a task gets from `ctx.receive(name)`; `GivenAnswered` follows.
 
-    Two with one `message_id` are one. Raises `Refused`: TooLarge, Busy.
+    `message_id` is an idempotency key. Raises `Refused`: TooLarge, Busy.
     """
 
     request: int
@@ -334,7 +334,7 @@ class SendToTask(msgspec.Struct, frozen=True):
 
 
 class QuestionsTold(msgspec.Struct, frozen=True):
-    """Whoever is to be told of new questions here was told of these; remembered over a restart."""
+    """Record that notifications for these questions were sent. This survives a restart."""
 
     questions: tuple[str, ...]
 

@@ -1,12 +1,12 @@
-"""The custodian's half: tasks accepted, kept and brought to their end.
+"""The custodian: the leader's side of tasks, from acceptance to their end.
 
-This module makes the custodian's parts, cancels tasks, follows members, and closes steps. A task
+This module wires up its parts, cancels tasks, tracks members, and closes steps. A task
 passes through these folders:
 
-    lifecycle/    accepts it, sends attempts, and ends it or has it tried again
-    limits/       holds it to its budgets, rate limits and times
-    placement/    says which slot takes it
-    workflows/    keeps what its handler calls and waits for
+    lifecycle/    accepts it, sends attempts, and ends or retries it
+    limits/       enforces its budgets, rate limits and start times
+    placement/    chooses the slot that runs it
+    workflows/    records what its handler calls and waits for
     replication/  stores what has changed as rows of its partition
 
 All of them work on what `state/` holds.
@@ -83,7 +83,7 @@ from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.trust import Trust
 
 LATE_NS = SECOND_NS
-"""A timer that comes so much too late tells that this process was stopped."""
+"""A timer that fires this late indicates that the process was paused."""
 
 
 class Custodian:
@@ -104,7 +104,7 @@ class Custodian:
         may_submit: Callable[[str], bool],
         outbox: CustodianOutbox,
     ) -> None:
-        """`may_submit` says whether more is accepted for a task's handler, or a client ("")."""
+        """`may_submit` says whether tasks are accepted from a handler, or from a client ("")."""
         self.peer = me = keyring.peer
         self._parameters = parameters
         self._catalogue = catalogue
@@ -114,7 +114,7 @@ class Custodian:
         self._patience: dict[Pool, int] = {}
         self._sweep_at = NEVER
         self.left: list[Task] = []
-        """Undecided tasks that have left, whose ends a client of this peer waits for."""
+        """Undecided tasks that have moved away, and that a client of this peer waits for."""
         drawn = rng.getrandbits(64)
         self.store = store = TaskStore(parameters, outbox.changed)
         self.questions = Questions(store, outbox)
@@ -188,7 +188,7 @@ class Custodian:
         self.answers = Answers(keyring, trust, store, open_steps, compile_schema, outbox)
 
     def cancel_task(self, task: Task, cancellation: Cancellation, now: Now) -> None:
-        """Cancels a task, unless it has ended, and all that is below it."""
+        """Cancel a task, unless it has ended, and its descendants."""
         reason, by, signature, force = cancellation
         if task.state in UNDECIDED:
             self.attempts.stop(
@@ -200,7 +200,7 @@ class Custodian:
             self.stopping.stop_below(task.id, "its parent was cancelled")
 
     def leave(self, tasks: Iterable[Task]) -> None:
-        """These are another peer's from now on."""
+        """Remove tasks that belong to another peer from now on."""
         for task in tasks:
             if task.state in UNDECIDED:
                 if task.is_watched:
@@ -215,7 +215,7 @@ class Custodian:
             self.store.leave(task)
 
     def restored(self, tasks: list[Task], now: Now) -> None:
-        """These tasks have been restored: their attempts are adopted, or lost with their peers."""
+        """Resume restored tasks. Their attempts are adopted, or lost if their peer is gone."""
         flights: dict[bytes, list[Task]] = {}
         for task in tasks:
             if task.current is not None:
@@ -237,7 +237,7 @@ class Custodian:
     # Members.
 
     def peer_up(self, member: MemberUp, now: Now) -> None:
-        """A member; with a higher boot its earlier process is gone."""
+        """Note that a member is up. A higher boot number means that its old process is gone."""
         before = self._boots.get(member.peer)
         self._boots[member.peer] = member.boot
         if len(self._boots) > 2 * MEMBERS_LIMIT:
@@ -251,7 +251,7 @@ class Custodian:
         self.versions.follow_hosts(now)
 
     def peer_down(self, command: MemberDown, now: Now) -> None:
-        """A member is gone, or its process is: what ran there runs elsewhere."""
+        """Note that a member or its process is gone, and retry its attempts elsewhere."""
         self.pools.peer_down(command.peer)
         why = f"its peer is gone: {command.reason}"
         self.attempts.peer_lost(command.peer, why, command.has_ended, now)
@@ -259,12 +259,12 @@ class Custodian:
     # Steps.
 
     def touch_spread(self) -> None:
-        """Other peers can, or may, take tasks that no auction places."""
+        """Mark the pools that use no auction, because their eligible peers may have changed."""
         for pool in self.pools.spread():
             self.pools.touch(pool)
 
     def wake(self, now: Now) -> None:
-        """Does what is due."""
+        """Run the timers that are due."""
         mono = now.monotonic_ns
         is_late = mono - self.timers.next() > LATE_NS
         for what, task in self.timers.due(mono):
@@ -272,7 +272,7 @@ class Custodian:
             if what == RETRY:
                 self.outcomes.due(task)
             elif what == CLAIM and is_late:
-                # This process was stopped: what attempts asked for meanwhile lies here unread.
+                # This process was paused, so the attempts' requests may still be unread.
                 self.attempts.await_claims(task, now)
             elif what == CLAIM:
                 self.stopping.claimed(task, now)
@@ -284,7 +284,7 @@ class Custodian:
         self.register_rows.sweep(now)
         self.attempts.wake_leases(now)
         if mono - self._sweep_at > LATE_NS:
-            # Nor has anybody who runs an attempt been silent: the word of all lies here, too.
+            # After a pause the heartbeats are still unread, so no worker counts as silent.
             self._sweep_at = mono + self._parameters.beat_ns
         elif self._sweep_at <= mono:
             self._sweep_at = NEVER
@@ -302,7 +302,7 @@ class Custodian:
             self.outcomes.end(task, DEAD, "PeerGone", "the peer it is for is gone", now, None)
 
     def end_step(self, now: Now) -> bool:
-        """Closes a step, and commits what it has changed. Answers whether tasks were frozen."""
+        """Close a step and commit its changes. Return whether tasks were frozen."""
         mono, has_frozen = now.monotonic_ns, False
         self._settle(now)
         frozen = self.promotion.move(mono)
@@ -324,7 +324,7 @@ class Custodian:
         return has_frozen
 
     def _settle(self, now: Now) -> None:
-        """Writes and tells what was settled, and binds what can be bound."""
+        """Record and report the tasks that have ended, and assign waiting tasks to slots."""
         mono = now.monotonic_ns
         attempts = self.attempts
         if self.claims.news:
@@ -358,7 +358,7 @@ class Custodian:
         self.exclusion.end_step(now)
 
     def _hold_to_bounds(self, now: Now) -> None:
-        """Tasks that end at the gate have consequences, and these bring others there."""
+        """Enforce limits until nothing changes: a task's end can bring others to the gate."""
         while True:
             self.gatekeeper.follow(now)
             self.consequences.follow(now)
@@ -396,14 +396,14 @@ class Custodian:
                     self.pools.touch(pool)
 
     def _tend_direct(self, pool: Pool, now: int) -> None:
-        """Direct tasks wait a while for a peer that is gone."""
+        """Open slots for direct tasks, or start their timeout if their peer is away."""
         if self._catalogue.is_here(pool.to):
             self.pools.open_direct(pool)
         elif len(pool.queue):
             self._patience.setdefault(pool, now + self._parameters.direct_patience_ns)
 
     def deadline(self) -> int:
-        """When `wake` is wanted."""
+        """Return when to call `wake`."""
         least = min(
             self._sweep_at, self.timers.next(), self.pools.deadline(),
             self.breakers.deadline(), self.exclusion.due, self.claims.deadline(),
@@ -419,7 +419,7 @@ class Custodian:
         return least
 
     def check(self) -> None:
-        """Asserts what the store and the pools promise."""
+        """Check the invariants of all parts."""
         self.store.check()
         self.followers.check()
         self.breakers.check()
@@ -437,7 +437,7 @@ class Custodian:
 
 
 def _meanwhile(task: Task) -> str:
-    """What a task that is undecided does at this moment."""
+    """Describe what an undecided task is doing, for the message of its expiry."""
     if task.waits_for:
         return f"while it waited for {task.waits_for}"
     if task.state == RUNNING:

@@ -1,4 +1,4 @@
-"""What the tasks machine tells clients, people and the other machines. Batches on hot paths."""
+"""The events of the tasks machine for clients and other machines. Hot paths use batches."""
 
 import msgspec
 
@@ -16,7 +16,7 @@ from protocols.tasks.messages import (
 
 
 class TasksAccepted(msgspec.Struct, frozen=True, tag="tasks.accepted"):
-    """The tasks of one request are on disk; ids in the order of the request.
+    """The tasks of one request are stored durably. The ids are in the order of the request.
 
     `request` is 0 unless they are in the local store for a client of this peer.
     """
@@ -33,13 +33,13 @@ class TasksAccepted(msgspec.Struct, frozen=True, tag="tasks.accepted"):
     """Whether whoever began the trace wants its spans recorded."""
     tracestate: str = ""
     copies: int = 1
-    """On how many disks they are."""
+    """The number of disks that store them."""
 
 
 class SubmissionRefused(msgspec.Struct, frozen=True, tag="tasks.submission-refused"):
     """A submission that has waited for its skill's spec, or for leaders, is refused after all.
 
-    The fields are those of `Refused`; `index` names the offending task, -1 where none is.
+    The fields are those of `Refused`; `index` names the offending task, or is -1.
     """
 
     request: int
@@ -50,7 +50,7 @@ class SubmissionRefused(msgspec.Struct, frozen=True, tag="tasks.submission-refus
 
 
 class Settled(msgspec.Struct, frozen=True):
-    """A task came to its end.
+    """A task has ended.
 
     `state`: done | failed | cancelled | expired | dead. `value` is the encoded result,
     empty unless done. `attempts` counts 1 + retries.
@@ -70,24 +70,24 @@ class Settled(msgspec.Struct, frozen=True):
 
 
 class TasksSettled(msgspec.Struct, frozen=True, tag="tasks.settled"):
-    """Tasks that ended, results on disk."""
+    """These tasks have ended, and their results are stored durably."""
 
     settled: tuple[Settled, ...]
 
 
 class ChildrenAccepted(msgspec.Struct, frozen=True, tag="tasks.children-accepted"):
-    """What was submitted here has been accepted by its leaders; ids in the order of the request."""
+    """The leaders have accepted what was submitted here. The ids are in request order."""
 
     request: int
     tasks: tuple[str, ...]
     custodian: bytes = b""
-    """For a handler, the peer that sent its job; `ChildrenSettled` of the same tells their ends."""
+    """For a handler, the peer that sent its job. `ChildrenSettled` names the same peer."""
     copies: int = 1
-    """On how many disks they are."""
+    """The number of disks that store them."""
 
 
 class ChildrenSettled(msgspec.Struct, frozen=True, tag="tasks.children-settled"):
-    """Tasks that somebody here awaits, and another peer keeps, have ended."""
+    """Tasks that a client or handler here follows at their leader have ended."""
 
     settled: tuple[Settled, ...]
     custodian: bytes = b""
@@ -95,7 +95,7 @@ class ChildrenSettled(msgspec.Struct, frozen=True, tag="tasks.children-settled")
 
 
 class StepAnswered(msgspec.Struct, frozen=True, tag="tasks.step-answered"):
-    """The answer to `KeepStep`: a step on record; or why it is not, by `refusal`."""
+    """The answer to `KeepStep`: the recorded step, or a `refusal`."""
 
     request: int
     step: StepTold | None
@@ -105,7 +105,7 @@ class StepAnswered(msgspec.Struct, frozen=True, tag="tasks.step-answered"):
 
 
 class StepsRecalled(msgspec.Struct, frozen=True, tag="tasks.steps-recalled"):
-    """The answer to `RecallSteps`: steps in the order in which they ended; `left` follow."""
+    """The answer to `RecallSteps`: steps in the order in which they ended. `left` remain."""
 
     request: int
     steps: tuple[StepTold, ...]
@@ -115,7 +115,7 @@ class StepsRecalled(msgspec.Struct, frozen=True, tag="tasks.steps-recalled"):
 
 
 class PartsRead(msgspec.Struct, frozen=True, tag="tasks.parts-read"):
-    """The answer to `ReadParts`: who told what; nothing where there was no news for a while."""
+    """The answer to `ReadParts`: the parts and their source, or neither after a timeout."""
 
     request: int
     source: bytes = b""
@@ -123,7 +123,7 @@ class PartsRead(msgspec.Struct, frozen=True, tag="tasks.parts-read"):
 
 
 class Timing(msgspec.Struct, frozen=True):
-    """How long a task took from when it could begin: accepted, redriven, or its delay over.
+    """How long a task took from its acceptance, its redrive, or the end of its delay.
 
     `skill` is ``name@version``; `target_ms` and `not_before_wall_ns` are 0 where it has none.
     """
@@ -136,39 +136,39 @@ class Timing(msgspec.Struct, frozen=True):
 
 
 class TasksTimed(msgspec.Struct, frozen=True, tag="tasks.timed"):
-    """Tasks with a latency target or a delay have ended; told once, unlike `TasksSettled`."""
+    """Tasks with a latency target or a delay have ended. Unlike `TasksSettled`, sent once."""
 
     tasks: tuple[Timing, ...]
 
 
 class TaskLimited(msgspec.Struct, frozen=True, tag="tasks.limited"):
-    """A task has its turn under a rate limit, after so long."""
+    """A task has passed a rate limit after waiting for `waited_ms`."""
 
     task: str
     waited_ms: int
 
 
 class CacheHit(msgspec.Struct, frozen=True, tag="tasks.cache-hit"):
-    """A task is done without an attempt: it has the result of an equal one."""
+    """A task was completed without an attempt, with the cached result of an identical one."""
 
     task: str
     skill: str
 
 
 class QuestionOpened(msgspec.Struct, frozen=True, tag="tasks.question-opened"):
-    """A task of this custodian asks somebody outside."""
+    """A task of this custodian has asked people a question."""
 
     id: str
     task: str
     place: str
     skill: str
     run: str
-    """The topmost task above it that is known here."""
+    """The task's topmost ancestor that is known here."""
     question: msgspec.Raw
     """An encoded `messages.Question`."""
     asked_wall_ns: int
     due_wall_ns: int
-    """When nobody can answer any more; 0 for never."""
+    """When the question times out; 0 for never."""
 
 
 class StepEnded(msgspec.Struct, frozen=True, tag="tasks.step-ended"):
@@ -183,9 +183,9 @@ class StepEnded(msgspec.Struct, frozen=True, tag="tasks.step-ended"):
 
 
 class QuestionsListed(msgspec.Struct, frozen=True, tag="tasks.questions-listed"):
-    """The answer to `ListQuestions`, the oldest first; `left` more are open.
+    """The answer to `ListQuestions`, oldest first. `left` more questions are open.
 
-    `silent` are members that have not answered: there may be questions there.
+    `silent` lists the members that have not answered, and may have further questions.
     """
 
     request: int
@@ -197,17 +197,17 @@ class QuestionsListed(msgspec.Struct, frozen=True, tag="tasks.questions-listed")
 
 
 class GivenAnswered(msgspec.Struct, frozen=True, tag="tasks.given-answered"):
-    """What became of `AnswerQuestion` or `SendToTask`: on disk, or refused (its kind)."""
+    """The outcome of `AnswerQuestion` or `SendToTask`: stored, or the kind of its `refusal`."""
 
     request: int
     refusal: str = ""
     message: str = ""
     by: str = ""
-    """Whose answer counts."""
+    """Who gave the answer that was accepted."""
 
 
 class AttemptsFailed(msgspec.Struct, frozen=True, tag="tasks.attempts-failed"):
-    """Attempts that ended without a result; `retried` says whether each goes on elsewhere."""
+    """Attempts that ended without a result. `retried` says whether each task is retried."""
 
     peer: bytes
     attempts: tuple[tuple[str, int, str, str, bool], ...]
@@ -239,18 +239,18 @@ class RanAttempt(msgspec.Struct, frozen=True):
 
 
 class AttemptsRan(msgspec.Struct, frozen=True, tag="tasks.attempts-ran"):
-    """Attempts that ended here, whose results go to their custodian."""
+    """Attempts that ended at this worker, whose results go to their leader."""
 
     peer: bytes
-    """The custodian."""
+    """The peer that gets the results."""
     skill: str
     attempts: tuple[RanAttempt, ...]
     tracestate: str = ""
-    """What came with their traces, as far as these are sampled."""
+    """The tracestate of their traces, if these are sampled."""
 
 
 class TaskProgressed(msgspec.Struct, frozen=True, tag="tasks.progressed"):
-    """A running handler said how far it is."""
+    """A running handler has reported its progress."""
 
     task: str
     attempt: int
@@ -292,7 +292,7 @@ class StepView(msgspec.Struct, frozen=True):
 
 
 class ScheduleView(msgspec.Struct, frozen=True):
-    """What a schedule submits and when, without the inputs; and how often it has."""
+    """What a schedule submits and when, without the inputs, and how often it has fired."""
 
     name: str
     cron: str
@@ -338,21 +338,21 @@ class TaskView(msgspec.Struct, frozen=True):
     redriven_wall_ns: int = 0
     exclusive: str | None = None
     waits_for: str = ""
-    """What it waits for that is no slot: its key, a call, an answer; "" where nothing."""
+    """What it waits for other than a slot (its key, a call, an answer), or ""."""
     is_workflow: bool = False
     step_count: int = 0
     step_bytes: int = 0
-    """Of all its steps: the size of its history."""
+    """The size of its history: the bytes of all its steps."""
     steps: tuple[StepView, ...] = ()
-    """The newest, in the order in which they were begun; none in lists."""
+    """The newest steps, in the order in which they began. Lists have them only for one run."""
     copies: int = 1
-    """On how many disks it is."""
+    """The number of disks that store it."""
     cancelled_by: str = ""
-    """Who had it cancelled: a peer's id as text, and the system user's name."""
+    """Who cancelled it: a peer's id as text, and the system user's name."""
     signature: bytes = b""
-    """That peer's, with what it signed: see `records.End`."""
+    """That peer's signature, with what it signed; see `records.End`."""
     breakers: tuple["BreakerView", ...] = ()
-    """Those of its skill, and `claims` what was decided of its offers: where one task is told."""
+    """Its skill's breakers. Only a lookup has these, and `claims`: the decisions on its offers."""
     claims: tuple["ClaimsDecided", ...] = ()
     partition: int = LOCAL
     """The partition that has it, or -1 while it is in its peer's local store."""
@@ -364,17 +364,17 @@ class TaskView(msgspec.Struct, frozen=True):
     budget: Amounts | None = None
     """The tightest limits of the budgets that it draws from."""
     spent_by: dict[str, Amounts] = {}
-    """By skill, with all below it."""
+    """What it and its descendants have spent, by skill."""
     limited_ms: int = 0
     """How long it has waited for rate limits."""
     not_before_wall_ns: int = 0
-    """When it may begin; of a schedule, when it fires next."""
+    """When it may start. For a schedule, when it fires next."""
     is_held: bool = False
-    """It waits for its time, a budget, a rate limit or an equal task."""
+    """It waits for its start time, a budget, a rate limit or an identical task."""
     is_cached: bool = False
     schedule: ScheduleView | None = None
     input: bytes = b""
-    """Encoded, where one task is told; empty where it is large, or kept no longer."""
+    """The encoded input, only in a lookup. It is empty if it is large or no longer retained."""
     requires: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     """What a workflow's attempts tolerated, though it may make the result wrong."""
@@ -392,20 +392,20 @@ class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):
     request: int
     view: TaskView | None
     unavailable: str = ""
-    """Why nobody can say whether the task exists; empty where that is known."""
+    """Why it is not known whether the task exists; empty if that is known."""
 
 
 class TasksListed(msgspec.Struct, frozen=True, tag="tasks.listed"):
     """The answer to `ListTasks`: tasks, newest first, without their values.
 
-    `silent` are custodians that were asked too, and have not answered.
+    `silent` lists the members that have not answered.
     """
 
     request: int
     views: tuple[TaskView, ...]
     silent: tuple[bytes, ...] = ()
     left: int = 0
-    """Older ones, which are not told."""
+    """How many older tasks were left out."""
     unavailable: tuple[int, ...] = ()
     """The partitions for which no leader has answered."""
 
@@ -418,7 +418,7 @@ class TasksAttached(msgspec.Struct, frozen=True, tag="tasks.attached"):
 
 
 class TasksRedriven(msgspec.Struct, frozen=True, tag="tasks.redriven"):
-    """The answer to `RedriveTasks`: what goes on, and (task, why not) of what does not."""
+    """The answer to `RedriveTasks`: the redriven tasks, and (task, reason) for the others."""
 
     request: int
     tasks: tuple[str, ...]
@@ -430,19 +430,19 @@ class TasksRedriven(msgspec.Struct, frozen=True, tag="tasks.redriven"):
 
 
 class TasksResumed(msgspec.Struct, frozen=True, tag="tasks.resumed"):
-    """These tasks had ended, and go on because the workflow that called them was redriven."""
+    """These tasks had ended, and resume because the workflow that called them was redriven."""
 
     tasks: tuple[str, ...]
 
 
 class RunAnswered(msgspec.Struct, frozen=True, tag="tasks.run-answered"):
-    """The answer to `AskAboutRun`; None if no custodian that has answered keeps the run."""
+    """The answer to `AskAboutRun`. `answer` is None if no peer that answered has the run."""
 
     request: int
     answer: RunAnswer | None
     silent: tuple[bytes, ...] = ()
     unavailable: str = ""
-    """Why nobody can say whether the task exists; empty where that is known."""
+    """Why it is not known whether the task exists; empty if that is known."""
 
 
 class RegisterSwapped(msgspec.Struct, frozen=True, tag="tasks.register-swapped"):
@@ -468,13 +468,13 @@ class CancelAnswered(msgspec.Struct, frozen=True, tag="tasks.cancel-answered"):
     task: str
     state: str
     unavailable: str = ""
-    """Why nobody can say whether the task exists; empty where that is known."""
+    """Why it is not known whether the task exists; empty if that is known."""
 
 
 class Drained(msgspec.Struct, frozen=True, tag="tasks.drained"):
     """After `Drain`: nothing runs here and every result is acknowledged.
 
-    `undecided` tasks of its local store go on when it is started again.
+    The `undecided` tasks in this peer's local store resume when it is restarted.
     """
 
     undecided: int
@@ -509,9 +509,9 @@ class BreakerView(msgspec.Struct, frozen=True):
 
 
 class OfferPosted(msgspec.Struct, frozen=True, tag="tasks.offer-posted"):
-    """To the blackboard: `custodian` (this peer) has work for whoever has places.
+    """To the blackboard: `custodian` (this peer) has work for peers with free places.
 
-    `units` places are wanted under `number`, in all; `tag` names the skill's offer.
+    `units` is the total number of places wanted under `number`. `tag` names the skill's offer.
     """
 
     custodian: bytes
@@ -537,9 +537,9 @@ class PlacesClaimed(msgspec.Struct, frozen=True, tag="tasks.places-claimed"):
 
 
 class ClaimsDecided(msgspec.Struct, frozen=True, tag="tasks.claims-decided"):
-    """What was claimed of an offer, and who got what: (peer, places, load in ms, tasks given).
+    """The claims on an offer and their awards: (peer, places, load in ms, tasks given).
 
-    `lot` is what attempts that follow from it have for their lot.
+    `lot` is the lot of the attempts that result from it.
     """
 
     lot: str
@@ -549,17 +549,17 @@ class ClaimsDecided(msgspec.Struct, frozen=True, tag="tasks.claims-decided"):
 
 
 class LoadObserved(msgspec.Struct, frozen=True, tag="tasks.load-observed"):
-    """To gossip, and to all here that choose among peers: how much this peer has to do."""
+    """To gossip, and to the machines here that choose among peers: this peer's load."""
 
     peer: bytes
     load_ms: int
 
 
 class LeaseAsked(msgspec.Struct, frozen=True):
-    """To the ordered log: a lease for an exclusive task; `LeaseTold` answers.
+    """To the ordered log: a request about an exclusive task's lease; `LeaseTold` answers.
 
-    `verb`: ``acquire`` for `holder`, ``renew`` or ``release`` by `token`. The same `request`
-    once more is the same question, put to others as well.
+    `verb` is ``acquire`` for `holder`, or ``renew`` or ``release`` by `token`. A repeated `request`
+    is a retry of the same request, which is sent to other peers as well.
     """
 
     request: int
@@ -571,7 +571,7 @@ class LeaseAsked(msgspec.Struct, frozen=True):
 
 
 class RunJob(msgspec.Struct, frozen=True):
-    """One attempt to run here. Milliseconds remaining; 0 for none."""
+    """One attempt to run here. Durations are the remaining milliseconds; 0 for none."""
 
     custodian: bytes
     task: str
@@ -590,7 +590,7 @@ class RunJob(msgspec.Struct, frozen=True):
     fencing_token: int = 0
     tracestate: str = ""
     steps: int = 0
-    """One more than there are steps on record; 0 where the custodian keeps none."""
+    """The number of recorded steps plus one; 0 if the sender does not record steps."""
     state: msgspec.Raw = NIL
     budget: Amounts | None = None
     workflow: WorkflowProgress | None = None
@@ -614,7 +614,7 @@ class StopJobs(msgspec.Struct, frozen=True, tag="tasks.stop-jobs"):
 
 
 class ReturnJobs(msgspec.Struct, frozen=True, tag="tasks.return-jobs"):
-    """A `Perform`: give these attempts back, as far as they have not begun.
+    """A `Perform`: give these attempts back, if they have not started.
 
     The worker side answers with `JobsEnded`, status ``returned``, for those, and not at all
     for the others.

@@ -1,7 +1,8 @@
-"""What custodians and workers say to each other. Everything comes in batches.
+"""The messages between leaders, workers and clients' peers. Frequent ones come in batches.
 
-Nothing is signed on this path: CURVE names the sender, and a worker's result
-is trusted as far as its one worker is.
+The messages themselves are not signed: CURVE authenticates the sender, and a result is trusted as
+far as the one worker that produced it is. Only answers to questions and cancellations carry a
+signed statement.
 """
 
 from typing import Annotated
@@ -23,22 +24,22 @@ from protocols.wire import (
 BATCH_LIMIT = 2048
 INPUT_LIMIT = VALUE_LIMIT
 NIL = msgspec.Raw(b"\xc0")
-"""An encoded nil: what stands for a value where there is none."""
+"""An encoded nil, used where there is no value."""
 
 TaskId = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 VersionField = Annotated[str, msgspec.Meta(max_length=32)]
 PlaceField = Annotated[str, msgspec.Meta(max_length=128)]
-"""Where in its handler a step stands; see docs/protocols/runs.md."""
+"""The position of a step in its handler; see docs/protocols/runs.md."""
 DigestField = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 FingerprintField = Annotated[bytes, msgspec.Meta(max_length=512)]
-"""What a step was asked for with. Workers write and compare it; peers only store it."""
+"""Identifies the arguments of a step. Workers write and compare it; peers only store it."""
 PLACES_LIMIT = 50_000
 Places = Annotated[tuple[PlaceField, ...], msgspec.Meta(max_length=PLACES_LIMIT)]
 WARNINGS_LIMIT = 8
 PARTITIONS_LIMIT = 256
 PartitionField = Annotated[int, msgspec.Meta(ge=0, lt=PARTITIONS_LIMIT)]
 AskedField = Annotated[int, msgspec.Meta(ge=LOCAL, lt=PARTITIONS_LIMIT)]
-"""The partition whose leader the receiver is taken for; `LOCAL` asks for whatever it has."""
+"""The partition that the sender thinks the receiver leads. `LOCAL` asks for whatever it has."""
 LedField = Annotated[tuple[PartitionField, ...], msgspec.Meta(max_length=PARTITIONS_LIMIT)]
 """The partitions that an answer covers."""
 NOT_HERE, UNKNOWN, PENDING, GRANTED, SHARED, CONFLICT = range(-1, -7, -1)
@@ -53,7 +54,7 @@ class WorkflowProgress(msgspec.Struct, frozen=True, array_like=True):
         seen: one more than the number of ends, from the start of the history, that the handler had
             dealt with when it was last suspended; 0 where it never was.
         parts: how many parts of its stream the custodian has stored.
-        is_redriven: some steps were made anew, so the order of the history has changed.
+        is_redriven: a redrive has reset some steps, so the order of the history has changed.
     """
 
     seen: CountField = 0
@@ -66,7 +67,7 @@ class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
 
     Attributes:
         warnings: differences between the code and the history that it tolerated.
-        causes: the places of the steps that a redrive has to make anew.
+        causes: the places of the steps that a redrive has to run again.
         objection: why a redrive would give a wrong result; empty where it would not.
         is_compensating: the attempt was there to run the undo steps.
         version: the version that it continues as, with `ANEW`; empty for the same.
@@ -102,16 +103,16 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     space: NameField = "default"
     principal: NameField = ""
     is_suspect: bool = False
-    """An attempt at it may have ended its host: it is not to run beside another such."""
+    """An attempt at it may have crashed its host, so it must not run beside another suspect."""
     fencing_token: CountField = 0
-    """Of the lease that it runs under; 0 for a task that is not exclusive."""
+    """The token of the lease that it runs under; 0 for a task that is not exclusive."""
     lease_ends_ms: CountField = 0
     """When that lease ends, in log time, which follows wall clocks."""
     tracestate: Annotated[str, msgspec.Meta(max_length=TRACESTATE_LIMIT)] = ""
     steps: CountField = 0
-    """One more than its custodian has steps on record; 0 from a release that keeps none."""
+    """The number of recorded steps plus one; 0 from a release that does not record steps."""
     state: msgspec.Raw = NIL
-    """What the handler went on with: see `ANEW`."""
+    """The state from the last continue-as-new; see `ANEW`."""
     budget: Amounts | None = None
     """The tightest limits of the budgets that it draws from."""
     workflow: WorkflowProgress | None = None
@@ -137,11 +138,11 @@ class JobKey(msgspec.Struct, frozen=True, array_like=True):
 
 
 AWAY = "away"
-"""A workflow was put away: it waits for steps alone. `value` is the list of their places."""
+"""A workflow was suspended, because it only waits for steps. `value` lists their places."""
 ANEW = "anew"
-"""A workflow begins again without its history; `value` is the state that it goes on with."""
+"""A workflow continues as new, without its history. `value` is its new state."""
 SPENT = "spent"
-"""The handler ended with the error of a child that no retry could help, nor can one here."""
+"""The handler raised the error of a child that no retry could help, so it is not retried either."""
 COMPENSATED = "compensated"
 """The undo steps of a workflow that was cancelled or failed have run."""
 SUSPECT = "suspect"
@@ -151,12 +152,16 @@ NOT_HELD = "not-held"
 
 
 class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
-    """A worker's peer will not run these.
+    """A worker's peer refuses to run these attempts.
 
-    `reason`: ``no-slot`` | ``no-skill`` | ``busy`` | ``sick`` | ``suspect`` (it has another
-    suspect of poison now) | ``lease-over`` (by its clock the attempt's lease has ended) |
-    ``returned`` (it had not begun when its custodian wanted it back, or another custodian has an
-    attempt of that task and number there) | ``not-held`` (the answer to `Adopt`).
+    `reason` is one of:
+
+    - ``no-slot``, ``no-skill``, ``busy`` or ``sick``.
+    - ``suspect``: it already has another task that is suspected of being poison.
+    - ``lease-over``: by its clock the attempt's lease has ended.
+    - ``returned``: the attempt had not started when its leader reclaimed it, or another leader has
+      an attempt of that task and number there.
+    - ``not-held``: the answer to `Adopt`.
     """
 
     lot: Annotated[str, msgspec.Meta(max_length=64)]
@@ -190,9 +195,9 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     incomplete: bool = False
     agent: NameField = ""
     retry_after_ms: CountField = 0
-    """The handler says when the next attempt makes sense; 0 leaves it to the task's backoff."""
+    """The retry delay that the handler asked for; 0 leaves it to the task's backoff."""
     spent: Amounts | None = None
-    """All that its handler has spent, where that said anything of it and came to its own end."""
+    """The handler's total spending, if it reported any and ended by itself."""
     workflow: WorkflowReport | None = None
 
     @property
@@ -213,7 +218,7 @@ class Results(Message, frozen=True, array_like=True, tag="tasks.results"):
 
 
 class ResultsAck(Message, frozen=True, array_like=True, tag="tasks.results-ack"):
-    """The custodian has these batches on disk, or does not want them."""
+    """The leader has stored these batches durably, or does not need them."""
 
     batches: Annotated[tuple[CountField, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
 
@@ -257,9 +262,9 @@ class CancelJobs(Message, frozen=True, array_like=True, tag="tasks.cancel"):
 
 
 class ReclaimJobs(Message, frozen=True, array_like=True, tag="tasks.reclaim"):
-    """The custodian wants these back, as far as they have not begun: another slot is free.
+    """The leader reclaims those of these attempts that have not started, for a free slot.
 
-    Those are answered by `Rejected`, as ``returned``; the others go on.
+    The worker returns them with `Rejected` and the reason ``returned``. The others keep running.
     """
 
     jobs: Annotated[tuple[JobKey, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
@@ -277,7 +282,7 @@ class Adopt(Message, frozen=True, array_like=True, tag="tasks.adopt"):
 
 
 class Progress(Message, frozen=True, array_like=True, tag="tasks.progress"):
-    """What a running handler says of itself: a fraction in millionths, and a text."""
+    """The progress of a running handler: a fraction in millionths, and a text."""
 
     task: TaskId
     attempt: CountField
@@ -311,7 +316,7 @@ class Redirect(Message, frozen=True, array_like=True, tag="tasks.redirect"):
 
     `partition` is the one that has claimed the id; `UNKNOWN` if the partition that was asked has no
     such task; `NOT_HERE` if the peer does not lead it; or `PENDING` if it should be asked again.
-    With a `task`, the one that was named stands for that one.
+    If `task` is set, the requested task is a stand-in for that one.
     """
 
     request: CountField
@@ -327,9 +332,9 @@ class TaskFound(Message, frozen=True, array_like=True, tag="tasks.found"):
 
 
 class CancelTask(Message, frozen=True, array_like=True, tag="tasks.cancel-task"):
-    """A client of another peer asks the custodian to cancel a task; with `force`, without undo.
+    """Asks a task's leader to cancel it for a client. With `force`, undo steps are skipped.
 
-    The rest says who does, as in `AnswerGiven`.
+    `said` and `signature` say who cancels it, as in `AnswerGiven`.
     """
 
     request: CountField
@@ -341,30 +346,38 @@ class CancelTask(Message, frozen=True, array_like=True, tag="tasks.cancel-task")
     partition: AskedField = LOCAL
 
 
-# What an attempt has its custodian keep: docs/protocols/runs.md.
+# The steps that an attempt asks its leader to record: docs/protocols/runs.md.
 
 CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE = "call", "note", "begin", "sleep", "ask", "receive"
 STEP_KINDS = (CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE)
 SPEND, LIMIT = "spend", "limit"
-"""Asked for as steps are, one at a time, and in no history: docs/protocols/bounds.md."""
+"""Requested like steps, one at a time, but not part of the history: docs/protocols/bounds.md."""
 WITHDRAW, AWAIT = "withdraw", "await"
 """Requests about steps that are on record: give them up, or wait for the end of a `BEGIN`."""
 OPEN, DONE = "open", "done"
 UNDO = "undo"
-"""The place of the `BEGIN` that says that a workflow may have undo steps. The custodian ends it
-when they are due, and they stand below it."""
+"""The place of the `BEGIN` which marks that a workflow may have undo steps.
+
+The leader ends it when they are due. Their places are nested under it.
+"""
 COMPENSATING = "Compensating"
 """Why no further step of a workflow is accepted, except its undo steps."""
 
 
 class Step(msgspec.Struct, frozen=True, array_like=True):
-    """Something that an attempt has its custodian keep, under a place in its task.
+    """A step that an attempt asks its leader to record, at a place in its task.
 
-    `body` by `kind`: `CALL` a `Call`; `NOTE` a `Noted`, which is kept as it is; `BEGIN` nothing:
-    a `NOTE` at the same place follows, or nobody knows how it ended; `SLEEP` milliseconds;
-    `ASK` a `Question`; `RECEIVE` milliseconds to wait at most, 0 for ever; `WITHDRAW` a
-    `Withdrawal`; `AWAIT` nothing. `label` is the name of what stands there: a skill, a function, a
-    question's first words.
+    `label` names the step: a skill, a function, or a question's first words. `body` depends on
+    `kind`:
+
+    - `CALL`: a `Call`.
+    - `NOTE`: a `Noted`, which is stored as it is.
+    - `BEGIN`: nothing. A `NOTE` at the same place follows; without one, the outcome is unknown.
+    - `SLEEP`: the duration in milliseconds.
+    - `ASK`: a `Question`.
+    - `RECEIVE`: the timeout in milliseconds, 0 for none.
+    - `WITHDRAW`: a `Withdrawal`.
+    - `AWAIT`: nothing.
     """
 
     place: PlaceField
@@ -382,7 +395,7 @@ class Withdrawal(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Call(msgspec.Struct, frozen=True, array_like=True):
-    """A child to be: the fields of `commands.TaskSpec` that are not its parent's."""
+    """A call of a child: the fields of `commands.TaskSpec` that it does not inherit."""
 
     skill: NameField
     input: msgspec.Raw
@@ -400,7 +413,7 @@ class Call(msgspec.Struct, frozen=True, array_like=True):
     requires: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=16)] = ()
     exclusive: Annotated[str, msgspec.Meta(max_length=256)] | None = None
     backoff: Annotated[tuple[CountField, ...], msgspec.Meta(max_length=3)] = ()
-    """First delay in ms, growth in thousandths, most in ms; empty for the skill's own."""
+    """The first delay (ms), growth factor (thousandths), longest delay (ms); empty: the skill's."""
     budget: CountField = 0
     terms: Terms | None = None
 
@@ -415,7 +428,7 @@ class Noted(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Question(msgspec.Struct, frozen=True, array_like=True):
-    """What somebody outside is asked. Times in milliseconds; 0 for none."""
+    """A question for people. Times are in milliseconds; 0 for none."""
 
     text: TextField
     options: Annotated[tuple[TextField, ...], msgspec.Meta(max_length=64)] = ()
@@ -426,13 +439,13 @@ class Question(msgspec.Struct, frozen=True, array_like=True):
     """The role that a peer must have to answer; "" for any."""
     timeout_ms: CountField = 0
     default: Annotated[tuple[msgspec.Raw, ...], msgspec.Meta(max_length=1)] = ()
-    """The answer where none came in time; without one the step fails as ``Unanswered``."""
+    """The answer to use on timeout. Without one, the step fails as ``Unanswered``."""
 
 
 class StepsWanted(Message, frozen=True, array_like=True, tag="tasks.steps"):
-    """An attempt wants these kept, all or none. Sent again until it is answered.
+    """Asks to record these steps, all or none. It is sent again until it is answered.
 
-    A step with an empty `kind` is known to be open: has it ended?
+    A step with an empty `kind` is already recorded as open, and only asks whether it has ended.
     """
 
     task: TaskId
@@ -442,7 +455,7 @@ class StepsWanted(Message, frozen=True, array_like=True, tag="tasks.steps"):
 
 
 class HistoryWanted(Message, frozen=True, array_like=True, tag="tasks.history"):
-    """An attempt wants the steps on record, from the so many-th on: all, or those that ended."""
+    """Asks for the recorded steps after the first `after`: all, or only those that ended."""
 
     task: TaskId
     attempt: CountField
@@ -463,15 +476,16 @@ class StepTold(msgspec.Struct, frozen=True, array_like=True):
     error_message: TextField = ""
     task: Annotated[str, msgspec.Meta(max_length=64)] = ""
     attempts: CountField = 0
-    """That a call's child had."""
+    """The number of attempts that a call's child had."""
     fingerprint: FingerprintField = b""
     is_withdrawn: bool = False
 
 
 class StepsTold(Message, frozen=True, array_like=True, tag="tasks.steps-told"):
-    """The answer to `StepsWanted` or `HistoryWanted`, on disk; `number` 0: these have just ended.
+    """The answer to `StepsWanted` or `HistoryWanted`, sent once the steps are stored durably.
 
-    With a `refusal` (its kind) nothing was kept. `left` steps of the history follow.
+    If `number` is 0, it is a notification that these steps have just ended. If `refusal` is set to
+    an error kind, nothing was recorded. `left` more steps of the history remain.
     """
 
     task: TaskId
@@ -489,7 +503,7 @@ LATER = "later"
 
 
 class FollowTasks(Message, frozen=True, array_like=True, tag="tasks.follow"):
-    """How do these end? The custodian says so when they do; sent again until it did."""
+    """Asks a leader to report when these tasks end. It is repeated until the ends arrive."""
 
     tasks: Annotated[tuple[TaskId, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
     partition: AskedField = LOCAL
@@ -497,9 +511,9 @@ class FollowTasks(Message, frozen=True, array_like=True, tag="tasks.follow"):
 
 
 class TaskEnd(msgspec.Struct, frozen=True, array_like=True):
-    """How a task ended. `state` is "" where its partition has none, `OPEN` where it goes on.
+    """How a task ended. `state` is "" if its partition has no such task, `OPEN` if undecided.
 
-    With `LATER` it has ended, and is told when it is asked for again.
+    `LATER` means that it has ended, but the result did not fit and has to be asked for again.
     """
 
     task: TaskId
@@ -522,22 +536,22 @@ class TasksEnded(Message, frozen=True, array_like=True, tag="tasks.followed"):
     moved: Annotated[
         tuple[tuple[TaskId, VerdictField], ...], msgspec.Meta(max_length=BATCH_LIMIT)
     ] = ()
-    """Tasks that are not here, each as `Redirect` would have it."""
+    """Tasks that are not here, each with the verdict that `Redirect` would give."""
 
 
-# What people and clients want of runs, wherever these are kept: `state/questions.py`, `requests/`.
+# Questions, answers and messages for runs: `state/questions.py`, `requests/`.
 
 QUESTIONS_LIMIT = 1000
-"""Questions in one `QuestionsFound`."""
+"""The maximum number of questions in one `QuestionsFound`."""
 ANSWER_LIMIT = 1024 * 1024
-"""Bytes of an answer, and of a message to a workflow."""
+"""The maximum size in bytes of an answer, and of a message to a workflow."""
 CREDENTIAL_LIMIT = 2048
 QuestionId = Annotated[str, msgspec.Meta(max_length=64)]
 """A short name for a task and a place in it; see `questions.question_id`."""
 
 
 class QuestionsWanted(Message, frozen=True, array_like=True, tag="tasks.questions"):
-    """Which questions are open here? With an id: that one, whole, answered or not."""
+    """Asks for a peer's open questions, or for one question in full, answered or not."""
 
     request: CountField
     question: QuestionId = ""
@@ -554,7 +568,7 @@ class QuestionView(msgspec.Struct, frozen=True, array_like=True):
     """Without `about` where that is too long for a list: see `about_bytes`."""
     skill: NameField = ""
     run: Annotated[str, msgspec.Meta(max_length=64)] = ""
-    """The topmost task."""
+    """The topmost ancestor of the task."""
     asked_wall_ns: CountField = 0
     until_wall_ns: CountField = 0
     about_bytes: CountField = 0
@@ -576,14 +590,14 @@ class QuestionsFound(Message, frozen=True, array_like=True, tag="tasks.questions
 
 
 class KeeperWanted(Message, frozen=True, array_like=True, tag="tasks.keeper"):
-    """Is this question here?"""
+    """Asks whether a peer knows a question."""
 
     request: CountField
     question: QuestionId
 
 
 class KeeperFound(Message, frozen=True, array_like=True, tag="tasks.keeper-found"):
-    """The custodian says where a question stands; an empty `task` means that it is not here."""
+    """The task and place of a question. An empty `task` means that it is not known here."""
 
     request: CountField
     task: Annotated[str, msgspec.Meta(max_length=64)]
@@ -593,9 +607,9 @@ class KeeperFound(Message, frozen=True, array_like=True, tag="tasks.keeper-found
 
 
 class Answered(Message, frozen=True, array_like=True, tag="tasks.answered"):
-    """What the answering peer signs under its own key: that somebody there gave this answer.
+    """The statement that the answering peer signs: somebody at that peer gave this answer.
 
-    It proves the peer. Who `user` is, the peer alone says.
+    The signature authenticates only the peer. `user` is that peer's claim.
     """
 
     question: QuestionId
@@ -607,11 +621,11 @@ class Answered(Message, frozen=True, array_like=True, tag="tasks.answered"):
     """The system user's name."""
     wall_ms: CountField
     key: NameField = ""
-    """Drawn by the caller: the same again is the same answer, by whichever peer it comes."""
+    """The caller's idempotency key, which identifies the answer through whichever peer it comes."""
 
 
 class Cancelled(Message, frozen=True, array_like=True, tag="tasks.cancelled"):
-    """What a peer signs under its own key: that somebody there wants a task cancelled."""
+    """The statement that a peer signs: somebody at that peer wants a task cancelled."""
 
     task: TaskId
     user: NameField
@@ -621,7 +635,7 @@ class Cancelled(Message, frozen=True, array_like=True, tag="tasks.cancelled"):
 
 
 class AnswerGiven(Message, frozen=True, array_like=True, tag="tasks.answer"):
-    """An answer for its question's custodian; sent again until `GivenTaken`."""
+    """An answer for the leader that has its question; sent again until `GivenTaken`."""
 
     request: CountField
     value: msgspec.Raw
@@ -629,7 +643,7 @@ class AnswerGiven(Message, frozen=True, array_like=True, tag="tasks.answer"):
     """An encoded `Answered`."""
     signature: SignatureField
     credential: Annotated[bytes, msgspec.Meta(max_length=CREDENTIAL_LIMIT)]
-    """Of the peer that signed: it names its roles."""
+    """The credential of the signing peer, which lists its roles."""
     task: TaskId
     partition: AskedField = LOCAL
 
@@ -640,58 +654,58 @@ class MessageGiven(Message, frozen=True, array_like=True, tag="tasks.message"):
     request: CountField
     task: TaskId
     message_id: NameField
-    """The same again is the same message."""
+    """The idempotency key of the message."""
     name: NameField
     value: msgspec.Raw
     partition: AskedField = LOCAL
 
 
 class GivenTaken(Message, frozen=True, array_like=True, tag="tasks.given-taken"):
-    """The custodian has an answer or a message on disk; or not, by `refusal`."""
+    """The leader has stored an answer or a message durably, unless `refusal` is set."""
 
     request: CountField
     refusal: NameField = ""
     message: TextField = ""
     by: NameField = ""
-    """Whose answer counts."""
+    """Who gave the answer that was accepted."""
 
 
 # Lists and redrives, which concern all partitions: `requests/surveys.py`.
 
 
 class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Which tasks a list is of: those that fit all that is given.
+    """A filter for task lists. A task must match all the fields that are set.
 
-    They are in the order of (acceptance, id), the greatest first, so that pages of a batch that
-    was accepted at one instant neither overlap nor leave a gap.
+    Tasks are sorted by (acceptance time, id), descending, so that the pages of a batch that was
+    accepted at one instant neither overlap nor leave a gap.
     """
 
     roots: bool = False
-    """Those that no other task asked for."""
+    """Only tasks without a parent."""
     skill: NameField = ""
     principal: NameField = ""
     text: NameField = ""
-    """Is part of its id, key, skill, progress or error, in any case. Values are not searched."""
+    """A case-insensitive substring of the id, key, skill, progress or error, but not of values."""
     since_ns: CountField = 0
     before: tuple[CountField, NameField] | None = None
-    """The acceptance and id of the last one on the page before."""
+    """The acceptance time and id of the last task on the previous page."""
     run: NameField = ""
-    """Instead of all else: this task and those below it, level by level, with their steps."""
+    """Overrides all other fields: this task and its descendants, level by level, with steps."""
     warned: bool = False
     """Only workflows that have warnings."""
 
 
 class TasksWanted(Message, frozen=True, array_like=True, tag="tasks.list"):
-    """Which tasks do you keep? The newest first; the fields are those of `commands.ListTasks`."""
+    """Asks for a peer's tasks, newest first. The fields are those of `commands.ListTasks`."""
 
     request: CountField
     states: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=16)]
     limit: CountField
     only_workflows: bool = False
     skip: CountField = 0
-    """So many of the newest were told before."""
+    """How many of the newest tasks to skip, because earlier pages had them."""
     histories: bool = False
-    """With all attempts; else the last one."""
+    """Include all attempts, not only the last one."""
     only: Selection | None = None
 
 
@@ -707,7 +721,7 @@ class TasksTold(Message, frozen=True, array_like=True, tag="tasks.listed"):
 
 
 REDRIVEN_LIMIT = 10_000
-"""Dead letters that are named at once."""
+"""The maximum number of tasks in one redrive request."""
 
 
 class RedriveWanted(Message, frozen=True, array_like=True, tag="tasks.redrive"):
@@ -721,7 +735,7 @@ class RedriveWanted(Message, frozen=True, array_like=True, tag="tasks.redrive"):
 
 
 class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
-    """The answer to `RedriveWanted`: those that go on, and why others do not."""
+    """The answer to `RedriveWanted`: the redriven tasks, and why the others were refused."""
 
     request: CountField
     tasks: Annotated[tuple[TaskId, ...], msgspec.Meta(max_length=REDRIVEN_LIMIT)] = ()
@@ -736,7 +750,7 @@ class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
 
 
 class ExportWanted(Message, frozen=True, array_like=True, tag="tasks.export"):
-    """Asks for the page of a workflow's history that begins after so many values and steps."""
+    """Asks for the page of a workflow's history that starts after `after` values and steps."""
 
     request: CountField
     task: TaskId
@@ -746,7 +760,7 @@ class ExportWanted(Message, frozen=True, array_like=True, tag="tasks.export"):
 
 
 class MoveWanted(Message, frozen=True, array_like=True, tag="tasks.move"):
-    """Asks for a waiting run to be given another version, if its history still has a revision."""
+    """Asks to move a waiting run to another version, if its history is still at `revision`."""
 
     request: CountField
     task: TaskId
@@ -816,7 +830,7 @@ class SubmitBatch(Message, frozen=True, array_like=True, tag="tasks.submit"):
 
 
 class SubmitAnswer(Message, frozen=True, array_like=True, tag="tasks.submitted"):
-    """The tasks are on so many disks, or would be after a dry run. With none, nothing happened.
+    """The tasks are on `copies` disks, or would be if this was a dry run. 0: nothing happened.
 
     Attributes:
         index: The task that a `refusal` is about, or -1.
@@ -848,7 +862,7 @@ class ImportChunk(Message, frozen=True, array_like=True, tag="tasks.import"):
 
 
 class ImportProgress(Message, frozen=True, array_like=True, tag="tasks.imported"):
-    """The leader has so many bytes of an import. If those are all, the import is committed."""
+    """The leader has `offset` bytes of an import. If that is all of it, it is committed."""
 
     number: CountField
     partition: PartitionField
@@ -864,7 +878,7 @@ class KeyClaim(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ClaimKeys(Message, frozen=True, array_like=True, tag="tasks.claim-keys"):
-    """The partition `claimant` wants to keep the tasks of these ids, or else to share them."""
+    """The partition `claimant` claims these ids, or asks to share their existing tasks."""
 
     partition: PartitionField
     claimant: PartitionField
@@ -905,9 +919,9 @@ RegisterValue = Annotated[bytes, msgspec.Meta(max_length=8 * 1024)]
 
 
 class SwapWanted(Message, frozen=True, array_like=True, tag="tasks.swap-wanted"):
-    """A register is to hold `wanted` if it holds `expected`. None stands for no row.
+    """Compare-and-swap a register from `expected` to `wanted`. None means that it has no row.
 
-    A `writer` is drawn at random and numbers its swaps, so that a repeated one is recognised.
+    `writer` is a random id, and each writer numbers its swaps, so that a duplicate is recognised.
     """
 
     writer: CountField
@@ -927,18 +941,18 @@ class SwapAnswer(Message, frozen=True, array_like=True, tag="tasks.swap-answer")
     time_ms: Amount
 
 
-# Between peers, whichever custodians they have: `limits/cache.py`, `worker/streams.py`.
+# Between any two peers, leaders or not: `limits/cache.py`, `worker/streams.py`.
 
 
 class CacheWanted(Message, frozen=True, array_like=True, tag="tasks.cache-wanted"):
-    """Have you the result of this call, or are you computing it? Else I will."""
+    """Asks whether a peer has or is computing a call's result. If not, the sender computes it."""
 
     key: DigestField
     round: CountField
 
 
 class CacheTold(Message, frozen=True, array_like=True, tag="tasks.cache-told"):
-    """The answer: wait (`is_busy`); here it is, good for `left_ms`; or neither."""
+    """The answer: wait (`is_busy`), a result that is valid for `left_ms`, or neither."""
 
     key: DigestField
     round: CountField
@@ -949,7 +963,7 @@ class CacheTold(Message, frozen=True, array_like=True, tag="tasks.cache-told"):
 
 
 class PartsWanted(Message, frozen=True, array_like=True, tag="tasks.parts-wanted"):
-    """What has a task yielded after `count` parts of this take of this attempt?"""
+    """Asks for the parts after the first `count` that this `take` of this attempt yielded."""
 
     request: CountField
     task: TaskId
@@ -959,7 +973,7 @@ class PartsWanted(Message, frozen=True, array_like=True, tag="tasks.parts-wanted
 
 
 class PartsTold(Message, frozen=True, array_like=True, tag="tasks.parts-told"):
-    """Parts from the number `first` on. `is_replay`: they begin as earlier attempts' did."""
+    """Parts from the number `first` on. With `is_replay` they begin like earlier attempts."""
 
     request: CountField
     task: TaskId

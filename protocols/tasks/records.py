@@ -1,6 +1,7 @@
-"""What a custodian writes to its journal, which is its local store. A worker writes nothing.
+"""The records of a custodian's journal, which is its local store. A worker writes nothing.
 
-Wall-clock nanoseconds throughout; monotonic time means nothing after a restart.
+The rows of a partition reuse several of these structs. All times are wall-clock nanoseconds,
+because monotonic time means nothing after a restart.
 """
 
 import msgspec
@@ -11,7 +12,7 @@ from protocols.tasks.skills import SkillSpec
 
 
 class Envelope(msgspec.Struct, frozen=True, array_like=True):
-    """All that tasks submitted alike have in common. Milliseconds; 0 means none."""
+    """The options that tasks which were submitted alike share. Durations of 0 mean none."""
 
     skill: str
     version: str
@@ -28,16 +29,16 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     space: str
     principal: str
     requires: tuple[str, ...] = ()
-    """Labels that a peer must have to run it: what the call asks for, and the skill."""
+    """The labels that a peer needs to run it: those that the call and the skill require."""
     submitter: str = ""
-    """Who has a lane of its own in the queue: the principal, or the client's process."""
+    """The owner of its lane in the queue: the principal, or the client's process."""
     exclusive: str | None = None
-    """The key of an exclusive task; "" where that is its id, None for any other task."""
+    """The key of an exclusive task ("" means its id), or None for any other task."""
     tracestate: str = ""
     backoff: tuple[int, ...] = ()
-    """First delay in ms, growth in thousandths, most in ms; empty for the usual one."""
+    """The first delay (ms), growth factor (thousandths), longest delay (ms); empty: the default."""
     is_workflow: bool = False
-    """What finished in an earlier attempt answers in the next, whatever ended that."""
+    """Steps that finished in an earlier attempt are replayed, however that attempt ended."""
     bounds: Bounds | None = None
     is_version_open: bool = False
     """Nobody hosted its skill when it was accepted, and its caller named no version."""
@@ -53,11 +54,11 @@ class Accepted(msgspec.Struct, frozen=True, array_like=True):
     key: str
     weight_us: int
     place: str = ""
-    """Where in its parent's handler the call stands."""
+    """The place of the call in its parent's handler."""
     is_awaited: bool = False
-    """Whoever submitted it has the input, and awaits its end."""
+    """Its submitter still has the input, and awaits the result."""
     step_fingerprint: bytes = b""
-    """Of the step at `place`."""
+    """The fingerprint of the step at `place`."""
 
 
 class TasksRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.accepted"):
@@ -86,11 +87,11 @@ class Ending(msgspec.Struct, frozen=True, array_like=True):
     status: str
     message: str
     is_suspect: bool = False
-    """The attempt may have ended its host."""
+    """The attempt may have crashed its host."""
     due_wall_ns: int = 0
-    """When the next one is due; 0 for at once."""
+    """When the next attempt is due; 0 for at once."""
     awaited: tuple[str, ...] = ()
-    """The places that a workflow that was put away waits for."""
+    """The places that a suspended workflow waits for."""
 
 
 class AttemptsEnded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.ended"):
@@ -114,11 +115,11 @@ class End(msgspec.Struct, frozen=True, array_like=True):
     confidence: int
     elapsed_us: int
     attempt_message: str = ""
-    """How that attempt ended, where `error_message` says more."""
+    """The message of that attempt, if it differs from `error_message`."""
     is_unasked: bool = False
-    """It was stopped since nobody asked for it any more; whoever does has it made anew."""
+    """It was stopped because it had no asker left. A new asker gets a new task under its id."""
     by: str = ""
-    """Who had it cancelled, as `KeptStep` names who answered."""
+    """Who cancelled it, in the format of `KeptStep.by`."""
     signature: bytes = b""
     """An encoded `messages.Cancelled` and that peer's signature, as `KeptStep` has it."""
 
@@ -131,14 +132,14 @@ class EndsRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.sett
 
 
 class Redriven(msgspec.Struct, frozen=True, array_like=True):
-    """One task that had ended and goes on: its new deadline, and what becomes of its steps.
+    """One redriven task: its new deadline, and what happens to its steps.
 
     Attributes:
-        dropped: the places of a workflow's steps that are made anew. None in a record of
-            format 1, which meant all that had not succeeded.
-        resumed: the places of steps that count again, or are open again.
-        is_child: it goes on because its caller does.
-        is_compensating: only its undo steps are tried again.
+        dropped: The places of a workflow's steps that run again. None in a record of format 1,
+            which meant all that had not succeeded.
+        resumed: The places of steps that are no longer withdrawn, or are open again.
+        is_child: It resumes because its caller does.
+        is_compensating: Only its undo steps are tried again.
     """
 
     task: str
@@ -150,14 +151,14 @@ class Redriven(msgspec.Struct, frozen=True, array_like=True):
 
 
 class TasksRedrivenRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.redriven"):
-    """Dead letters were accepted once more."""
+    """These tasks were redriven."""
 
     wall_ns: int
     tasks: tuple[Redriven, ...]
 
 
 class KeptStep(msgspec.Struct, frozen=True, array_like=True):
-    """One step of a task, as `messages.StepTold` has it; `body` and `due_wall_ns` while open."""
+    """One stored step; see `messages.StepTold`. Only open ones have `body` and `due_wall_ns`."""
 
     place: str
     kind: str
@@ -175,11 +176,11 @@ class KeptStep(msgspec.Struct, frozen=True, array_like=True):
     """Who answered a question: the peer's id as text, and the system user's name."""
     signature: bytes = b""
     attempts: int = 0
-    """That a call's child had."""
+    """The number of attempts that a call's child had."""
     is_own: bool = False
-    """Its child is another task by now: a snapshot has the value here."""
+    """Its child's id belongs to another task by now, so a snapshot stores the value here."""
     fingerprint: bytes = b""
-    """What it was asked for with; of a message, a digest of its name and value."""
+    """Identifies its arguments. For a message, it is a digest of the name and value."""
     is_withdrawn: bool = False
     """The handler stopped waiting for it, so its end is never shown to the handler."""
     source: str = ""
@@ -209,7 +210,7 @@ NO_STATUS = WorkflowStatus()
 
 
 class StepsRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.steps"):
-    """Steps of one task: new ones, and those that went on. `is_anew`: all before are gone.
+    """New and changed steps of one task. With `is_anew`, all earlier steps are removed.
 
     Where they are set, `status` and `envelope` replace the task's own, and `parts` replace the
     parts of its stream from the number `first_part` on.
@@ -227,7 +228,7 @@ class StepsRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.ste
 
 
 class QuestionsToldRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.told"):
-    """Whoever is to be told of new questions was told of these, by their ids."""
+    """Notifications were sent for the questions with these ids."""
 
     questions: tuple[str, ...]
 
@@ -274,13 +275,13 @@ class KeptTask(msgspec.Struct, frozen=True, array_like=True):
     attempts_before: int = 0
     redriven_wall_ns: int = 0
     steps: tuple[KeptStep, ...] = ()
-    """As a history has them, then messages; the value of a call is its child's, or `is_own`."""
+    """The steps in history order, then messages. A call's value is its child's unless `is_own`."""
     state: msgspec.Raw = NIL
-    """What its handler went on with."""
+    """The state from its last continue-as-new."""
     awaited: tuple[str, ...] = ()
     due_wall_ns: int = 0
     askers: tuple[tuple[str, str], ...] = ()
-    """(task, place) of the steps that name it, where any does; "" for a client."""
+    """Its askers as (task, place), if steps refer to it. A client has the task ""."""
     account: Account | None = None
     status: WorkflowStatus | None = None
     parts: tuple[msgspec.Raw, ...] = ()

@@ -1,4 +1,4 @@
-"""A custodian's tasks from its records or rows, and the records of a snapshot."""
+"""Restores a custodian's tasks from records or rows, and writes the records of a snapshot."""
 
 from collections.abc import Iterator
 from itertools import chain, repeat
@@ -45,10 +45,10 @@ from protocols.tasks.state.task import (
 
 
 class Recovery:
-    """Makes a custodian's tasks from the journal's records, from rows, or from an import.
+    """Restores a custodian's tasks from the journal's records, from rows, or from an import.
 
-    Another peer may have written rows and imports, and lies perhaps: what makes no sense is left
-    out. The custodian may be at work on other tasks meanwhile.
+    Rows and imports may come from another peer and may be wrong, so inconsistent data is left out.
+    The custodian may be working on other tasks meanwhile.
     """
 
     def __init__(self, custodian: Custodian, now: Now) -> None:
@@ -57,17 +57,17 @@ class Recovery:
         self._now = now
         self._restored: dict[Task, None] = {}
         self._leaseless: list[Task] = []
-        """Their attempts were out under a lease that is another task's now."""
+        """Tasks whose attempts were in flight under a lease that another task holds now."""
 
     def apply(self, record: msgspec.Struct) -> None:
-        """One record of the journal, in the order in which they were written."""
+        """Apply one record of the journal. Records must come in the order they were written."""
         match record:
             case TasksRecorded():
                 for envelope, entries in record.groups:
                     for entry in entries:
                         self._accept(envelope, entry, record.wall_ns)
             case AttemptsRecorded():
-                # None has a token, or each has, if it is 0.
+                # `tokens` is either empty, or has an entry for each attempt, which may be 0.
                 tokens = chain(record.tokens, repeat(0))
                 for key, token in zip(record.attempts, tokens, strict=False):
                     task = self._undecided(key.task)
@@ -116,7 +116,7 @@ class Recovery:
         return task if task is not None and task.state not in SETTLED else None
 
     def _accept(self, envelope: Envelope, entry: Accepted, wall: int) -> None:
-        """A task was accepted: for the first time, anew, or once more for somebody else."""
+        """Restore an acceptance: of a new task, of a reused id, or for one more asker."""
         there = self._store.tasks.get(entry.task)
         asker = (envelope.parent, entry.place)
         if there is None or there.is_unasked:
@@ -137,7 +137,7 @@ class Recovery:
         self, envelope: Envelope, entry: Accepted, wall: int, print_: bytes, partition: int
     ) -> Task:
         pool = self._custodian.pools.of(envelope)
-        # The input points into the whole record, which must not stay for one task's sake.
+        # Copy the input, so that one task does not keep the whole record in memory.
         task_input = msgspec.Raw(entry.input).copy()
         task = Task(
             entry.task, envelope, pool, task_input, entry.key, entry.weight_us, print_, wall
@@ -155,7 +155,7 @@ class Recovery:
         return task
 
     def _forget(self, task: Task) -> None:
-        """A task that was restored, and is in no queue yet, is not here after all."""
+        """Remove a task that was restored but not queued yet."""
         if task.state not in SETTLED:
             self._custodian.exclusion.left(task)
             if task.current is not None:
@@ -164,7 +164,7 @@ class Recovery:
         self._restored.pop(task, None)
 
     def _freeze(self, record: TasksCopiedRecorded) -> None:
-        """Tasks left the local store for their partition, or have arrived there."""
+        """Restore that tasks were frozen for import, or have arrived in their partition."""
         store, questions = self._store, self._custodian.questions
         known = [task for task in map(store.tasks.get, record.tasks) if task is not None]
         if record.is_certain:
@@ -183,7 +183,7 @@ class Recovery:
     # Steps.
 
     def _put(self, task: Task, *steps: KeptStep) -> None:
-        """Steps of an undecided task are on record."""
+        """Restore recorded steps of an undecided task."""
         if task.steps is None:
             task.steps = Steps()
         before = task.steps.size
@@ -201,7 +201,7 @@ class Recovery:
                     task.steps.change(step)
                     continue
             if known is not None and known.state != OPEN:
-                task.steps.drop((step.place,))  # it was made anew
+                task.steps.drop((step.place,))  # the step was run again
             task.steps.put(step)
             if child is not None and child.state in SETTLED and step.state == OPEN:
                 task.steps.put(ended_call(step, child, child.settled_wall))
@@ -211,7 +211,7 @@ class Recovery:
         if record.is_anew:
             if task.steps is None:
                 task.steps = Steps()
-            # It may still be out, as far as this journal goes; and then it is lost.
+            # The journal may still show its attempt in flight. That attempt is then lost.
             self._store.clear_steps(task, msgspec.Raw(record.state).copy(), self._now.monotonic_ns)
         for step in record.steps:
             if step.child:
@@ -229,7 +229,7 @@ class Recovery:
             self._store.steps_bytes += steps.size - before
 
     def _unname(self, task: Task) -> None:
-        """Nobody asked for a task any more, so no step names it."""
+        """Remove the steps that refer to a task which was stopped for lack of askers."""
         for parent_id, place in tuple(self._store.askers.get(task.id, ())):
             parent = self._undecided(parent_id) if place else None
             self._store.unask(task.id, (parent_id, place))
@@ -239,7 +239,7 @@ class Recovery:
                 self._store.steps_bytes += parent.steps.size - before
 
     def _end_calls(self, task: Task, wall: int) -> None:
-        """A task has ended: so have the calls of it."""
+        """End the open calls of a task that has ended."""
         for parent_id, place in tuple(self._store.askers.get(task.id, ())):
             parent = self._undecided(parent_id) if place else None
             if parent is None or parent.steps is None:
@@ -258,7 +258,7 @@ class Recovery:
         if task.current is not None:
             self._custodian.outcomes.release(task)
         attempt = Attempt(number, lot, peer, None, self._now.monotonic_ns, wall)
-        # Heard of before the crash or not: sending it again could only run it twice.
+        # Never send it again: whether or not it was acknowledged, it could run twice.
         attempt.is_resent = attempt.is_restored = True
         task.history.append(attempt)
         task.attempts = max(task.attempts, number)
@@ -274,7 +274,7 @@ class Recovery:
                 self._leaseless.append(task)
 
     def restore(self, kept: KeptTask, partition: int) -> Task:
-        """One task as a snapshot has it."""
+        """Restore one task from its snapshot form."""
         task = self._add(
             kept.envelope, kept.accepted, kept.accepted_wall_ns, kept.fingerprint, partition
         )
@@ -317,9 +317,9 @@ class Recovery:
         return task
 
     def finish(self) -> None:
-        """All is read: tasks that are not out join their queues, and clocks run."""
+        """Finish restoring: queue the tasks that have no attempt in flight, and set timers."""
         custodian = self._custodian
-        # A shelf that was full has forgotten some already.
+        # A full shelf may have evicted some of them already.
         restored = [task for task in self._restored if self._store.tasks.get(task.id) is task]
         for task in restored:
             if task.steps is not None:
@@ -337,10 +337,11 @@ class Recovery:
         custodian.restored(restored, self._now)
 
     def _mend(self, task: Task, steps: Steps) -> None:
-        """Looks after the steps that name children, now that all are there that will be.
+        """Reconnect a task's steps to their children, now that all tasks are loaded.
 
-        A snapshot has the value of a child once. Of a long step of a custodian that was lost the
-        last records may be missing: what names a task that nobody knows is to be made anew.
+        A snapshot stores a child's value only once, so it is copied back into the step. If a
+        custodian was lost while it wrote many records, the last ones may be missing. A step whose
+        child is unknown is therefore dropped, and runs again.
         """
         before = steps.size
         gone: list[str] = []
@@ -377,7 +378,7 @@ def kept_records(custodian: Custodian) -> Iterator[msgspec.Struct]:
 
 
 def own(step: KeptStep) -> KeptStep:
-    """A step whose values do not keep the whole record that they came in."""
+    """Return a step with copied values, which do not keep their whole record in memory."""
     if step.value == NIL and step.body == NIL:
         return step
     value, body = msgspec.Raw(step.value).copy(), msgspec.Raw(step.body).copy()

@@ -1,7 +1,8 @@
-"""The tasks machine: custodian and worker of one peer, as one `protocols.machine.Machine`.
+"""The tasks machine: a peer's custodian and worker, as one `protocols.machine.Machine`.
 
-See docs/protocols/tasks.md. Custodian and worker know nothing of each other: a
-peer that works for itself sends itself messages, as to any other.
+The custodian has the tasks of the partitions that the peer leads and of its local store, and the
+worker runs attempts. They know nothing of each other: a peer that runs its own tasks sends messages
+to itself, as it would to any other peer. See docs/protocols/tasks.md.
 """
 
 import random
@@ -61,11 +62,11 @@ from protocols.trust import Trust
 
 OF_PARTITIONS = frozenset((PartitionLed, PartitionLost, PartitionRouted, RowsCommitted))
 FOR_THE_WORKER = frozenset((messages.Assign, messages.ResultsAck))
-"""Messages that every task has, and that no custodian takes part in."""
+"""Messages that occur for every task and concern only the worker, so they skip the custodian."""
 
 
 class Tasks:
-    """Tasks of one peer: those it keeps, and those it runs."""
+    """The tasks of one peer: those that it leads or stores, and those that it runs."""
 
     def __init__(
         self,
@@ -77,15 +78,15 @@ class Tasks:
         trust: Trust,
         rows: RowsOf | None = None,
     ) -> None:
-        """Takes who this is and how it may check values.
+        """Create the machine of one peer.
 
         Args:
             keyring: signs as this peer, and verifies who answered what.
             boot: how often this peer has started.
-            parameters: the numbers of the protocol.
+            parameters: the timeouts and limits of the protocol.
             rng: for jitter.
-            compile_schema: turns JSON Schema text into a check, which answers None or
-                what is wrong and where; raises ValueError for what is no schema.
+            compile_schema: compiles JSON Schema text into a check, which returns None or
+                what is wrong and where. It raises ValueError for an invalid schema.
             trust: who may vouch for peers that answer questions.
             rows: reads the partitions that this peer leads. Without it there are no partitions,
                 and all tasks stay in the local store.
@@ -123,7 +124,7 @@ class Tasks:
     # The machine.
 
     def submit(self, command: msgspec.Struct, now: Now) -> tuple[Effect, ...]:
-        """Takes local intent.
+        """Handle a local command.
 
         Raises:
             Refused: the command is refused, and nothing has changed.
@@ -142,7 +143,7 @@ class Tasks:
     def receive(
         self, link: bytes, author: bytes, message: msgspec.Struct, now: Now
     ) -> tuple[Effect, ...]:
-        """Takes a remote message. None of them is signed, so `author` is `link`."""
+        """Handle a remote message. None of them is signed, so `author` is `link`."""
         kind = type(message)
         asked = self._ASKED.get(kind)
         if asked is not None:
@@ -157,7 +158,7 @@ class Tasks:
         return self._end_step(now)
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
-        """Does all that is due."""
+        """Run the timers that are due."""
         self._catalogue.wake(now.monotonic_ns)
         self._worker.wake(now)
         self._custodian.wake(now)
@@ -171,7 +172,7 @@ class Tasks:
         return self._end_step(now)
 
     def deadline(self) -> Instant | None:
-        """When `wake` is wanted."""
+        """Return when to call `wake`."""
         least = min(
             self._custodian.deadline(), self._worker.deadline(), self._catalogue.deadline(),
             self._claiming.deadline(), self._following.deadline(), self._errands.deadline(),
@@ -181,13 +182,13 @@ class Tasks:
         return least if least < NEVER else None
 
     def snapshot(self) -> Iterator[msgspec.Struct]:
-        """The records that give today's local store and specs."""
+        """Yield the records that rebuild the current local store and specs."""
         for spec in self._catalogue.kept():
             yield SpecRecorded(spec)
         yield from kept_records(self._custodian)
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
-        """Rebuilds the local store and specs; attempts that are out keep their standing."""
+        """Rebuild the local store and specs. Attempts that were in flight remain so."""
         recovery = Recovery(self._custodian, now)
         for record in records:
             if isinstance(record, SpecRecorded):
@@ -211,25 +212,25 @@ class Tasks:
     # Queries.
 
     def view(self, task: str) -> TaskView | None:
-        """A task that is kept here, or None."""
+        """Return the view of a task that this peer has, or None."""
         found = self._store.tasks.get(task)
         return None if found is None else view_of(found, self._me, self._store, self._leaders)
 
     def untold(self) -> tuple[str, ...]:
-        """The ids of open questions here of which nobody was told, the oldest first."""
+        """Return the ids of open questions that nobody was notified of, oldest first."""
         return self._custodian.questions.untold
 
     def question(self, question: str) -> messages.QuestionView | None:
-        """A question that is kept here, as lists have it; None where it is not."""
+        """Return a question in the short form used in lists, or None if it is not here."""
         return self._custodian.questions.view(question)
 
     def input(self, task: str) -> msgspec.Raw | None:
-        """What a task that is kept here was called with; None where that is not known."""
+        """Return the input of a task that this peer has, or None if it is not known."""
         found = self._store.tasks.get(task)
         return msgspec.Raw(found.input) if found is not None and found.input else None
 
     def hint(self, number: int) -> str:
-        """The hint for a client's keys: of a partition that is led here, or else reachable."""
+        """Return the hint for a client's keys: of a partition led here, or a reachable one."""
         return self._leaders.hint(number, self._stepped_at)
 
     def local_hint(self) -> str:
@@ -237,7 +238,7 @@ class Tasks:
         return self._leaders.local_hint()
 
     def breakers(self, skill: str = "") -> list[BreakerView]:
-        """The breakers of a skill (of all where ""), as of the last step; idle ones left out."""
+        """Return the non-idle breakers of a skill (of all if ""), as of the last step."""
         return views_of(self._custodian.breakers, skill, self._stepped_at)
 
     def output_schema(self, skill: str, version: str) -> bytes:
@@ -250,11 +251,11 @@ class Tasks:
         return None if spec is None else spec.input_schema or b"{}"
 
     def spec(self, skill: str, version: str) -> SkillSpec | None:
-        """What a skill is; None where it is not known here."""
+        """Return the spec of a skill, or None if it is not known here."""
         return self._catalogue.spec(skill, version)
 
     def input_fault(self, skill: str, version: str, value: msgspec.Raw) -> str | None:
-        """What is wrong with an encoded input; None too where the skill is not known here yet."""
+        """Return what is wrong with an input, or None if it is valid or the skill unknown."""
         known = self._catalogue.skill(skill, version)
         return None if known is None else fault_of(known.check_input, value)
 
@@ -268,7 +269,7 @@ class Tasks:
 
     @property
     def kept_undecided(self) -> int:
-        """The same, with those of the partitions that this peer leads."""
+        """How many tasks have not ended, in the local store and the partitions led here."""
         return self._store.open_tasks
 
     @property
@@ -284,7 +285,7 @@ class Tasks:
     # Commands and messages that concern several parts.
 
     def _on_submit(self, command: commands.SubmitTasks, now: Now) -> None:
-        """What a handler here submits is its custodian's to keep, where that does so."""
+        """Send a handler's tasks to its parent's leader as steps, and a client's to theirs."""
         first = command.tasks[0] if command.tasks else None
         if first is not None and first.parent:
             job = self._worker.running(first.parent, first.attempt)
@@ -313,7 +314,7 @@ class Tasks:
         self._errands.recall(job, command, now.monotonic_ns)
 
     def _asking(self, task: str, attempt: int) -> HeldJob:
-        """The attempt here that has something kept."""
+        """Return the running attempt that makes a step request, or refuse the request."""
         job = self._worker.running(task, attempt)
         if job is None:
             raise Refused(STOPPED, "no such attempt runs at this peer")
@@ -361,7 +362,7 @@ class Tasks:
         self._cache.member_changed(peer)
         self._custodian.peer_up(command, now)
         self._custodian.attempts.cleared(peer)
-        # It may have heard nothing yet.
+        # The peer may have missed everything that was sent to it so far.
         self._worker.custodian_up(peer, now)
         self._errands.custodian_up(peer, mono)
         self._leaders.member_up(peer)
@@ -377,7 +378,7 @@ class Tasks:
             self._outbox.forsake(command.peer)
             self._worker.forsake(command.peer)
         self._surveys.member_down(command.peer, now.monotonic_ns)
-        # Each refused dial says so again, and asking again would make a leader dial once more.
+        # Each refused dial repeats this event, and a retry would make a leader dial again.
         if was_here or command.reason == "revoked":
             self._leaders.changed(now.monotonic_ns)
             self._leaders_changed(now, command.peer)
@@ -422,7 +423,7 @@ class Tasks:
             self._leaders_changed(now, partition=partition)
 
     def _leaders_changed(self, now: Now, peer: bytes = b"", partition: int = LOCAL) -> None:
-        """A peer came or went, or a partition has another leader: what waits is asked again."""
+        """Retry pending requests, because a peer came or went or a leader changed."""
         mono = now.monotonic_ns
         if not self._leaders.is_standalone:
             # A denial ends without an event, so it does not count here.
@@ -453,7 +454,7 @@ class Tasks:
         return self._end_workers_step(now, custodian.outbox.take())
 
     def _end_workers_step(self, now: Now, kept: tuple[Effect, ...] = ()) -> tuple[Effect, ...]:
-        """Closes a step; `kept` is what the custodian says, where it took part in it."""
+        """Close a step. `kept` holds the custodian's effects, if it took part in the step."""
         self._stepped_at = now.monotonic_ns
         self._worker.end_step(now)
         self._claiming.look(now.monotonic_ns)
@@ -469,8 +470,8 @@ class Tasks:
         self._has_told_drained = True
         return (Emit(Drained(self.undecided)),)
 
-    # Who takes what. A table of the class, so that a machine holds nothing but its state:
-    # the whole memory of a core can be written down (`mesh/core/image.py`).
+    # The dispatch tables belong to the class, so that an instance holds only state, and the whole
+    # memory of a core can be serialised (`mesh/core/image.py`).
 
     _COMMANDS: ClassVar[dict[type[msgspec.Struct], Callable[["Tasks", Any, Now], None]]] = {
         commands.SubmitTasks: _on_submit,
@@ -553,7 +554,7 @@ class Tasks:
             link, message, now.monotonic_ns
         ),
     }
-    """What is asked of the custodian."""
+    """The handlers of messages for the custodian."""
     _MESSAGES: ClassVar[dict[type[msgspec.Struct], Callable[["Tasks", bytes, Any, Now], None]]] = {
         messages.Assign: _on_assign,
         messages.ResultsAck: lambda self, link, message, now: self._worker.acknowledged(
