@@ -14,7 +14,7 @@ PAGE = 1000
 """Runs that are listed at once."""
 TRIES = 3
 """How often a run is replayed that goes on in the meantime."""
-PASSING = ("HistoryChanged", "Running", "Busy", "Unreachable", "Unavailable")
+PASSING = ("HistoryChanged", "Running", "Busy", "OutcomeUnknown", "Unavailable")
 PAUSE_S = 0.25
 
 Request = Callable[[str, dict[str, Any]], Awaitable[Any]]
