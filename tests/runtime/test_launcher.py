@@ -95,7 +95,7 @@ def test_peers_are_told_in_their_order_whichever_was_waited_for(
     monkeypatch.setattr(converging, "_statuses", status)
     monkeypatch.setattr(converging, "running", lambda folder: dict.fromkeys(names, 0))
     monkeypatch.setattr(converging, "is_paused", lambda pid: False)
-    monkeypatch.setattr(converging, "_partitions", lambda entries, statuses: "")
+    monkeypatch.setattr(converging, "_replication", lambda entries, statuses: [])
     found = converging.wait_converged(folder, 30.0, expected=names)
     assert found.converged
     assert asked[:4] == ["peer-1", "peer-2", "peer-2", "peer-1"]
