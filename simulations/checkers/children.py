@@ -79,6 +79,8 @@ class Called(NamedTuple):
     is_fresh: bool
     key: str
     asked: int
+    stand_in: str
+    """The id that the handler was given for a child in another partition, if any."""
 
 
 class Kept:
@@ -228,7 +230,7 @@ class ChildrenFollow:
             self._of(event.child).is_raced = True
         called = Called(
             event.attempt, event.generation, event.place, event.child, event.call, event.is_fresh,
-            event.key, event.asked,
+            event.key, event.asked, event.stand_in,
         )  # fmt: skip
         parent.called.append(called)
         if parent.redriven_at or parent.is_resumed or event.key:
@@ -419,7 +421,8 @@ class ChildrenFollow:
         running = (peer.workers.handlings for peer in world.peers if peer.workers is not None)
         if not any(key[1:] == (task, kept.attempt) for each in running for key in each):
             return
-        claimed = {each.child for each in kept.called if each.attempt == kept.attempt}
+        calls = [each for each in kept.called if each.attempt == kept.attempt]
+        claimed = {child for each in calls for child in (each.child, each.stand_in)}
         for child in kept.children:
             other = self._of(child)
             is_wanted = child in claimed or other.is_shared or other.redriven_at

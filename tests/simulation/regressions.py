@@ -103,6 +103,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.
     ("exclusive", 888267345),
+    # A plain handler waits long for the stand-in of a keyed child in another partition.
+    ("unclaimed", 648440472),
     # A peer that was drained is started again, and is given an attempt.
     ("everything-at-once", 29944),
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
