@@ -8,6 +8,8 @@ from typing import Any
 
 from mesh.client import Client, MeshError
 from protocols.identity import peer_of_text
+from protocols.machine import SECOND_NS
+from protocols.partitions.parameters import PartitionParameters
 from protocols.partitions.placement import leader_order
 from tests.processes.rig import AGENTS, LocalMesh, until
 
@@ -15,6 +17,8 @@ KEPT = str(AGENTS / "kept.py")
 COPIES = 3
 TAKEN_S = 60.0
 """A busy machine takes its time to elect another leader."""
+REPLACED_S = PartitionParameters().replace_ns / SECOND_NS
+"""A replica that is lost is replaced only after this long."""
 
 Connect = Callable[[], Client]
 
@@ -42,7 +46,7 @@ def until_kept(connect: Connect, task: str, not_by: Sequence[str] = ()) -> str:
         found.update(row(connect, task))
         return found.get("copies") == COPIES and found["custodian"] not in not_by
 
-    until(is_kept, f"{COPIES} copies of {task}", TAKEN_S)
+    until(is_kept, f"{COPIES} copies of {task}", TAKEN_S + REPLACED_S * bool(not_by))
     return str(found["custodian"])
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesh import AsyncClient, Restart
-from tests.processes.keepers import TAKEN_S, lose, marks, until_kept
+from tests.processes.keepers import TAKEN_S, lose, marks, row, until_kept
 from tests.processes.rig import local_mesh, until
 
 BOUNDED = str(Path(__file__).parent / "agents" / "bounded.py")
@@ -60,7 +60,11 @@ def test_a_budget_holds_with_fifty_callers_on_five_peers_while_peers_die(five, t
         five.kill("peer-2")
         five.up()
         five.signal("peer-3", signal.SIGSTOP)
-        until_kept(lambda: five.client("peer-1"), handles[2].id, not_by=["peer-3"])
+
+        def leader():
+            return row(lambda: five.client("peer-1"), handles[2].id).get("custodian")
+
+        until(lambda: leader() not in (None, "peer-3"), "another leader", TAKEN_S)
         gate.touch()
         five.signal("peer-3", signal.SIGCONT)
         five.kill("peer-4")
