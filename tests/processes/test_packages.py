@@ -10,7 +10,7 @@ AGENT = """
 from mesh import Agent
 from .prices import P
 
-agent = Agent("shop")
+agent = Agent("kiosk")
 
 
 @agent.skill
@@ -23,12 +23,12 @@ def price(n: int) -> int:
 def test_a_module_is_found_at_every_start_and_replaced_by_its_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    shop = tmp_path / "project" / "shop"
-    shop.mkdir(parents=True)
-    (shop / "agent.py").write_text(AGENT)
-    (shop / "prices.py").write_text("P = 5\n")
-    monkeypatch.chdir(shop.parent)
-    with local_mesh(tmp_path, 1, ["shop.agent"]) as mesh:
+    kiosk = tmp_path / "project" / "kiosk"
+    kiosk.mkdir(parents=True)
+    (kiosk / "agent.py").write_text(AGENT)
+    (kiosk / "prices.py").write_text("P = 5\n")
+    monkeypatch.chdir(kiosk.parent)
+    with local_mesh(tmp_path, 1, ["kiosk.agent"]) as mesh:
         with mesh.client() as client:
             assert client.call("price", n=2) == 10
         mesh.down()
@@ -36,7 +36,7 @@ def test_a_module_is_found_at_every_start_and_replaced_by_its_name(
         mesh.up()
         with mesh.client() as client:
             assert client.call("price", n=3) == 15
-            (shop / "prices.py").write_text("P = 100\n")
-            row = mesh.cli("reload", "--all", "--agents", str(shop.parent / "shop.agent")).row
-            assert (row["target"], row["replaced"]) == (str(shop / "agent.py"), True)
+            (kiosk / "prices.py").write_text("P = 100\n")
+            row = mesh.cli("reload", "--all", "--agents", str(kiosk.parent / "kiosk.agent")).row
+            assert (row["target"], row["replaced"]) == (str(kiosk / "agent.py"), True)
             assert client.call("price", n=3) == 300

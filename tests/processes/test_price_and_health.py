@@ -91,6 +91,7 @@ def test_the_cheaper_agent_gets_the_work_and_a_hanging_handler_asks_what_was_mea
 ) -> None:
     say("peer-2", "price", "30")
     say("peer-3", "price", "0.5")
+    asks(mesh, "peer-3", 500, 500)  # A peer that has just started may miss the first lot.
     assert asks(mesh, "peer-2", 30_000, 30_000) == "peer-3"
     say("peer-3", "price", "60")
     assert asks(mesh, "peer-3", 60_000, 60_000) == "peer-2"
