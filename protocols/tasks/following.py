@@ -347,6 +347,7 @@ class Following:
             self._retry_at = NEVER
             for task, silent in tuple(self._searches.items()):
                 for gone in [peer for peer in silent if not self._catalogue.is_here(peer)]:
+                    self._tasks[task].is_searched = False  # It may return before the verdict.
                     self._lacks(gone, task, self._tasks[task])
             self._to_ask |= self._unanswered
         if self._poll_at <= now:

@@ -59,12 +59,13 @@ class _Lookup:
         numbers: Each phase asks under a new number. Only the last one can say where to go on.
         leader: The peer that was asked as the leader under the last number, or no bytes.
         asked: The peers that were asked, which alone may answer.
+        absent: The names of the peers that were away when the members were asked.
         silent: The members that have not said yet whether their local stores have the task.
     """
 
     __slots__ = (
-        "again_at", "asked", "claimed_by", "command", "due", "leader", "message", "numbers",
-        "phase", "phase_ends", "silent", "task",
+        "absent", "again_at", "asked", "claimed_by", "command", "due", "leader", "message",
+        "numbers", "phase", "phase_ends", "silent", "task",
     )  # fmt: skip
 
     def __init__(self, command: Command, task: str, message: AboutOne, due: int) -> None:
@@ -77,6 +78,7 @@ class _Lookup:
         self.numbers: list[int] = []
         self.leader = b""
         self.asked: dict[bytes, None] = {}
+        self.absent: list[str] = []
         self.silent: dict[bytes, None] = {}
         self.again_at, self.phase_ends = 0, NEVER
 
@@ -175,6 +177,7 @@ class Lookups:
         lookup.phase, lookup.phase_ends, lookup.again_at = phase, NEVER, now + pause
         if phase == MEMBERS:
             lookup.silent = dict.fromkeys((self._keyring.peer, *self._catalogue.members))
+            lookup.absent = self._leaders.away()
             lookup.phase_ends = now + self._parameters.lookup_ns
         if not pause:
             self._ask(lookup, now)
@@ -241,7 +244,7 @@ class Lookups:
         """Return why a task that its partition does not have may exist all the same."""
         missing = [self._catalogue.name_of(peer) for peer in lookup.silent]
         if was_drawn_for_local_store(lookup.task):
-            missing += self._leaders.away()
+            missing += dict.fromkeys([*lookup.absent, *self._leaders.away()])
         if not missing:
             return ""
         return f"it may be in the local store of {' or '.join(missing)}, which does not answer"

@@ -7,6 +7,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import AWAY, ImportChunk, ImportProgress
+from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt, answer_the_question, questions
 from tests.protocols.tasks.handlers import ask, note
 from tests.protocols.tasks.mesh import echo, failing, first, hanging, raw, spec
@@ -286,3 +287,35 @@ def test_a_list_names_a_partition_whose_import_does_not_end():
     made, _, _ = with_a_slow_import()
     made.drop = lambda sender, to, message: isinstance(message, ImportChunk)
     assert made.listed("b").unavailable == (0,)
+
+
+def accepted_by_a_peer_that_is_cut_off():
+    """Return a mesh in which only `c` knows that it is cut off, and a task of its local store."""
+    made = founded(hanging)
+    made.isolate("c", is_noticed=False)
+    for name in "ab":
+        made["c"].command(down(made[name].id))
+    (task,) = made.submit("c", spec(key=made.drawn_key("c", is_local=True)), is_local=True)
+    made.drop = lambda sender, to, message: isinstance(message, ImportChunk)
+    return made, task
+
+
+def test_a_task_is_not_unknown_if_its_peer_goes_and_returns_while_it_is_searched_for():
+    made, task = accepted_by_a_peer_that_is_cut_off()
+    request = made.send("b", commands.AttachTasks, (task,))
+    made.run(100 * MILLISECOND_NS)
+    made.isolate("c")
+    made.run(3 * SECOND_NS)
+    made.heal()
+    assert made.answer("b", request, events.TasksAttached).unknown == ()
+
+
+@pytest.mark.parametrize("delay_ms", range(0, 12, 2))
+def test_a_task_is_not_unknown_if_its_peer_returns_during_a_lookup(delay_ms):
+    made, task = accepted_by_a_peer_that_is_cut_off()
+    made.isolate("c")
+    request = made.send("b", commands.LookUpTask, task)
+    made.run(delay_ms * MILLISECOND_NS)
+    made.heal()
+    told = made.answer("b", request, events.TaskLookedUp)
+    assert told.view is not None or told.unavailable
