@@ -514,6 +514,7 @@ class Injector:
     def make_peace(self, world: World) -> None:
         """Everything is mended and restarted; no fault follows."""
         self._is_over = world.is_at_peace = True
+        world.peace_at = world.now
         world.network.heal()
         for peer in world.honest:
             if peer.peer in world.revoked:

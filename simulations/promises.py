@@ -4,7 +4,8 @@ A task that is recorded in its partition is covered under every fault, because t
 always leave each partition a majority of its disks. There are only two exceptions:
 
 - A call on the fast path may run twice or vanish if its partition changes leaders before the call
-  is recorded, or if its client submits it again before that.
+  is recorded, or if its client submits it again before that. Until it is recorded, other peers
+  may also deny it while a fault keeps them from asking its peer.
 - A task in a peer's local store depends on that peer's journal. If the journal loses writes before
   the task is recorded, the task may run twice, and it may vanish if they include its acceptance.
   It may also run twice if the journal is rolled back to a time at which the task was still there.
@@ -18,7 +19,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from mesh.limits import DRAWN_MARK
-from protocols.machine import Instant
+from protocols.machine import SECOND_NS, Instant
 from protocols.partitions.events import LeadershipEnded, LeadershipStarted
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import AttemptsStarted, ChildrenAccepted, TasksAccepted
@@ -29,6 +30,9 @@ from simulations.replica_disks import committed_keys
 
 if TYPE_CHECKING:
     from simulations.world import World
+
+MEETING_NS = 10 * SECOND_NS
+"""When faults have ended, peers that were cut off have this long to find each other again."""
 
 
 def is_drawn(spec: TaskSpec) -> bool:
@@ -78,6 +82,14 @@ class Promises:
     def may_be_lost(self, task: str) -> bool:
         """Return whether a task may have ceased to exist, although it was acknowledged."""
         return bool(self._losable) and not self._losable.isdisjoint(self.lineage(task))
+
+    def may_be_hidden(self, world: "World", task: str, peer: SimulatedPeer) -> bool:
+        """Return whether faults may hide a call on one peer's fast path from another peer."""
+        have_met = world.is_at_peace and world.now > world.peace_at + MEETING_NS
+        if have_met or peer in self._alone.get(task, ()):
+            return False
+        is_fast = any(each in self._fast for each in self.lineage(task))
+        return is_fast and task.encode() not in committed_keys(world.peers)
 
     def began_alone(self, task: str) -> bool:
         """Return whether a task was on only one disk at first."""

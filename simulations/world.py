@@ -157,6 +157,7 @@ class World:
         self.rolls: dict[bytes, tuple[int, tuple[bytes, ...]]] = {}
         """The epoch and the electors of each bundle that the root has signed."""
         self.is_at_peace = False
+        self.peace_at = 0
         """Whether faults are over: adversaries that write without an end may rest."""
         self.bent_lots: dict[str, None] = {}
         """Lots in which an adversary opened another bid than it had sealed."""

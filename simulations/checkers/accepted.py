@@ -113,6 +113,8 @@ class AcceptedTasksEnd:
         for task in tasks if peer.liar is None else ():
             is_expired = task in self.settled and world.may_have_expired()
             if task in self.accepted and not (is_expired or world.promises.may_be_lost(task)):
+                if world.promises.may_be_hidden(world, task, peer):
+                    continue
                 raise Violation(f"no-accepted-task-lost: {peer.name} does not know {task}")
 
     def _told(self, peer: SimulatedPeer, settled: Settled) -> None:

@@ -105,6 +105,8 @@ BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     ("exclusive", 888267345),
     # A plain handler waits long for the stand-in of a keyed child in another partition.
     ("unclaimed", 648440472),
+    # A call on the fast path of a peer that is cut off is cancelled at another peer.
+    ("everything-at-once", 1957526083),
     # A peer that was drained is started again, and is given an attempt.
     ("everything-at-once", 29944),
     # A custodian that was stopped tells of an attempt that its successor has long replaced.
