@@ -77,7 +77,7 @@ class RunService:
         event = await self._requests.ask(lambda number: AskAboutRun(number, wanted))
         answer = event.answer
         if answer is None and event.unavailable:
-            if isinstance(wanted, MoveWanted) and not wanted.dry_run:
+            if isinstance(wanted, MoveWanted) and not wanted.is_dry_run:
                 text = f"task {wanted.task} may have been moved or not, because {event.unavailable}"
                 raise Refused("OutcomeUnknown", f"{text}; moving it again is safe")
             raise unavailable(f"task {wanted.task}", event.unavailable)
