@@ -81,10 +81,9 @@ class Refused(MeshError):
         message: what failed, why, and what to try.
         index: the offending input of a batch, or -1.
         retry_after: seconds until trying again makes sense; None where it never does.
-        outcome_unknown: the request may have had its effect, and the message says how to retry it
-            safely. That is so for the kinds in `OUTCOME_UNKNOWN`, and for a message
-            or an answer that no leader has confirmed, whose kind is ``Unreachable`` or that of a
-            refused retry.
+        outcome_unknown: the request may have had its effect, so repeat it only under the same key.
+            That is so for the kinds in `OUTCOME_UNKNOWN`, and for a message or an answer that no
+            leader has confirmed, whose kind is ``Unreachable`` or that of a refused retry.
     """
 
     def __init__(

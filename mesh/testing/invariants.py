@@ -175,8 +175,8 @@ def _stuck(world: World, tasks: list[str]) -> list[str]:
 
 
 def _is_hosted(world: World, view: TaskView) -> bool:
-    holder = world.by_id[view.custodian].core
-    to = b"" if holder is None else holder.tasks.named_peer(view.task)
+    leader = world.by_id[view.custodian].core
+    to = b"" if leader is None else leader.tasks.named_peer(view.task)
     return any(
         (spec.name, spec.version) == (view.skill, view.version)
         for peer in world.peers

@@ -234,11 +234,13 @@ def test_several_may_wait_for_one_handle(peer: FakePeer, backend: str) -> None:
 def test_it_comes_back_with_the_mesh_after_any_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, backend: str
 ) -> None:
-    monkeypatch.setattr(transport_module, "FAIL_OVER_S", 0.5)
+    usual = transport_module.FAIL_OVER_S
 
     async def main(first: FakePeer) -> None:
         async with AsyncClient(address=first.socket) as client:
             early = await client.submit("sleep", seconds=0.01)
+            # It is short only while there is no peer, because it also limits connecting.
+            monkeypatch.setattr(transport_module, "FAIL_OVER_S", 0.5)
             await anyio.to_thread.run_sync(first.stop)
             with pytest.raises(NoPeer):  # A call sent before the loss is noticed fails otherwise.
                 await client.peers()
@@ -248,6 +250,7 @@ def test_it_comes_back_with_the_mesh_after_any_time(
                     await client.call("echo", n=1)
                 lengths.append(len(traceback.format_exception(caught.value)))
             assert len(set(lengths)) == 1, "each has an error of its own"
+            monkeypatch.setattr(transport_module, "FAIL_OVER_S", usual)
             with running_peer(tmp_path) as second:
                 assert await client.call("echo", n=2) == {"n": 2}
                 assert await early == 0.01

@@ -285,10 +285,10 @@ def test_a_silent_home_is_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 
 def test_a_slow_task_is_no_reason_to_leave(peer: FakePeer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(transport_module, "PING_S", 0.02)
-    monkeypatch.setattr(homes, "SILENCE_S", 0.3)
+    monkeypatch.setattr(transport_module.Transport, "_lose", lambda _: pytest.fail("it has left"))
+    seconds = homes.SILENCE_S + 0.5
     with Client(address=peer.socket) as client:
-        assert client.call("sleep", seconds=0.6) == 0.6
-        assert peer.driver.executions == 1
+        assert client.call("sleep", seconds=seconds) == seconds
 
 
 def test_when_the_last_peer_dies_a_wait_ends(

@@ -1,11 +1,16 @@
 """A workflow does under faults what it does without them.
 
-`python -m tests.differential` runs many more programs.
+`python -m tests.differential` runs many more programs. `regressions.txt` has cases that it has
+printed, one on each line, and that pass now.
 """
+
+from pathlib import Path
 
 from hypothesis import HealthCheck, given, settings
 
+from tests.differential import programs
 from tests.differential.comparing import cases, compare, other_process
+from tests.differential.running import Conditions
 
 
 def test_generated_programs_have_the_same_results_and_effects_under_faults():
@@ -17,3 +22,11 @@ def test_generated_programs_have_the_same_results_and_effects_under_faults():
             compare(*case, process)
 
         agree()
+
+
+def test_cases_that_once_failed_pass():
+    lines = Path(__file__).with_name("regressions.txt").read_text("utf-8").splitlines()
+    assert lines
+    with other_process() as process:
+        for line in lines:
+            compare(*eval(line, {**vars(programs), "Conditions": Conditions}), process)

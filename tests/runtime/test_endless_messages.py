@@ -238,7 +238,7 @@ async def test_a_peer_that_talks_back_loses_the_link() -> None:
             for _ in range(VERY_MANY // 10):
                 liar.send(bytes(3000), zmq.SNDMORE)
             liar.send(b"")
-            with trio.fail_after(5):
+            with trio.fail_after(PATIENCE_S):
                 assert await link.monitor.next() is LinkEvent.LOST
             link.close()
             assert watch.connections == {}

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from mesh.core.outward import Accuse
+from mesh.local.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import MemberDown, SlotsGranted
 from protocols.tasks.commands import TaskSpec
@@ -28,7 +29,7 @@ from simulations.adversaries.latecomer import Latecomer
 from simulations.agents import WRONG, ModelledSkill, answer
 from simulations.checkers.accepted import AcceptedTasksEnd
 from simulations.checkers.acknowledged import AcknowledgedResultsCount
-from simulations.checkers.answers import PATIENCE_NS, RequestsAreAnswered
+from simulations.checkers.answers import ENDED_ATTEMPT, PATIENCE_NS, RequestsAreAnswered
 from simulations.checkers.attempts import AttemptsRunOnce, ResultsAreEarned
 from simulations.checkers.blame import NobodyHonestIsBlamed
 from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons
@@ -258,6 +259,10 @@ def test_a_refused_task_may_run_only_if_its_outcome_was_said_to_be_unknown(kind:
     is_wrong = kind == "Unavailable"
     with pytest.raises(Violation, match="refused-is-void") if is_wrong else nullcontext():
         stage.finish()
+
+
+def test_the_refusals_that_the_checker_excuses_tell_a_handler_so() -> None:
+    assert all(Refused(kind, "").outcome_unknown for kind in ENDED_ATTEMPT)
 
 
 def test_a_loss_that_is_seen_late_is_caught() -> None:
