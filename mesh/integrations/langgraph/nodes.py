@@ -70,5 +70,10 @@ def name_of_node(node: str) -> str:
     return node.rpartition("|")[2].partition(":")[0]
 
 
+def id_of_node(node: str) -> str:
+    """The id under which a node's writes are kept, from its namespace."""
+    return node.rpartition(":")[2]
+
+
 def _settings() -> dict[str, Any]:
     return (var_child_runnable_config.get() or {}).get("configurable", {})

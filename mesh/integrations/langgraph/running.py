@@ -21,7 +21,7 @@ from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.runs import durable_run
 from mesh.integrations.langgraph.interrupts import INTERRUPTS, Interrupts, wrap_interrupt
 from mesh.integrations.langgraph.models import wrap_chat_models
-from mesh.integrations.langgraph.nodes import Nodes
+from mesh.integrations.langgraph.nodes import Nodes, id_of_node
 from mesh.integrations.langgraph.questions import Refusal, ask
 from mesh.integrations.langgraph.saver import Log, MeshSaver
 from mesh.integrations.langgraph.subgraphs import SUBGRAPHS, Subgraphs, wrap_loops
@@ -81,7 +81,9 @@ async def _run_legs(
 
     async def leg() -> str:
         nodes = interrupts.nodes = Nodes(lane, thread_id)
+        log.left_over.clear()
         calls.begin_leg()
+        subgraphs.begin_leg()
         given = None if log.latest else input
         reset, reset_subgraphs = INTERRUPTS.set(interrupts), SUBGRAPHS.set(subgraphs)
         reset_calls = TASK_CALLS.set(calls)
@@ -90,7 +92,7 @@ async def _run_legs(
                 output = await graph.ainvoke(given, config, context=context, durability="sync")
         except Exception:
             for (node, call), own in nodes.lanes.items():
-                if not call and (error := log.errors.get(node.rpartition(":")[2])):
+                if not call and (error := log.errors.get(id_of_node(node))):
                     current_answers().blame(own, error)
             raise
         finally:

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Itera
 from concurrent.futures import Future
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import partial
 from itertools import takewhile
 from typing import Any, NamedTuple, TypeVar
 
@@ -29,6 +30,8 @@ from mesh.agent import Refused
 from mesh.agent.notes import DONE, NOTE
 from mesh.integrations.durable import units
 from mesh.integrations.durable.failures import noted_error
+from mesh.integrations.langgraph.left_over import LeftOver
+from mesh.integrations.langgraph.nodes import id_of_node
 from mesh.integrations.langgraph.records import StrictSerializer, Types
 from mesh.integrations.langgraph.task_errors import TaskErrors
 from mesh.local.values import decode_value
@@ -66,6 +69,7 @@ class Log:
         tasks: the same for the calls of tasks, each with the id that LangGraph gave it.
         task_errors: what the calls of tasks have raised.
         progressed: the ids of the nodes and calls that have recorded anything but an error.
+        left_over: the calls and subgraphs on record that their nodes have to ask for again.
         before_reading: what to do before a namespace is next read.
         errors: what nodes raised in this attempt, by the id of their task.
         has_shared_lanes: the newest checkpoint is of the earlier format, so the tool calls that
@@ -87,14 +91,17 @@ class Log:
         self.errors: dict[str, Exception] = {}
         self.has_shared_lanes = False
         _, self._journal = units.workflow()
+        self.left_over = LeftOver(self._journal)
         self._lane = self._journal.branch.lane(LABEL)
         self._loop = asyncio.get_running_loop()
         self._lock = asyncio.Lock()
         while step := self._journal.recorded(self._lane.following, NOTE, LABEL):
             self._apply(decode_value(step.value))
 
-    async def append(self, *change: Any) -> None:
+    async def append(self, *change: Any, check: Callable[[], None] | None = None) -> None:
         """Has a change kept, and applies it.
+
+        `check` may stop the run first. It is called when all earlier changes have been kept.
 
         Raises:
             Refused: it is too large, or holds a secret or a type that is not allowed.
@@ -102,6 +109,8 @@ class Log:
         record = self.serde.dump(list(change))
         async with self._lock:
             await self._keep_noted()
+            if check is not None:
+                check()
             await self._keep(record)
 
     def note_task(self, node: str, number: int, started: Started, id: str) -> None:
@@ -178,11 +187,11 @@ class Log:
                 self.outputs[call] = record
             case ["subgraph", node, number, call, name, digest]:
                 self.subgraphs.setdefault(node, {})[int(number)] = Started(call, name, digest)
-                self.progressed.add(node.rpartition(":")[2])
+                self.progressed.add(id_of_node(node))
             case ["tasks", calls]:
                 for node, number, *started, id in calls:
                     self.tasks.setdefault(node, {})[number] = (Started(*started), id)
-                    self.progressed.add(caller := node.rpartition(":")[2])
+                    self.progressed.add(caller := id_of_node(node))
                     self.task_errors.called(caller, id)
             case ["failed", id, details, retried]:
                 self.task_errors.failed(id, details, retried)
@@ -260,9 +269,11 @@ class MeshSaver(BaseCheckpointSaver[str]):
         task_path: str = "",
     ) -> None:
         """Keeps what a node wrote."""
-        if isinstance(error := dict(writes).get(ERROR), Exception):
-            current_log().errors[task_id] = error
-        await current_log().append("writes", _where(config), list(writes), task_id, task_path)
+        log, written = current_log(), dict(writes)
+        if isinstance(error := written.get(ERROR), Exception):
+            log.errors[task_id] = error
+        check = partial(log.left_over.check, task_id, written)
+        await log.append("writes", _where(config), list(writes), task_id, task_path, check=check)
 
     async def adelete_thread(self, thread_id: str) -> None:
         """Forgets a thread. Its steps stay on record as long as the run."""

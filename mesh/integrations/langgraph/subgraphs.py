@@ -80,6 +80,13 @@ class Subgraphs:
         self._added_as_nodes: dict[tuple[str, int], object] = {}
         self._lock = Lock()
 
+    def begin_leg(self) -> None:
+        """The graph is about to start or resume."""
+        for node, subgraphs in self._log.subgraphs.items():
+            for number, each in subgraphs.items():
+                if each.call not in self._log.outputs:
+                    self._log.left_over.expect(node, "starting the subgraph", number, each.name)
+
     def start(
         self,
         init: Callable[..., None],
@@ -114,6 +121,7 @@ class Subgraphs:
             if not choice.error:
                 known.setdefault(choice.number, subgraph)
                 taken[choice.number] = (start, choice)
+                self._log.left_over.meet(node, "starting the subgraph", choice.number)
         pad = dataclasses.replace(pad, subgraph_counter=lambda: choice.number)
         config = {**config, "configurable": {**settings, CONFIG_KEY_SCRATCHPAD: pad}}
         init(loop, input, **{**given, "config": config})

@@ -61,6 +61,10 @@ class TaskCalls:
     def begin_leg(self) -> None:
         """The graph is about to start or resume."""
         self._callers.clear()
+        for node, calls in self.log.tasks.items():
+            for number, (started, id) in calls.items():
+                if self._may_continue(id) and started.call not in self.log.outputs:
+                    self.log.left_over.expect(node, "calling the task", number, started.name)
 
     def accept(self, push: Callable[[int], Any], caller: Any, number: int, call: Any) -> Any:
         """Has `push` accept a call under the number that belongs to it, instead of `number`.
@@ -99,6 +103,7 @@ class TaskCalls:
             if earlier is not None:
                 number = earlier
                 left.remove(earlier)
+                self.log.left_over.meet(node, "calling the task", number)
                 if not is_equal:
                     execution.displaced.add(known[earlier][0])
         where = f"{name_of_node(node)} calls the task {name}"

@@ -13,7 +13,7 @@ from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import interrupt
 
 from mesh.agent import WorkflowChanged
-from mesh.integrations.langgraph import running
+from mesh.integrations.langgraph.subgraphs import Subgraphs
 from tests.integrations.frameworks.attempts import AWAY
 from tests.integrations.frameworks.test_interrupts import calling
 from tests.integrations.frameworks.test_langgraph import as_subgraph, beside, workflow_of
@@ -199,10 +199,13 @@ def test_subgraphs_in_a_row_go_on_also_in_a_stored_run_without_fingerprints(is_s
     async def loop():
         return [await ask(name) for name in "aba"]
 
+    def as_released(subgraphs, init, loop, input, given, caller):
+        init(loop, input, **given)
+
     workflow, answers = make_strict(in_a_node(loop)), itertools.count(1)
     with monkeypatch.context() as patch:
         if is_stored:
-            patch.setattr(running, "Subgraphs", lambda *_: None)
+            patch.setattr(Subgraphs, "start", as_released)
         assert workflow.run() is AWAY
         workflow.end(*workflow.questions(), 0)
         assert workflow.run() is AWAY

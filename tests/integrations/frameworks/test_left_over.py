@@ -1,0 +1,117 @@
+"""A node that runs again and ends without a task or subgraph of its history is a difference."""
+
+import asyncio
+import itertools
+
+import pytest
+from langchain_core.tools import tool
+from langgraph.func import task
+from langgraph.types import interrupt
+
+from mesh.agent import WorkflowChanged
+from mesh.agent.history import History
+from tests.integrations.frameworks.test_interrupts import calling
+from tests.integrations.frameworks.test_langgraph import as_subgraph
+from tests.integrations.frameworks.test_subgraphs import in_a_node, make_strict, upper
+from tests.integrations.frameworks.test_task_calls import running
+
+
+def bidding(bought):
+    """The quote of "b" comes first, but "a" is first among recorded results."""
+    has_bought = asyncio.Event()
+
+    @task
+    async def quote(name):
+        if name == "a":
+            await has_bought.wait()
+        return name
+
+    @task
+    def buy_from_a():
+        bought.append("a")
+
+    @task
+    def buy_from_b():
+        bought.append("b")
+
+    async def flow(given=None):
+        quotes = [quote("a"), quote("b")]
+        await asyncio.wait(quotes, return_when=asyncio.FIRST_COMPLETED)
+        winner = next(each.result() for each in quotes if each.done())
+        await {"a": buy_from_a, "b": buy_from_b}[winner]()
+        has_bought.set()
+        await asyncio.wait(quotes)
+        return [winner, interrupt("more?")]
+
+    return flow
+
+
+@pytest.mark.parametrize("where", [running, in_a_node])
+def test_a_race_that_is_won_by_another_task_stops_a_strict_run_for_good(where):
+    workflow = make_strict(where(bidding(bought := [])))
+    with pytest.raises(WorkflowChanged, match="without calling the task buy_from_b"):
+        workflow.finish(upper)
+    workflow.redrive()
+    with pytest.raises(WorkflowChanged, match="without calling the task buy_from_b"):
+        workflow.run()
+    assert bought == ["b", "a"]
+
+
+def test_it_is_a_warning_in_other_runs(monkeypatch):
+    warnings = []
+    monkeypatch.setattr(History, "warn", lambda _, warning: warnings.append(warning))
+    assert running(bidding([])).finish(upper) == ["a", "MORE?"]
+    (warning,) = warnings
+    assert "without calling the task buy_from_b" in warning
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_caller_that_makes_no_call_at_all_is_noticed(is_nested):
+    turns = itertools.count()
+
+    @task
+    def charge():
+        return "charged"
+
+    def flow(given):
+        return [None if next(turns) else charge().result(), interrupt("more?")]
+
+    inner = task(flow)
+    workflow = running((lambda given: inner(given).result()) if is_nested else flow)
+    with pytest.raises(WorkflowChanged, match="flow ends without calling the task charge"):
+        make_strict(workflow).finish(upper)
+
+
+def test_a_subgraph_that_does_not_start_again_is_noticed():
+    turns, booking = itertools.count(), as_subgraph(lambda state: {"said": ["booked"]})
+
+    async def node():
+        if not next(turns):
+            await booking.ainvoke({"said": []})
+        return [interrupt("more?")]
+
+    with pytest.raises(WorkflowChanged, match="without starting the subgraph"):
+        make_strict(in_a_node(node)).finish(upper)
+
+
+def test_a_tool_call_that_has_finished_need_not_repeat_anything():
+    booking = as_subgraph(lambda state: {"said": ["booked"]})
+
+    @task
+    async def charge():
+        return "charged"
+
+    @tool
+    async def book() -> str:
+        """Books."""
+        await booking.ainvoke({"said": []})
+        return await charge()
+
+    @tool
+    def confirm() -> str:
+        """Asks."""
+        return interrupt("sure?")
+
+    workflow = make_strict(calling([book, confirm], ("book", {}), ("confirm", {})))
+    for value in workflow.finish_from_each_step(upper):
+        assert value == ["charged", "SURE?"]
