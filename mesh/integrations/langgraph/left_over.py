@@ -2,12 +2,14 @@
 
 Such a node has gone another way, perhaps because a race of tasks has another winner now that their
 results come at once. The earlier work has had its effects, and the node's result does not show it.
+The check comes just before that result is kept, so a redrive runs into it again.
 """
 
-from collections.abc import Collection
-from typing import Literal
+from functools import wraps
+from typing import Any, Literal
 
-from langgraph._internal._constants import ERROR, INTERRUPT, RESUME
+from langgraph.errors import ParentCommand
+from langgraph.pregel._runner import PregelRunner
 
 from mesh.agent import WorkflowChanged
 from mesh.agent.journal import Journal
@@ -25,30 +27,64 @@ class LeftOver:
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
-        self._differences: dict[str, dict[tuple[Kind, int], str]] = {}
-        """What to report if a node ends now, by the id of the node."""
+        self._expected: dict[str, dict[tuple[Kind, int], tuple[str, str]]] = {}
+        """By the namespace of a node: the tool call and the name of each task and subgraph."""
+        self._ended: list[str] = []
+        """The namespaces of those nodes that have run to their end."""
 
     def clear(self) -> None:
         """Forgets what the previous leg expected."""
-        self._differences.clear()
+        self._expected.clear()
+        self._ended.clear()
 
-    def expect(self, node: str, kind: Kind, number: int, name: str) -> None:
-        """Has a node ask for this again before it ends."""
-        difference = f"{name_of_node(node)} ends without {kind} {name}, which is on record"
-        self._differences.setdefault(id_of_node(node), {})[kind, number] = difference
+    def expect(self, node: str, kind: Kind, number: int, call: str, name: str) -> None:
+        """Has a node, or a tool call in it, ask for this again before it ends."""
+        self._expected.setdefault(node, {})[kind, number] = (call, name)
 
     def meet(self, node: str, kind: Kind, number: int) -> None:
         """A node has asked for this."""
-        self._differences.get(id_of_node(node), {}).pop((kind, number), None)
+        self._expected.get(node, {}).pop((kind, number), None)
 
-    def check(self, id: str, channels: Collection[str]) -> None:
-        """Reports what a node has left over, if its writes to these channels are its result.
+    def end(self, node: str) -> None:
+        """A node has run to its end. One whose result comes from a cache has not."""
+        if self._expected.get(node):
+            self._ended.append(node)
+
+    def check_writes(self, id: str) -> None:
+        """Checks the node with this id, and nodes below it that ended with a command to it.
 
         Raises:
-            WorkflowChanged: it has left something over, and the workflow is strict.
+            WorkflowChanged: something is left over, and the workflow is strict.
         """
-        if ERROR in channels or set(channels) <= {INTERRUPT, RESUME}:
-            return
-        for difference in dict.fromkeys(self._differences.pop(id, {}).values()):
-            with self._journal.fatal(WorkflowChanged):
-                self._journal.history.differs(f"{difference} ({INSTEAD})")
+        for node in tuple(self._ended):
+            if id in map(id_of_node, node.split("|")):
+                self._ended.remove(node)
+                self.check(node)
+
+    def check(self, node: str, call: str = "") -> None:
+        """Reports what a node has left over, or only one tool call in it.
+
+        Raises:
+            WorkflowChanged: something is left over, and the workflow is strict.
+        """
+        for (kind, _), (its_call, name) in tuple(self._expected.get(node, {}).items()):
+            if call in ("", its_call):
+                difference = f"{name_of_node(node)} ends without {kind} {name}, which is on record"
+                with self._journal.fatal(WorkflowChanged):
+                    self._journal.history.differs(f"{difference} ({INSTEAD})")
+
+
+def wrap_node_ends() -> None:
+    """Wraps the method that takes the end of a node, which has no hook; to be called once."""
+    runner_class: Any = PregelRunner
+    original = runner_class.commit
+
+    @wraps(original)
+    def commit(runner: Any, task: Any, exception: BaseException | None) -> None:
+        loop = getattr(runner.put_writes(), "__self__", None)
+        left_over: LeftOver | None = getattr(loop, "mesh_left_over", None)
+        if left_over is not None and isinstance(exception, ParentCommand | None):
+            left_over.end(task.config["configurable"]["checkpoint_ns"])
+        original(runner, task, exception)
+
+    runner_class.commit = commit

@@ -20,6 +20,7 @@ from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.runs import durable_run
 from mesh.integrations.langgraph.interrupts import INTERRUPTS, Interrupts, wrap_interrupt
+from mesh.integrations.langgraph.left_over import wrap_node_ends
 from mesh.integrations.langgraph.models import wrap_chat_models
 from mesh.integrations.langgraph.nodes import Nodes, id_of_node
 from mesh.integrations.langgraph.questions import Refusal, ask
@@ -33,6 +34,7 @@ Graph = Pregel[Any, Any, Any, Any]
 wrap_chat_models()
 wrap_interrupt()
 wrap_loops()
+wrap_node_ends()
 wrap_task_calls()
 wrap_tool_node()
 

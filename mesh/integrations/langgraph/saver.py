@@ -15,6 +15,7 @@ from itertools import takewhile
 from typing import Any, NamedTuple, TypeVar
 
 from langchain_core.runnables import RunnableConfig
+from langgraph._internal._constants import CONFIG_KEY_TASK_ID
 from langgraph.checkpoint.base import (
     BaseCheckpointSaver,
     ChannelVersions,
@@ -41,6 +42,8 @@ LABEL = "checkpoint"
 TASKS_IN_A_RECORD = 200
 FORMAT = 2
 """Ends the record of a checkpoint whose tool calls have lanes of their own."""
+CALLER = "mesh_caller"
+"""In the metadata of a subgraph that keeps its state between calls: the node that has called it."""
 
 
 class Started(NamedTuple):
@@ -64,6 +67,7 @@ class Log:
         memory: what the changes so far have come to.
         latest: the newest checkpoint by thread and namespace. Ids do not tell: they follow the
             clock, and a run moves between hosts.
+        callers: by namespace, the `CALLER` of its newest checkpoint.
         outputs: the records of finished tool calls, by the id of the call.
         subgraphs: by the namespace of their node, and by their number in it.
         tasks: the same for the calls of tasks, each with the id that LangGraph gave it.
@@ -80,6 +84,7 @@ class Log:
         self.serde = serde
         self.memory = InMemorySaver(serde=serde)
         self.latest: dict[str, dict[str, str]] = {}
+        self.callers: dict[str, str | None] = {}
         self.outputs: dict[str, str] = {}
         self.subgraphs: dict[str, dict[int, Started]] = {}
         self.tasks: dict[str, dict[int, tuple[Started, str]]] = {}
@@ -177,6 +182,7 @@ class Log:
                 self.memory.put({"configurable": where}, checkpoint, metadata, versions)
                 thread = self.latest.setdefault(where["thread_id"], {})
                 thread[where["checkpoint_ns"]] = checkpoint["id"]
+                self.callers[where["checkpoint_ns"]] = metadata.get(CALLER)
                 if not where["checkpoint_ns"]:
                     self.has_shared_lanes = not format
             case ["writes", where, writes, task, path]:
@@ -187,7 +193,8 @@ class Log:
                 self.outputs[call] = record
             case ["subgraph", node, number, call, name, digest]:
                 self.subgraphs.setdefault(node, {})[int(number)] = Started(call, name, digest)
-                self.progressed.add(id_of_node(node))
+                self.progressed.add(caller := id_of_node(node))
+                self.task_errors.called(caller, f"{node}/{number}")
             case ["tasks", calls]:
                 for node, number, *started, id in calls:
                     self.tasks.setdefault(node, {})[number] = (Started(*started), id)
@@ -255,9 +262,12 @@ class MeshSaver(BaseCheckpointSaver[str]):
         """Keeps a checkpoint, with the channels that have changed."""
         values, where = checkpoint["channel_values"], _where(config)
         changed = {name: values[name] for name in new_versions if name in values}
-        metadata = get_checkpoint_metadata(config, metadata)
+        noted: dict[str, Any] = {**get_checkpoint_metadata(config, metadata)}
+        caller = config["configurable"].get(CONFIG_KEY_TASK_ID)
+        if caller and where["checkpoint_ns"] and caller not in where["checkpoint_ns"]:
+            noted[CALLER] = caller
         await current_log().append(
-            "put", where, {**checkpoint, "channel_values": changed}, metadata, new_versions, FORMAT
+            "put", where, {**checkpoint, "channel_values": changed}, noted, new_versions, FORMAT
         )
         return {"configurable": {**where, "checkpoint_id": checkpoint["id"]}}
 
@@ -269,10 +279,10 @@ class MeshSaver(BaseCheckpointSaver[str]):
         task_path: str = "",
     ) -> None:
         """Keeps what a node wrote."""
-        log, written = current_log(), dict(writes)
-        if isinstance(error := written.get(ERROR), Exception):
+        log = current_log()
+        if isinstance(error := dict(writes).get(ERROR), Exception):
             log.errors[task_id] = error
-        check = partial(log.left_over.check, task_id, written)
+        check = partial(log.left_over.check_writes, task_id)
         await log.append("writes", _where(config), list(writes), task_id, task_path, check=check)
 
     async def adelete_thread(self, thread_id: str) -> None:

@@ -25,7 +25,12 @@ from types import FrameType
 from typing import Any, NamedTuple
 
 from langchain_core.runnables.config import var_child_runnable_config
-from langgraph._internal._constants import CONFIG_KEY_RUNTIME, CONFIG_KEY_SCRATCHPAD
+from langgraph._internal._constants import (
+    CONFIG_KEY_RESUMING,
+    CONFIG_KEY_RUNTIME,
+    CONFIG_KEY_SCRATCHPAD,
+    CONFIG_KEY_TASK_ID,
+)
 from langgraph.pregel._loop import AsyncPregelLoop, SyncPregelLoop
 
 from mesh.agent import WorkflowChanged
@@ -84,8 +89,22 @@ class Subgraphs:
         """The graph is about to start or resume."""
         for node, subgraphs in self._log.subgraphs.items():
             for number, each in subgraphs.items():
-                if each.call not in self._log.outputs:
-                    self._log.left_over.expect(node, "starting the subgraph", number, each.name)
+                is_exempt = f"{node}/{number}" in self._log.task_errors.after_retried
+                if not is_exempt and each.call not in self._log.outputs:
+                    self._log.left_over.expect(node, "starting the subgraph", number, *each[:2])
+
+    def prepare(self, loop: Any) -> None:
+        """Fits a new loop to this run.
+
+        A subgraph with `checkpointer=True` has one series of checkpoints for all its calls. While
+        its parent resumes, LangGraph would take a new call for the last one, and drop its input.
+        """
+        loop.mesh_left_over = self._log.left_over  # The ends of nodes have no context variables.
+        settings = loop.config["configurable"]
+        caller = self._log.callers.get(settings.get("checkpoint_ns", ""))
+        is_new_call = caller not in (None, settings.get(CONFIG_KEY_TASK_ID))
+        if is_new_call and settings.get(CONFIG_KEY_RESUMING):
+            loop.config = {**loop.config, "configurable": {**settings, CONFIG_KEY_RESUMING: False}}
 
     def start(
         self,
@@ -161,6 +180,7 @@ def _wrapped(original: Callable[..., None]) -> Callable[..., None]:
             original(loop, input, **given)
         else:
             subgraphs.start(original, loop, input, given, sys._getframe(1))  # noqa: SLF001
+            subgraphs.prepare(loop)
             if isinstance(loop, SyncPregelLoop):
                 # It keeps the writes of a thread from a callback, which has no context variables.
                 loop.checkpointer_put_writes = partial(

@@ -34,7 +34,7 @@ class TaskErrors:
         """By caller: when each of its calls has failed."""
 
     def called(self, caller: str, call: str) -> None:
-        """A caller has made a new call."""
+        """A caller has made a new call, or started a new subgraph."""
         self._callers[call] = caller
         self._made.setdefault(caller, {})[call] = next(self._order)
 

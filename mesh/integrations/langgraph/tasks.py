@@ -64,7 +64,7 @@ class TaskCalls:
         for node, calls in self.log.tasks.items():
             for number, (started, id) in calls.items():
                 if self._may_continue(id) and started.call not in self.log.outputs:
-                    self.log.left_over.expect(node, "calling the task", number, started.name)
+                    self.log.left_over.expect(node, "calling the task", number, *started[:2])
 
     def accept(self, push: Callable[[int], Any], caller: Any, number: int, call: Any) -> Any:
         """Has `push` accept a call under the number that belongs to it, instead of `number`.

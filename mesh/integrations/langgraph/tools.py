@@ -11,7 +11,7 @@ import hashlib
 import itertools
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import wraps
+from functools import partial, wraps
 from typing import Any
 
 from langgraph._internal._constants import CONFIG_KEY_SCRATCHPAD
@@ -72,7 +72,8 @@ class _Call:
         if not self._log.has_shared_lanes:
             # A call whose output cannot be recorded runs again with its node.
             with suppress(Refused, TypeError):
-                await self._log.append("tool", self.id, output)
+                check = partial(self._log.left_over.check, self._node, self.id)
+                await self._log.append("tool", self.id, output, check=check)
 
     def _with_own_subgraphs(self, runtime: Any) -> Any:
         """LangGraph numbers a node's subgraphs as they start; each call gets a range of its own."""

@@ -5,15 +5,18 @@ import itertools
 
 import pytest
 from langchain_core.tools import tool
+from langgraph.cache.memory import InMemoryCache
 from langgraph.func import task
-from langgraph.types import interrupt
+from langgraph.graph import START, StateGraph
+from langgraph.types import CachePolicy, Command, interrupt
 
 from mesh.agent import WorkflowChanged
 from mesh.agent.history import History
+from mesh.integrations.langgraph import MeshSaver
 from tests.integrations.frameworks.test_interrupts import calling
-from tests.integrations.frameworks.test_langgraph import as_subgraph
+from tests.integrations.frameworks.test_langgraph import State, as_subgraph, beside, workflow_of
 from tests.integrations.frameworks.test_subgraphs import in_a_node, make_strict, upper
-from tests.integrations.frameworks.test_task_calls import running
+from tests.integrations.frameworks.test_task_calls import running, shout
 
 
 def bidding(bought):
@@ -46,14 +49,35 @@ def bidding(bought):
     return flow
 
 
-@pytest.mark.parametrize("where", [running, in_a_node])
+def in_a_tool(flow):
+    @tool
+    async def act() -> str:
+        """Acts."""
+        return str(await flow())
+
+    @tool
+    def confirm() -> str:
+        """Asks twice, so the node goes on after the other call has ended."""
+        return interrupt("sure?") + interrupt("really?")
+
+    return calling([act, confirm], ("act", {}), ("confirm", {}))
+
+
+def before_a_command(flow):
+    async def node(state):
+        return Command(graph=Command.PARENT, update={"said": await flow()})
+
+    return workflow_of(beside(as_subgraph(node)))
+
+
+@pytest.mark.parametrize("where", [running, in_a_node, in_a_tool, before_a_command])
 def test_a_race_that_is_won_by_another_task_stops_a_strict_run_for_good(where):
     workflow = make_strict(where(bidding(bought := [])))
     with pytest.raises(WorkflowChanged, match="without calling the task buy_from_b"):
         workflow.finish(upper)
     workflow.redrive()
     with pytest.raises(WorkflowChanged, match="without calling the task buy_from_b"):
-        workflow.run()
+        workflow.finish(upper)
     assert bought == ["b", "a"]
 
 
@@ -115,3 +139,38 @@ def test_a_tool_call_that_has_finished_need_not_repeat_anything():
     workflow = make_strict(calling([book, confirm], ("book", {}), ("confirm", {})))
     for value in workflow.finish_from_each_step(upper):
         assert value == ["charged", "SURE?"]
+
+
+def test_a_node_whose_result_comes_from_a_cache_need_not_repeat_anything():
+    async def node(state):
+        return {"said": [await shout("a"), interrupt("more?")]}
+
+    builder = StateGraph(State).add_node(node, cache_policy=CachePolicy()).add_edge(START, "node")
+    graph = builder.compile(checkpointer=MeshSaver(), cache=InMemoryCache())
+    first, second = make_strict(workflow_of(graph)), workflow_of(graph)
+    first.run()
+    cached = second.finish(upper)
+    assert first.finish(lambda *_: "not used") == cached
+
+
+def test_a_fallback_need_not_be_repeated_when_the_failed_task_is_retried():
+    outages = [OSError("the node is down"), ConnectionError("the task is down")]
+    fallback = as_subgraph(lambda state: {"said": ["fallback"]})
+
+    @task
+    async def fetch():
+        if outages:
+            raise outages.pop()
+        return "fetched"
+
+    async def node():
+        try:
+            return [await fetch()]
+        except ConnectionError:
+            await fallback.ainvoke({"said": []})
+        raise outages.pop()
+
+    workflow = make_strict(in_a_node(node))
+    with pytest.raises(OSError, match="the node is down"):
+        workflow.run()
+    assert workflow.run() == {"said": ["fetched"]}
