@@ -13,7 +13,7 @@ from langgraph.pregel._runner import PregelRunner
 
 from mesh.agent import WorkflowChanged
 from mesh.agent.journal import Journal
-from mesh.integrations.langgraph.nodes import id_of_node, name_of_node
+from mesh.integrations.langgraph.nodes import Started, id_of_node, name_of_node
 
 Kind = Literal["calling the task", "starting the subgraph"]
 INSTEAD = (
@@ -27,28 +27,38 @@ class LeftOver:
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
-        self._expected: dict[str, dict[tuple[Kind, int], tuple[str, str]]] = {}
-        """By the namespace of a node: the tool call and the name of each task and subgraph."""
+        self._expected: dict[str, dict[tuple[Kind, int], Started]] = {}
+        """By the namespace of a node, and by their numbers in it."""
+        self._met: set[tuple[str, Started]] = set()
         self._ended: list[str] = []
         """The namespaces of those nodes that have run to their end."""
 
     def clear(self) -> None:
         """Forgets what the previous leg expected."""
         self._expected.clear()
+        self._met.clear()
         self._ended.clear()
 
-    def expect(self, node: str, kind: Kind, number: int, call: str, name: str) -> None:
+    def expect(self, node: str, kind: Kind, number: int, started: Started) -> None:
         """Has a node, or a tool call in it, ask for this again before it ends."""
-        self._expected.setdefault(node, {})[kind, number] = (call, name)
+        self._expected.setdefault(node, {})[kind, number] = started
 
     def meet(self, node: str, kind: Kind, number: int) -> None:
         """A node has asked for this."""
-        self._expected.get(node, {}).pop((kind, number), None)
+        if started := self._expected.get(node, {}).pop((kind, number), None):
+            self._met.add((node, started))
 
     def end(self, node: str) -> None:
         """A node has run to its end. One whose result comes from a cache has not."""
         if self._expected.get(node):
             self._ended.append(node)
+
+    def may_retry(self, node: str) -> None:
+        """A node has a retry policy. Each try starts its work anew, so equal ones count once."""
+        expected = self._expected.get(node, {})
+        for key, started in tuple(expected.items()):
+            if (node, started) in self._met:
+                del expected[key]
 
     def check_writes(self, id: str) -> None:
         """Checks the node with this id, and nodes below it that ended with a command to it.
@@ -67,7 +77,7 @@ class LeftOver:
         Raises:
             WorkflowChanged: something is left over, and the workflow is strict.
         """
-        for (kind, _), (its_call, name) in tuple(self._expected.get(node, {}).items()):
+        for (kind, _), (its_call, name, _) in tuple(self._expected.get(node, {}).items()):
             if call in ("", its_call):
                 difference = f"{name_of_node(node)} ends without {kind} {name}, which is on record"
                 with self._journal.fatal(WorkflowChanged):
@@ -84,7 +94,10 @@ def wrap_node_ends() -> None:
         loop = getattr(runner.put_writes(), "__self__", None)
         left_over: LeftOver | None = getattr(loop, "mesh_left_over", None)
         if left_over is not None and isinstance(exception, ParentCommand | None):
-            left_over.end(task.config["configurable"]["checkpoint_ns"])
+            node = task.config["configurable"]["checkpoint_ns"]
+            if task.retry_policy:
+                left_over.may_retry(node)
+            left_over.end(node)
         original(runner, task, exception)
 
     runner_class.commit = commit

@@ -3,7 +3,7 @@
 from collections import Counter
 from contextvars import ContextVar
 from threading import Lock
-from typing import Any
+from typing import Any, NamedTuple
 
 from langchain_core.runnables.config import var_child_runnable_config
 from langgraph._internal._constants import CONFIG_KEY_SCRATCHPAD
@@ -12,6 +12,20 @@ from mesh.agent.places import Branch, below
 
 TOOL_CALL: ContextVar[tuple[str, str]] = ContextVar("mesh_tool_call", default=("", ""))
 """Within a `ToolNode`: the namespace of that node, and what identifies the call in it."""
+
+
+class Started(NamedTuple):
+    """A subgraph or a call of a `@task` that a node has started.
+
+    Attributes:
+        call: the tool call that started it, or "".
+        name: that of its graph or its function.
+        digest: of what was started, and of its input.
+    """
+
+    call: str
+    name: str
+    digest: str
 
 
 class Nodes:

@@ -12,10 +12,9 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 from itertools import takewhile
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 from langchain_core.runnables import RunnableConfig
-from langgraph._internal._constants import CONFIG_KEY_TASK_ID
 from langgraph.checkpoint.base import (
     BaseCheckpointSaver,
     ChannelVersions,
@@ -32,8 +31,9 @@ from mesh.agent.notes import DONE, NOTE
 from mesh.integrations.durable import units
 from mesh.integrations.durable.failures import noted_error
 from mesh.integrations.langgraph.left_over import LeftOver
-from mesh.integrations.langgraph.nodes import id_of_node
+from mesh.integrations.langgraph.nodes import Started, id_of_node
 from mesh.integrations.langgraph.records import StrictSerializer, Types
+from mesh.integrations.langgraph.stateful import CALL, CALLER, StatefulCalls
 from mesh.integrations.langgraph.task_errors import TaskErrors
 from mesh.local.values import decode_value
 
@@ -42,22 +42,6 @@ LABEL = "checkpoint"
 TASKS_IN_A_RECORD = 200
 FORMAT = 2
 """Ends the record of a checkpoint whose tool calls have lanes of their own."""
-CALLER = "mesh_caller"
-"""In the metadata of a subgraph that keeps its state between calls: the node that has called it."""
-
-
-class Started(NamedTuple):
-    """A subgraph or a call of a `@task` that a node has started.
-
-    Attributes:
-        call: the tool call that started it, or "".
-        name: that of its graph or its function.
-        digest: of what was started, and of its input.
-    """
-
-    call: str
-    name: str
-    digest: str
 
 
 class Log:
@@ -67,14 +51,14 @@ class Log:
         memory: what the changes so far have come to.
         latest: the newest checkpoint by thread and namespace. Ids do not tell: they follow the
             clock, and a run moves between hosts.
-        callers: by namespace, the `CALLER` of its newest checkpoint.
+        stateful: which call of a stateful subgraph has made which checkpoint.
         outputs: the records of finished tool calls, by the id of the call.
         subgraphs: by the namespace of their node, and by their number in it.
         tasks: the same for the calls of tasks, each with the id that LangGraph gave it.
         task_errors: what the calls of tasks have raised.
         progressed: the ids of the nodes and calls that have recorded anything but an error.
         left_over: the calls and subgraphs on record that their nodes have to ask for again.
-        before_reading: what to do before a namespace is next read.
+        before_reading: what to do before a namespace is next read, by it and by the `CALL`.
         errors: what nodes raised in this attempt, by the id of their task.
         has_shared_lanes: the newest checkpoint is of the earlier format, so the tool calls that
             follow it may have recorded steps in the lane of their node.
@@ -84,7 +68,7 @@ class Log:
         self.serde = serde
         self.memory = InMemorySaver(serde=serde)
         self.latest: dict[str, dict[str, str]] = {}
-        self.callers: dict[str, str | None] = {}
+        self.stateful = StatefulCalls()
         self.outputs: dict[str, str] = {}
         self.subgraphs: dict[str, dict[int, Started]] = {}
         self.tasks: dict[str, dict[int, tuple[Started, str]]] = {}
@@ -92,7 +76,7 @@ class Log:
         self.progressed: set[str] = set()
         self._noted: deque[list[Any] | str] = deque()
         """Calls, and the ids of what has failed, that are not kept yet."""
-        self.before_reading: dict[str, Callable[[], Awaitable[None]]] = {}
+        self.before_reading: dict[tuple[str, str], Callable[[], Awaitable[None]]] = {}
         self.errors: dict[str, Exception] = {}
         self.has_shared_lanes = False
         _, self._journal = units.workflow()
@@ -182,7 +166,7 @@ class Log:
                 self.memory.put({"configurable": where}, checkpoint, metadata, versions)
                 thread = self.latest.setdefault(where["thread_id"], {})
                 thread[where["checkpoint_ns"]] = checkpoint["id"]
-                self.callers[where["checkpoint_ns"]] = metadata.get(CALLER)
+                self.stateful.add(where["checkpoint_ns"], checkpoint["id"], metadata)
                 if not where["checkpoint_ns"]:
                     self.has_shared_lanes = not format
             case ["writes", where, writes, task, path]:
@@ -236,13 +220,15 @@ class MeshSaver(BaseCheckpointSaver[str]):
             LOG.reset(reset)
 
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
-        """The checkpoint that is named, or else the newest."""
+        """The checkpoint that is named, or else the newest of its call, or else the newest."""
         log, where = current_log(), _where(config)
-        if prepare := log.before_reading.pop(where["checkpoint_ns"], None):
+        call = config["configurable"].get(CALL, "")
+        if prepare := log.before_reading.pop((where["checkpoint_ns"], call), None):
             await prepare()
         if not where["checkpoint_id"]:
             thread = log.latest.get(where["thread_id"], {})
-            where["checkpoint_id"] = thread.get(where["checkpoint_ns"])
+            own = log.stateful.checkpoint_of(config["configurable"])
+            where["checkpoint_id"] = own or thread.get(where["checkpoint_ns"])
         return log.memory.get_tuple({"configurable": where})
 
     async def alist(
@@ -263,9 +249,8 @@ class MeshSaver(BaseCheckpointSaver[str]):
         values, where = checkpoint["channel_values"], _where(config)
         changed = {name: values[name] for name in new_versions if name in values}
         noted: dict[str, Any] = {**get_checkpoint_metadata(config, metadata)}
-        caller = config["configurable"].get(CONFIG_KEY_TASK_ID)
-        if caller and where["checkpoint_ns"] and caller not in where["checkpoint_ns"]:
-            noted[CALLER] = caller
+        if call := config["configurable"].get(CALL):
+            noted[CALLER] = call
         await current_log().append(
             "put", where, {**checkpoint, "channel_values": changed}, noted, new_versions, FORMAT
         )

@@ -25,19 +25,15 @@ from types import FrameType
 from typing import Any, NamedTuple
 
 from langchain_core.runnables.config import var_child_runnable_config
-from langgraph._internal._constants import (
-    CONFIG_KEY_RESUMING,
-    CONFIG_KEY_RUNTIME,
-    CONFIG_KEY_SCRATCHPAD,
-    CONFIG_KEY_TASK_ID,
-)
+from langgraph._internal._constants import CONFIG_KEY_RUNTIME, CONFIG_KEY_SCRATCHPAD
 from langgraph.pregel._loop import AsyncPregelLoop, SyncPregelLoop
 
 from mesh.agent import WorkflowChanged
 from mesh.integrations.durable import units
 from mesh.integrations.langgraph.digests import GENERATED_SETTINGS, digest_of
-from mesh.integrations.langgraph.nodes import name_of_node, position
-from mesh.integrations.langgraph.saver import Log, MeshSaver, Started
+from mesh.integrations.langgraph.nodes import Started, name_of_node, position
+from mesh.integrations.langgraph.saver import Log, MeshSaver
+from mesh.integrations.langgraph.stateful import CALL, is_stateful, with_call, without_call
 
 SCHEDULERS = ("asyncio.", "concurrent.", "threading", "langgraph.pregel._retry")
 """Modules that call the first function of a task, a thread or a node."""
@@ -91,20 +87,12 @@ class Subgraphs:
             for number, each in subgraphs.items():
                 is_exempt = f"{node}/{number}" in self._log.task_errors.after_retried
                 if not is_exempt and each.call not in self._log.outputs:
-                    self._log.left_over.expect(node, "starting the subgraph", number, *each[:2])
+                    self._log.left_over.expect(node, "starting the subgraph", number, each)
 
     def prepare(self, loop: Any) -> None:
-        """Fits a new loop to this run.
-
-        A subgraph with `checkpointer=True` has one series of checkpoints for all its calls. While
-        its parent resumes, LangGraph would take a new call for the last one, and drop its input.
-        """
+        """Fits a new loop to this run."""
         loop.mesh_left_over = self._log.left_over  # The ends of nodes have no context variables.
-        settings = loop.config["configurable"]
-        caller = self._log.callers.get(settings.get("checkpoint_ns", ""))
-        is_new_call = caller not in (None, settings.get(CONFIG_KEY_TASK_ID))
-        if is_new_call and settings.get(CONFIG_KEY_RESUMING):
-            loop.config = {**loop.config, "configurable": {**settings, CONFIG_KEY_RESUMING: False}}
+        loop.config = self._log.stateful.resuming_or_not(loop.config)
 
     def start(
         self,
@@ -122,8 +110,11 @@ class Subgraphs:
                 self._added_as_nodes[name, id(inner)] = inner
         pad, (node, call) = settings.get(CONFIG_KEY_SCRATCHPAD), position()
         is_node = (name_of_node(node), id(nodes)) in self._added_as_nodes
-        if pad is None or is_node or settings.get("thread_id") != self._thread_id:
-            init(loop, input, **given)
+        if pad is None or settings.get("thread_id") != self._thread_id:
+            init(loop, input, **{**given, "config": without_call(config)})
+            return
+        if is_node:
+            init(loop, input, **{**given, "config": with_call(config, 0)})
             return
         name = str(getattr(caller.f_locals.get("self"), "name", ""))
         digest = digest_of([name, sorted(nodes)], [_own_settings(settings), input])
@@ -141,11 +132,24 @@ class Subgraphs:
                 known.setdefault(choice.number, subgraph)
                 taken[choice.number] = (start, choice)
                 self._log.left_over.meet(node, "starting the subgraph", choice.number)
-        pad = dataclasses.replace(pad, subgraph_counter=lambda: choice.number)
+        suffix = choice.number
+        if subgraph.call and is_stateful(settings):
+            suffix = self._shared_number(settings, [name, sorted(nodes)], suffix - int(call, 16))
+        pad = dataclasses.replace(pad, subgraph_counter=lambda: suffix)
         config = {**config, "configurable": {**settings, CONFIG_KEY_SCRATCHPAD: pad}}
-        init(loop, input, **{**given, "config": config})
-        namespace = loop.config["configurable"]["checkpoint_ns"]
-        self._log.before_reading[namespace] = partial(self._begin, node, subgraph, choice)
+        init(loop, input, **{**given, "config": with_call(config, choice.number)})
+        own = loop.config["configurable"]
+        begin = partial(self._begin, node, subgraph, choice)
+        self._log.before_reading[own["checkpoint_ns"], own[CALL]] = begin
+
+    def _shared_number(self, settings: dict[str, Any], graph: list[Any], order: int) -> int:
+        """The number under which a stateful subgraph finds its state from any tool call.
+
+        A stored run may have that state under LangGraph's own number, which is its `order`.
+        """
+        if settings["checkpoint_ns"] in self._log.latest.get(self._thread_id, ()):
+            return order
+        return int(digest_of([*graph, order], []), 16)
 
     async def _begin(self, node: str, subgraph: Started, choice: _Choice) -> None:
         """Runs on the workflow's loop, before the subgraph reads a checkpoint."""

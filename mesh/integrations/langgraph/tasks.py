@@ -23,8 +23,8 @@ from mesh.agent import WorkflowChanged
 from mesh.integrations.durable import units
 from mesh.integrations.durable.failures import rebuilt
 from mesh.integrations.langgraph.digests import digest_of
-from mesh.integrations.langgraph.nodes import name_of_node, position
-from mesh.integrations.langgraph.saver import Log, MeshSaver, Started, is_on_loop
+from mesh.integrations.langgraph.nodes import Started, name_of_node, position
+from mesh.integrations.langgraph.saver import Log, MeshSaver, is_on_loop
 
 INSTEAD = (
     "make each concurrent chain of calls a task of its own, and compute what changes in the "
@@ -64,7 +64,7 @@ class TaskCalls:
         for node, calls in self.log.tasks.items():
             for number, (started, id) in calls.items():
                 if self._may_continue(id) and started.call not in self.log.outputs:
-                    self.log.left_over.expect(node, "calling the task", number, *started[:2])
+                    self.log.left_over.expect(node, "calling the task", number, started)
 
     def accept(self, push: Callable[[int], Any], caller: Any, number: int, call: Any) -> Any:
         """Has `push` accept a call under the number that belongs to it, instead of `number`.

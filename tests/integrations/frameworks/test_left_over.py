@@ -8,7 +8,7 @@ from langchain_core.tools import tool
 from langgraph.cache.memory import InMemoryCache
 from langgraph.func import task
 from langgraph.graph import START, StateGraph
-from langgraph.types import CachePolicy, Command, interrupt
+from langgraph.types import CachePolicy, Command, RetryPolicy, interrupt
 
 from mesh.agent import WorkflowChanged
 from mesh.agent.history import History
@@ -174,3 +174,18 @@ def test_a_fallback_need_not_be_repeated_when_the_failed_task_is_retried():
     with pytest.raises(OSError, match="the node is down"):
         workflow.run()
     assert workflow.run() == {"said": ["fetched"]}
+
+
+def test_what_the_tries_of_a_retry_policy_have_repeated_is_needed_once():
+    outages, booking = [ConnectionError()], as_subgraph(lambda state: {"said": ["booked"]})
+
+    async def node(state):
+        said = [await shout("a"), *(await booking.ainvoke({"said": []}))["said"]]
+        if outages:
+            raise outages.pop()
+        return {"said": [*said, interrupt("more?")]}
+
+    policy = RetryPolicy(initial_interval=0.001, jitter=False)
+    builder = StateGraph(State).add_node(node, retry_policy=policy).add_edge(START, "node")
+    workflow = make_strict(workflow_of(builder.compile(checkpointer=MeshSaver())))
+    assert workflow.finish(upper) == {"said": ["A", "booked", "MORE?"]}

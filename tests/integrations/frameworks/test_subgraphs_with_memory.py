@@ -1,11 +1,15 @@
 """A subgraph with `checkpointer=True` gets the input of each call exactly once."""
 
 import pytest
+from langchain_core.messages import AIMessage
+from langchain_core.tools import tool
 from langgraph.func import task
-from langgraph.graph import END, START, StateGraph
-from langgraph.types import interrupt
+from langgraph.graph import END, START, MessagesState, StateGraph
+from langgraph.prebuilt import ToolNode
+from langgraph.types import Send, interrupt
 
-from mesh.integrations.langgraph import MeshSaver
+from mesh.integrations.langgraph import MeshSaver, run_graph, subgraphs
+from tests.integrations.frameworks.attempts import AWAY, Workflow
 from tests.integrations.frameworks.test_langgraph import State, workflow_of
 from tests.integrations.frameworks.test_subgraphs import make_strict, upper
 from tests.integrations.frameworks.test_task_calls import running
@@ -51,3 +55,63 @@ def test_a_call_after_an_interrupt_is_a_new_one():
 
     for value in make_strict(running(flow)).finish_from_each_step(upper):
         assert value == ["hi", "REPLY", "NEXT", "REPLY"]
+
+
+def test_callers_that_run_again_each_get_the_result_of_their_own_call():
+    graph = remembering(asks=False)
+
+    def talk(state):
+        return {"said": [" ".join(graph.invoke(state)["said"]), interrupt("more?")]}
+
+    builder = StateGraph(State).add_node(talk)
+    builder.add_conditional_edges(START, lambda _: [Send("talk", {"said": [n]}) for n in "ab"])
+    outer = builder.compile(checkpointer=MeshSaver()).with_config(max_concurrency=1)
+    said = ["a REPLY", "MORE?", "a REPLY b REPLY", "MORE?"]
+    assert make_strict(workflow_of(outer)).finish(upper) == {"said": said}
+
+
+def consulting(*turns):
+    """A workflow that passes the texts of each turn to a subgraph, from calls of one tool."""
+    graph = remembering(asks=True)
+
+    @tool
+    async def consult(text: str) -> str:
+        """Consults."""
+        return " ".join((await graph.ainvoke({"said": [text]}))["said"])
+
+    def plan(state):
+        turn = sum(each.type == "ai" for each in state["messages"])
+        texts = (*turns, "")[turn]
+        calls = [{"id": text, "name": "consult", "args": {"text": text}} for text in texts]
+        return {"messages": [AIMessage("", tool_calls=calls)]}
+
+    builder = StateGraph(MessagesState).add_node(plan).add_node(ToolNode([consult]))
+    builder.add_conditional_edges(
+        "plan", lambda s: "tools" if s["messages"][-1].tool_calls else END
+    )
+    outer = builder.add_edge(START, "plan").add_edge("tools", "plan")
+
+    async def body(ctx):
+        state = await run_graph(outer.compile(checkpointer=MeshSaver()), {"messages": []})
+        return [each.content for each in state["messages"] if each.type == "tool"]
+
+    return make_strict(Workflow(body))
+
+
+def test_it_keeps_its_state_from_one_tool_call_to_the_next():
+    assert consulting("a", "b").finish(upper) == ["a REPLY", "a REPLY b REPLY"]
+
+
+def test_tool_calls_of_one_turn_each_continue_their_own_checkpoints():
+    first, second = consulting("ab").finish(upper)
+    assert first.endswith("a REPLY")
+    assert second.endswith("b REPLY")
+
+
+def test_a_stored_run_keeps_the_state_that_is_under_the_number_of_langgraph(monkeypatch):
+    workflow = consulting("a", "b")
+    with monkeypatch.context() as patch:
+        patch.setattr(subgraphs.Subgraphs, "_shared_number", lambda *given: given[-1])
+        patch.setattr(subgraphs, "with_call", lambda config, _: subgraphs.without_call(config))
+        assert workflow.run() is AWAY
+    assert workflow.finish(upper) == ["a REPLY", "a REPLY b REPLY"]
