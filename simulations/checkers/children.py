@@ -190,7 +190,8 @@ class ChildrenFollow:
             case TasksRedriven():
                 for task, _ in event.refused:
                     kept = self._of(task)
-                    if not kept.state and not event.silent:
+                    may_go_on = event.silent or task in event.outcome_unknown
+                    if not kept.state and not may_go_on:
                         kept.state, kept.redriven_at = kept.before
             case PeerStarted():
                 if not self._looks:
