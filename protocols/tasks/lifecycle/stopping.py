@@ -118,14 +118,13 @@ class Stopping:
                 if child.accepted_wall < attempt.started_wall:
                     self.leave(task.id, child, UNCLAIMED)
                 continue
-            kept = [steps.by_place[place] for place in places]
-            is_claimed = any(
-                step.begun_wall_ns >= attempt.started_wall or step.place in (asked or ())
-                for step in kept
-            )
-            # A restart or failover forgets requests, but a worker follows the children it awaits.
-            if attempt.is_restored and self._followers.has(attempt.peer, child_id):
-                is_claimed = True
+            is_claimed = any(place in (asked or ()) for place in places)
+            if attempt.is_restored and not is_claimed:
+                # A restart or failover forgets requests. What is left is when the steps began, and
+                # that a worker follows the children it awaits.
+                begun = max(steps.by_place[place].begun_wall_ns for place in places)
+                is_followed = self._followers.has(attempt.peer, child_id)
+                is_claimed = begun >= attempt.started_wall or is_followed
             if not is_claimed:
                 before = steps.size
                 steps.drop(places)
