@@ -99,6 +99,13 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("runs", 5000),
     # The peer to which a leader is handing over has crashed, and refuses connections.
     ("runs", 61002),
+    # A redrive takes effect after its refusal has said that the outcome is unknown.
+    ("runs", 461663181),
+    ("tree", 461663173),
+    # A keyed child is stopped for its parent's undo steps, and its key is named again later.
+    ("workflows", 461663170),
+    # The clock of the next leader is behind, so an old step looks newer than the new attempt.
+    ("unclaimed", 461663150),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

@@ -5,7 +5,9 @@ import pytest
 from mesh import Context, TaskFailed
 from tests.testing.workflow_rig import (
     children,
+    do,
     do_if_repaired,
+    effects,
     ended,
     local_mesh,
     repair,
@@ -74,3 +76,36 @@ def test_a_child_that_the_loser_of_a_failed_race_cancelled_comes_back_in_a_redri
         repair()
         mesh.client.redrive(run.id)
         assert result(mesh, run) == "charged"
+
+
+@pytest.mark.parametrize("peers", [1, 3])
+@pytest.mark.parametrize("kind", ["plain", "saga"])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_the_key_of_a_child_is_free_again_when_its_caller_is_undone(agent, kind, peers, restarts):
+    async def quote(ctx: Context) -> str:
+        if kind == "saga":
+            ctx.compensate(do, "undo quote")
+        await ctx.sleep(5)
+        return "quoted"
+
+    (agent.skill if kind == "plain" else agent.workflow)(quote)
+
+    @agent.workflow(strict=True)
+    async def order(ctx: Context) -> str:
+        ctx.compensate(do, "undo order")
+        return await ctx.options(key="k").call("quote")
+
+    with local_mesh(agent, peers) as mesh:
+        mesh.run(5)
+        first = mesh.client.options(key="first").submit(order)
+        mesh.run(1)
+        first.cancel()
+        if restarts:
+            mesh.kill(leader := mesh.client.task(first.id)["custodian"])
+            mesh.restart(leader)
+        ended(mesh, first)
+        undone = (
+            list(dict.fromkeys(effects())) if restarts else effects()
+        )  # A crash may repeat one.
+        assert undone == ["undo quote"] * (kind == "saga") + ["undo order"]
+        assert result(mesh, mesh.client.options(key="second").submit(order)) == "quoted"

@@ -262,7 +262,7 @@ class Outcomes:
                 f"{first[: MESSAGE_LIMIT // 4]} ({trouble[: MESSAGE_LIMIT // 4]}){newline}{rest}"
             )
         # The task may have a new asker by now, who must be told of this end.
-        is_unasked = end.is_unasked and task.id not in self._store.askers
+        is_unasked = end.is_unasked and not self._store.is_wanted(task.id)
         end = msgspec.structs.replace(
             end, error_message=message[:MESSAGE_LIMIT], is_unasked=is_unasked
         )

@@ -130,7 +130,11 @@ class Consequences:
             if parent is not None and parent.state in UNDECIDED and parent.steps is not None:
                 step = parent.steps.by_place.get(place)
                 # A redriven dead letter ends a second time, but its step must not.
-                if step is not None and step.state == OPEN and step.child == task.id:
+                if step is None or step.state != OPEN or step.child != task.id:
+                    continue
+                if task.is_unasked:
+                    self._withdrawals.withdraw(parent, (step,), now)
+                else:
                     self._open_steps.end(parent, ended_call(step, task, now.wall_ns), now)
         if steps is not None:
             self._close(task, steps)

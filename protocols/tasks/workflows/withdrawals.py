@@ -98,7 +98,8 @@ class Withdrawals:
         """Tell a workflow that its undo steps are due, and stop everything that it waits for.
 
         Children that have no other asker remain its steps while they end, so that it can let them
-        run their undo steps first. A function that has begun may still record its end.
+        run their undo steps first. The step of a keyed child is withdrawn when that has ended, so
+        that its key is free again. A function that has begun may still record its end.
         """
         steps, ending = task.steps, task.ending
         assert steps is not None and ending is not None, "only a workflow that is ending does"
@@ -111,7 +112,8 @@ class Withdrawals:
             elif any(asker != task.id for asker, _ in self._store.askers[child.id]):
                 given_up.append(step)
             elif child.state in UNDECIDED:
-                self._attempts.stop(child, CANCELLED, "Cancelled", WHY[ending.state], now)
+                why, frees_key = WHY[ending.state], bool(child.key)
+                self._attempts.stop(child, CANCELLED, "Cancelled", why, now, is_unasked=frees_key)
         self.withdraw(task, given_up, now)
         if task.state == WAITING:
             self._open_steps.go_on(task)

@@ -165,6 +165,16 @@ def test_children_that_the_next_attempt_does_not_ask_for_are_stopped(is_restarte
     assert handler.keep(call("2", 2)).steps[0].task != child_of(answer, 1)
 
 
+def test_a_child_is_unclaimed_although_the_clock_was_set_back_before_the_next_attempt() -> None:
+    made, handler = begin()
+    child = child_of(handler.keep(call("1", 1)))
+    made.wall_ahead_ns = -60 * SECOND_NS
+    handler.end("cancelled")
+    handler.again()
+    made.run(33 * SECOND_NS)
+    assert made["a"].view(child).state == "cancelled"
+
+
 def test_an_unclaimed_child_that_runs_its_undo_steps_is_not_joined_after_a_restart() -> None:
     made, handler = begin(skill("plain"), workflow())
     child = child_of(handler.keep(call("1", name="flow")))
@@ -178,6 +188,24 @@ def test_an_unclaimed_child_that_runs_its_undo_steps_is_not_joined_after_a_resta
     made.start("a")
     made.run(SECOND_NS)
     assert child_of(handler.keep(call("1", name="flow"))) != child
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_keyed_child_that_was_stopped_for_undo_steps_runs_again(is_restarted: bool) -> None:
+    made, handler = begin(workflow())
+    handler.keep(Step(UNDO, BEGIN, UNDO, raw(None)))
+    child = child_of(handler.keep(call("=k", key="k")))
+    made["a"].request(commands.CancelTasks(1, handler.task))
+    made.run(20 * MILLISECOND_NS)
+    if is_restarted:
+        made.crash("a")
+        made.start("a")
+        made.run(SECOND_NS)
+    (step,) = [each for each in made["a"].view(handler.task).steps if each.place == "=k"]
+    assert (step.state, step.is_withdrawn) == ("cancelled", True)
+    assert made["a"].submit(spec(value=1, key="k")) == [child]
+    made.run(SECOND_NS)
+    assert made["a"].view(child).state == "running"
 
 
 def test_of_a_workflow_only_fresh_children_are_stopped_for_not_being_asked_for() -> None:
