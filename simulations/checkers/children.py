@@ -12,7 +12,8 @@ Invariants:
         and no further attempt, unless that is for undo steps.
     unclaimed-stops: an open child that a plain handler's new attempt has not asked for is stopped
         in time.
-    returned-run-on: what a handler called, and did not await before it returned, is not stopped.
+    returned-run-on: what a handler called, and did not await before it returned, is not stopped,
+        unless a task above it has been stopped or is running its undo steps.
     history-keeps-children: a workflow's child is stopped only when the workflow is to end, or where
         it is in a race or fails fast. No such child outlives the workflow's result.
     redriven-goes-on: a dead letter that was redriven is not stopped for what had become of its
@@ -336,7 +337,9 @@ class ChildrenFollow:
             if all(each.child != task for each in latest) or parent.attempt in parent.ends:
                 continue
             if parent.state == DONE and not kept.is_shared:
-                if not any(each.is_stopped for each in self._above(name)):
+                is_undoing = partial(world.workflows.is_undoing, world)
+                is_ending = any(each.is_stopped for each in self._above(name))
+                if not (is_ending or any(map(is_undoing, self._lineage(name)))):
                     raise Violation(f"returned-run-on: {task} is stopped, and {name} had returned")
             elif not parent.state and not self._has_moved_on(world, name):
                 raise Violation(f"shared-stops-last: {task} is stopped, and {name} awaits it")
@@ -361,6 +364,9 @@ class ChildrenFollow:
             raise Violation(f"history-keeps-children: {task} is stopped, and {parent} wants it")
 
     def _above(self, task: str) -> Iterator[Kept]:
+        return map(self._of, self._lineage(task))
+
+    def _lineage(self, task: str) -> Iterator[str]:
         seen: dict[str, None] = {}
         todo = [task]
         while todo:
@@ -368,9 +374,8 @@ class ChildrenFollow:
             if name in seen:
                 continue
             seen[name] = None
-            kept = self._of(name)
-            yield kept
-            todo += kept.parents
+            yield name
+            todo += self._of(name).parents
 
     # Now and then.
 

@@ -106,6 +106,9 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("workflows", 461663170),
     # The clock of the next leader is behind, so an old step looks newer than the new attempt.
     ("unclaimed", 461663150),
+    # The child of a handler that has returned is stopped for the undo steps of a workflow above.
+    ("unclaimed", 461663181),
+    ("unclaimed", 461663182),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.
