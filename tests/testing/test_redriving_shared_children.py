@@ -103,3 +103,63 @@ def test_a_shared_child_that_has_undone_its_work_blocks_the_redrive(callers):
         (refused,) = mesh.client.redrive(run.id)["refused"]
         assert "cannot go on: its undo steps have run" in refused["reason"]
         assert (state(mesh, run), effects()) == (before, ["look", "undo"])
+
+
+@pytest.mark.parametrize("has_undo", [False, True])
+@pytest.mark.parametrize("item", ["apple", "pear"])
+def test_a_redrive_never_takes_the_result_of_another_task_under_its_key(agent, item, has_undo):
+    @agent.skill
+    async def quote(ctx: Context, item: str) -> str:
+        await ctx.sleep(5)
+        return f"price of {item}"
+
+    @agent.workflow(strict=True)
+    async def ask(ctx: Context, item: str) -> str:
+        return await ctx.options(key="k").call("quote", item=item)
+
+    async def check_and_wait(ctx: Context) -> str:
+        quote = await ctx.options(key="k").submit("quote", item="apple")
+        await ctx.step(do_if_repaired, "check")
+        return await quote
+
+    async def with_undo(ctx: Context) -> str:
+        price = await check_and_wait(ctx)
+        ctx.compensate(do, "undo")
+        return price
+
+    agent.workflow(name="buy", strict=True, retries=0)(with_undo if has_undo else check_and_wait)
+    with local_mesh(agent) as mesh:
+        run = mesh.client.options(key="first").submit("buy")
+        ended(mesh, run)
+        other = mesh.client.options(key="second").submit("ask", item=item)
+        assert result(mesh, other) == f"price of {item}"
+        repair()
+        assert mesh.client.redrive(run.id)["redriven"] == [run.id]
+        if item == "apple":
+            assert result(mesh, run) == "price of apple"
+        else:
+            assert "belongs to another task" in ended(mesh, run)["error"]["message"]
+
+
+def test_a_child_whose_undo_step_failed_keeps_its_key_for_a_redrive(agent):
+    @agent.workflow(strict=True)
+    async def quote(ctx: Context) -> None:
+        ctx.compensate(do_if_repaired, "undo quote")
+        await ctx.sleep(5)
+
+    @agent.workflow(strict=True, retries=0)
+    async def order(ctx: Context) -> None:
+        ctx.compensate(do, "undo order")
+        await ctx.options(key="k").call("quote")
+
+    with local_mesh(agent) as mesh:
+        run = mesh.client.submit(order)
+        mesh.run(1)
+        (child,) = [each["task"] for each in mesh.client.tasks() if each["parent"] == run.id]
+        run.cancel()
+        ended(mesh, run)
+        assert ended(mesh, mesh.client.submit(order))["state"] != "done"
+        repair()
+        assert mesh.client.redrive(child)["redriven"] == [child]
+        mesh.run(5)
+        assert effects()[-1] == "undo quote"

@@ -261,8 +261,9 @@ class Outcomes:
             message = (
                 f"{first[: MESSAGE_LIMIT // 4]} ({trouble[: MESSAGE_LIMIT // 4]}){newline}{rest}"
             )
-        # The task may have a new asker by now, who must be told of this end.
-        is_unasked = end.is_unasked and not self._store.is_wanted(task.id)
+        # The task may have a new asker by now, who must be told of this end. And one that has undo
+        # steps left keeps its key, so that they can be redriven.
+        is_unasked = end.is_unasked and not (trouble or self._store.is_wanted(task.id))
         end = msgspec.structs.replace(
             end, error_message=message[:MESSAGE_LIMIT], is_unasked=is_unasked
         )

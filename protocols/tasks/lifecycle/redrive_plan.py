@@ -137,8 +137,9 @@ class Plan:
             for step in _steps_to_retry(task, task.steps):
                 is_resumed = self._is_resumed(step, added, path)
                 if is_stray(step.place) and not is_resumed:
+                    stray = step.child or step.source
                     raise Objection(
-                        f"the task {step.child} ({step.label}) was stopped with it, cannot be "
+                        f"the task {stray} ({step.label}) was stopped with it, cannot be "
                         f"resumed, and would not be started again: {ADVICE}"
                     )
                 (resumed if is_resumed else dropped).append(step.place)
@@ -167,6 +168,10 @@ class Plan:
                 if shared not in self._resumed:
                     self._awaited[shared] = None
                 return True
+            child = None
+        if child is not None and _has_taken_over_key(child, step, path[-1]):
+            if not child.is_unasked:
+                return False  # The new call joins it, or is refused if their inputs differ.
             child = None
         if child is None:
             known = self._catalogue.remembered(
@@ -197,6 +202,12 @@ class Plan:
         """Return whether a child was only cancelled. A failed one is called with new inputs."""
         hosts = self._catalogue.hosts(child.envelope.skill, child.envelope.version)
         return child.state == CANCELLED and child.input != NIL and bool(hosts)
+
+
+def _has_taken_over_key(child: Task, step: KeptStep, caller: Task) -> bool:
+    """Return whether a step's child has given way to another task with the same key and id."""
+    is_newer = child.accepted_wall > step.begun_wall_ns > 0
+    return bool(child.key) and (is_newer or child.partition != caller.partition)
 
 
 def _check_input(task: Task) -> None:
