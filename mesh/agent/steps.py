@@ -176,6 +176,11 @@ class Steps(Shared):
         owner = getattr(function, "__self__", None)
         if isinstance(owner, Steps) and function.__name__ in UNDOING:
             options = owner._options.over(self._options)  # noqa: SLF001  # It is of this class.
+            if options.key:
+                raise TypeError(
+                    f"an undo step cannot have a key, and this one has {options.key!r}: it belongs "
+                    "to its run alone. Pass the key as an input, to a skill that uses it"
+                )
             undo = getattr(Steps._without_label(self._with_options(options)), function.__name__)
         else:
             check_undo(function, [*args, *kwargs.values()], Steps)

@@ -109,6 +109,7 @@ SEEDS: tuple[tuple[str, int], ...] = (
     # The child of a handler that has returned is stopped for the undo steps of a workflow above.
     ("unclaimed", 461663181),
     ("unclaimed", 461663182),
+    ("unclaimed", 819712107),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

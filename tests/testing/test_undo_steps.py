@@ -711,6 +711,16 @@ def test_registering_the_value_of_a_function_says_what_to_write_instead(agent) -
         mesh.client.call(trip)
 
 
+def test_the_key_of_an_undo_call_is_refused_instead_of_being_dropped(agent):
+    @agent.workflow(retries=0)
+    async def order(ctx: Context) -> None:
+        ctx.compensate(ctx.options(key="refund-7").call, "refund")
+
+    with local_mesh(agent) as mesh:
+        error = ended(mesh, mesh.client.submit(order))["error"]
+        assert "cannot have a key, and this one has 'refund-7'" in error["message"]
+
+
 def test_an_undo_call_has_the_options_of_both_contexts(agent):
     @agent.skill(retries=0)
     def release(ctx: Context) -> None:
