@@ -77,7 +77,7 @@ def lifted(schema: dict[str, Any]) -> dict[str, Any]:
                 lift(each)
         elif isinstance(part, dict):
             for name, definition in part.pop("$defs", {}).items():
-                if found.setdefault(name, definition) != definition:
+                if not _is_same_type(found.setdefault(name, definition), definition):
                     raise TypeError(f"two types are called {name}: rename one")
             for each in part.values():
                 lift(each)
@@ -86,6 +86,13 @@ def lifted(schema: dict[str, Any]) -> dict[str, Any]:
         lift(definition)
     lift(schema)
     return {**schema, "$defs": found} if found else schema
+
+
+def _is_same_type(first: dict[str, Any], second: dict[str, Any]) -> bool:
+    """Whether two definitions allow the same. pydantic and msgspec spell an enum differently."""
+    if "enum" in first and "enum" in second:
+        return sorted(map(repr, first["enum"])) == sorted(map(repr, second["enum"]))
+    return first == second
 
 
 def read_model(kind: Any, value: Any) -> Any:

@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 import pytest
-from hypothesis import Phase, given, settings
+from hypothesis import Phase, example, given, settings
 from hypothesis import seed as hypothesis_seed
 from hypothesis import strategies as st
 from pydantic import BaseModel, ConfigDict, Field, SecretStr
@@ -173,6 +173,7 @@ def spelt(value: Any, order=sorted) -> Any:
 
 @settings(max_examples=100)
 @given(typed_values())
+@example(((Colour.RED, Model[Colour](item=Colour.BLUE)), tuple[Colour, Model[Colour]]))
 def test_a_value_arrives_unchanged_in_every_way(typed):
     value, hint = typed
     for way in PRIVATE_WAYS:
