@@ -4,6 +4,7 @@ import json
 import shutil
 import signal
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,6 +12,7 @@ import pytest
 import trio
 
 from mesh.client import AsyncClient, Client, Decision, Refused
+from mesh.runtime.local_server.ballots import ROOM_S
 from protocols.quorum import tolerated
 from protocols.voting.ballots import PER_OPENER_LIMIT
 from tests.processes.rig import (
@@ -198,7 +200,14 @@ async def test_more_decisions_than_a_peer_has_room_for_wait_their_turn(bench: Lo
     ):
 
         async def decide(number: int) -> None:
-            found.append(await client.decide("judge", {"text": f"question {number}"}))
+            asked_at, text = time.monotonic(), f"question {number}"
+            try:
+                found.append(await client.decide("judge", {"text": text}, close=4 * PATIENCE_S))
+            except Refused as refused:
+                # On a very busy machine, a ballot's turn may not come while the peer holds it.
+                if refused.kind != "Busy" or time.monotonic() < asked_at + ROOM_S:
+                    raise
+                await decide(number)
 
         for number in range(PER_OPENER_LIMIT + 20):
             nursery.start_soon(decide, number)

@@ -1,4 +1,5 @@
 import socket as os_socket
+import time
 from functools import partial
 
 import pytest
@@ -7,6 +8,7 @@ import zmq
 
 from mesh.core.commands import LinkClosed, LinkOpened
 from mesh.runtime.transport.dialling import Connection, DialFailed
+from mesh.runtime.transport.inbound import TURN_S
 from mesh.runtime.transport.links import (
     QUEUE_BYTES_LIMIT,
     QUEUE_MESSAGES_LIMIT,
@@ -17,8 +19,9 @@ from mesh.runtime.transport.sockets import Address, Sockets, events, nobody_list
 from protocols.errors import ConfigurationError
 from protocols.gossip.commands import Contact
 from protocols.machine import MILLISECOND_NS
+from protocols.wire import FRAME_LIMIT
 from tests.runtime.curve import curve_keys_from_secret, new_curve_keys
-from tests.runtime.transport_rig import HOST, Authority, Neighbour, eventually, pack
+from tests.runtime.transport_rig import HOST, PATIENCE_S, Authority, Neighbour, eventually, pack
 
 
 def neighbours(count: int) -> list[Neighbour]:
@@ -36,6 +39,27 @@ async def test_a_message_reaches_its_peer_and_the_answer_comes_back() -> None:
         assert anna.core.heard == [(bert.id, pack("hello"))]
         assert isinstance(anna.core.link_events[0], LinkOpened)
         assert len(anna.journal.groups) == 1
+
+
+async def test_other_tasks_get_their_turn_between_frames_that_take_long() -> None:
+    anna, bert = neighbours(2)
+    turns, seen = [0], []
+
+    def answer_slowly(peer: bytes, message: bytes) -> None:
+        seen.append(turns[0])
+        time.sleep(TURN_S)
+
+    async with anna.up(), bert.up():
+        bert.core.answer = answer_slowly
+        for number in range(4):
+            # No two of these fit in one frame.
+            anna.say(bert, pack(bytes([number]) * (FRAME_LIMIT * 2 // 3)))
+        with trio.fail_after(PATIENCE_S):
+            while len(seen) < 4:
+                turns[0] += 1
+                await trio.lowlevel.checkpoint()
+    # Trio runs the tasks of a turn in either order, so two frames may see the same count.
+    assert max(map(seen.count, seen)) <= 2
 
 
 async def test_a_peer_that_is_gone_right_after_the_handshake_is_dialled_again(

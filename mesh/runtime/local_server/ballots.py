@@ -225,7 +225,10 @@ class BallotService:
         return told | {"certificate": end.certificate}
 
     async def _open(self, command: OpenBallot) -> None:
-        """Opens a ballot, as soon as there is room for it."""
+        """Opens a ballot, as soon as there is room for it.
+
+        The driver flushes in its next turn, so a burst of ballots shares commits and frames.
+        """
         until = self._waits.time() + ROOM_S
         while True:
             try:
@@ -235,7 +238,6 @@ class BallotService:
                     raise
                 pause_ns = error.retry_after_ns
             else:
-                self._driver.flush()
                 return
             await self._waits.sleep(pause_ns / SECOND_NS)
 

@@ -7,11 +7,13 @@ has been dismissed since then is dropped, and one of a sender that must shake ha
 its connection. So does a message of several parts, which no honest peer sends; if it never
 comes to an end, `InboundLimits` sees to that.
 
-The loop drains until nothing is left, hands over in batches, and lets other
-tasks run after each batch.
+The loop drains until nothing is left, hands over in batches, and lets other tasks run after each
+batch. A batch is limited in time as well as in frames, because one frame may hold many signatures
+to check, and clients leave a peer that does not answer their pings.
 """
 
 import contextlib
+import time
 from collections.abc import Callable
 
 import msgspec
@@ -28,6 +30,7 @@ from protocols.wire import FRAME_LIMIT
 SOCKET_MESSAGE_LIMIT = FRAME_LIMIT + 64
 """What the socket lets pass: a frame and CURVE's envelope around it."""
 FRAMES_PER_TURN = 256
+TURN_S = 0.1
 NOBLOCK = int(zmq.NOBLOCK)
 SRCFD = int(zmq.SRCFD)
 """A frame's property: ZeroMQ's descriptor of the connection it came by."""
@@ -109,7 +112,7 @@ class Inbound:
     ) -> bool:
         """Takes a batch of frames; whether there were no more."""
         counters, receive, limits = self._counters, self._receiver.receive, self._limits
-        hear = limits.hear
+        hear, ends = limits.hear, time.monotonic() + TURN_S
         for _ in range(FRAMES_PER_TURN):
             try:
                 frame = recv(NOBLOCK, copy=False)
@@ -134,4 +137,6 @@ class Inbound:
             counters.frames += 1
             counters.bytes += len(data)
             receive(peer, data)
+            if time.monotonic() >= ends:
+                break
         return False
