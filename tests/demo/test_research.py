@@ -16,6 +16,9 @@ from tests.processes.rig import PATIENCE_S, finish, local_mesh, start_cli
 
 pytestmark = pytest.mark.processes
 
+WHOLE_RUN_S = 6 * PATIENCE_S
+"""A run starts peers and workers, and then waits for several steps, one after the other."""
+
 
 @pytest.fixture
 def model():
@@ -38,7 +41,7 @@ def test_the_report_comes_though_a_peer_is_killed_and_no_draft_is_paid_twice(tmp
     demo = start_demo(tmp_path, model, "--yes", "--json")
     assert any("with SIGKILL" in line for line in demo.stderr)
     held.release()
-    ran = finish(demo)
+    ran = finish(demo, WHOLE_RUN_S)
     assert ran.status == 0, ran
     outcome = ran.row
     assert len(outcome["peers_killed"]) == 1
@@ -55,7 +58,7 @@ def test_the_report_comes_though_a_peer_is_killed_and_no_draft_is_paid_twice(tmp
 @pytest.mark.parametrize(("typed", "is_kept"), [("perhaps\nn\n", False), ("", True)])
 def test_a_person_decides_and_without_one_the_section_stays(tmp_path, model, typed, is_kept):
     demo = start_demo(tmp_path, model, "--no-chaos", pipe_in=True)
-    out, err = demo.communicate(typed, timeout=PATIENCE_S)
+    out, err = demo.communicate(typed, timeout=WHOLE_RUN_S)
     assert demo.returncode == 0, err
     assert "Keep this section? [y/n]" in err
     assert (SPRING in out) == is_kept
@@ -66,7 +69,7 @@ def test_a_person_decides_and_without_one_the_section_stays(tmp_path, model, typ
 def test_a_model_that_refuses_ends_the_demo_with_its_reason(tmp_path):
     with ScriptedModel([Reply("there is no m", status=404)]) as model:
         demo = start_demo(tmp_path, model)
-        _, err = demo.communicate(timeout=PATIENCE_S)
+        _, err = demo.communicate(timeout=WHOLE_RUN_S)
     assert demo.returncode == 1
     assert f"there is no report: model m: {model.url} answered 404: there is no m" in err
 
@@ -101,7 +104,7 @@ def test_an_mcp_client_has_the_same_agents_write_a_report(tmp_path, monkeypatch,
     async def use(folder):
         words = ["-m", "mesh.cli", "mcp", "--skill", "research", "--skill", "search"]
         server = StdioServerParameters(command=sys.executable, args=[*words, "--dir", str(folder)])
-        async with asyncio.timeout(PATIENCE_S), Client(server) as client:
+        async with asyncio.timeout(WHOLE_RUN_S), Client(server) as client:
 
             async def call(tool, **arguments):
                 result = await client.call_tool(tool, arguments)
