@@ -258,6 +258,11 @@ class World:
         """Return whether a peer shows that a task has ended. A failover may leave that untold."""
         return any(view.state in ends for _, view in self.views(task))
 
+    def shows_reuse(self, task: str) -> bool:
+        """Return whether a peer shows a task that goes on under the key of a stopped child."""
+        is_shared = task in self.promises.shared
+        return is_shared and any(view.state not in SETTLED for _, view in self.views(task))
+
     def may_have_expired(self) -> bool:
         """Return whether the wall clocks have moved so far that ended tasks may be forgotten."""
         moved_ns = self.now + sum(peer.clocks.moved_ns for peer in self.peers)

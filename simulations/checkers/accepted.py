@@ -100,7 +100,7 @@ class AcceptedTasksEnd:
         specs = world.requests.get(event.request, ())
         for task in event.tasks:
             self.accepted.setdefault(task, self.settled.get(task, ""))
-            if is_child and self.settled.get(task) == CANCELLED:
+            if self.settled.get(task) == CANCELLED and (is_child or world.shows_reuse(task)):
                 # Nobody had asked for it any more, and now somebody does.
                 self._resumptions[task] += 1
                 del self.settled[task]

@@ -9,7 +9,7 @@ Invariants:
 
 import msgspec
 
-from protocols.tasks.events import QuestionOpened, TasksSettled
+from protocols.tasks.events import AttemptsStarted, QuestionOpened, TasksSettled
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.task import CANCELLED
 from simulations.observations import JobFinished, JobHanded
@@ -20,18 +20,28 @@ from simulations.world import Violation, World
 class AttemptsRunOnce:
     """A core hands an attempt to its agents once; no two peers ever get the same one."""
 
-    hears = (JobHanded, JobFinished, TasksSettled)
+    hears = (AttemptsStarted, JobHanded, JobFinished, TasksSettled)
 
     def __init__(self) -> None:
         self._handed: dict[tuple[str, int], tuple[str, int]] = {}
+        self._on_the_way: dict[str, dict[tuple[bytes, bytes, int], bool]] = {}
+        """For each keyed child, the leader, peer and number of the attempts that have not arrived.
+
+        The value says whether the child has been stopped since, which frees its key.
+        """
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Takes note of what agents are given."""
+        if isinstance(event, AttemptsStarted):
+            for key in event.attempts:
+                if key.task in world.promises.shared:
+                    sent = self._on_the_way.setdefault(key.task, {})
+                    sent[peer.peer, event.peer, key.attempt] = False
+            return
         if isinstance(event, TasksSettled):
             for each in event.settled:
                 if each.state == CANCELLED and each.task in world.promises.shared:
-                    # Its key is free, and a caller in another partition starts it from the top.
-                    self._handed = {k: v for k, v in self._handed.items() if k[0] != each.task}
+                    self._free(each.task)
             return
         assert isinstance(event, JobHanded | JobFinished), "it hears nothing else"
         attempt, where = (event.task, event.attempt), (peer.name, peer.starts)
@@ -41,6 +51,9 @@ class AttemptsRunOnce:
             if event.status == "returned" and before == where:
                 self._handed[attempt] = (peer.name, 0)
             return
+        sent = self._on_the_way.get(event.task, {})
+        if sent.pop((event.custodian, peer.peer, event.attempt), False):
+            return  # It belongs to the task that had the key before.
         if world.by_id[event.custodian].liar is not None or world.promises.may_repeat(event.task):
             return
         if before is not None and before[0] != peer.name:
@@ -48,6 +61,11 @@ class AttemptsRunOnce:
         if before == where:
             raise Violation(f"one-run-an-attempt: {event.task}/{event.attempt} at {peer.name}")
         self._handed[attempt] = where
+
+    def _free(self, task: str) -> None:
+        """Forget a stopped child's attempts: a caller in another partition starts again at 1."""
+        self._handed = {key: where for key, where in self._handed.items() if key[0] != task}
+        self._on_the_way[task] = dict.fromkeys(self._on_the_way.get(task, ()), True)
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""

@@ -315,7 +315,9 @@ class ChildrenFollow:
         if message.startswith(SUPERSEDED):  # What became of its undo steps may follow.
             world.coverage["a child stops, since its parent had returned elsewhere"] += 1
             kept.is_cancelled = True
-        if state == "cancelled" and not kept.is_cancelled:
+        # A redrive that finishes the undo steps of a stopped child ends it in the same way again.
+        is_again = kept.before[0] == CANCELLED and world.workflows.was_undone(settled)
+        if state == CANCELLED and not (kept.is_cancelled or is_again):
             # What its parent's attempt ended with is told right after.
             world.after(MILLISECOND_NS, partial(self._had_reason, world, task, kept))
 
@@ -360,8 +362,13 @@ class ChildrenFollow:
         is_ending = any(each.is_stopped for each in self._above(parent))
         # Its end may be shown, and not told yet.
         is_ending = is_ending or world.shows_end(parent, STOPPED)
-        if not (is_ending or world.workflows.is_undoing(world, parent)):
-            raise Violation(f"history-keeps-children: {task} is stopped, and {parent} wants it")
+        if is_ending or world.workflows.is_undoing(world, parent):
+            return
+        if not any(world.views(parent)) and not world.promises.is_led():
+            # Its leader failed right after the commit, so the next one has to show the reason.
+            world.after(MILLISECOND_NS, partial(self._workflow_had_reason, world, task, parent))
+            return
+        raise Violation(f"history-keeps-children: {task} is stopped, and {parent} wants it")
 
     def _above(self, task: str) -> Iterator[Kept]:
         return map(self._of, self._lineage(task))

@@ -87,6 +87,10 @@ class EndsHaveReasons:
             requests = self._requests.get(spec.key, [event.request])
             asked_at = min(self._asked_at.get(each, world.now) for each in requests)
             self._asked[task] = (spec, asked_at)
+            if task in world.promises.shared and (
+                world.workflows.is_undoing(world, task) or world.shows_end(task, (CANCELLED,))
+            ):
+                self._cancelled[task] = None  # The client has joined a child that was stopped.
             if spec.deadline_ms and not world.shows_end(task):
                 self._due[task] = world.now + spec.deadline_ms * MILLISECOND_NS
                 world.at(self._due[task], self._look_at_deadline, world, task)
@@ -185,10 +189,10 @@ class CancelledStaysCancelled:
                         if CANCELLED in ends:
                             self._check(world, settled.task, settled.state)
                         ends.append(settled.state)
-            case TasksAccepted() if event.parent:
+            case TasksAccepted():
                 # A child that nobody asked for any more is asked for again.
                 for task in event.tasks:
-                    if task not in self._confirmed:
+                    if task not in self._confirmed and (event.parent or world.shows_reuse(task)):
                         self._ends.pop(task, None)
             case TasksResumed():
                 for task in event.tasks:

@@ -110,6 +110,12 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("unclaimed", 461663181),
     ("unclaimed", 461663182),
     ("unclaimed", 819712107),
+    # An attempt of a stopped keyed child reaches a paused peer after the key was named again.
+    ("workflows", 440603687),
+    # A leader crashes just after it has stopped a child for its parent's undo steps.
+    ("tree", 440603700),
+    # The undo steps of a stopped child are redriven while its parent still runs.
+    ("tree", 416947597),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

@@ -373,3 +373,17 @@ def test_a_wrong_answer_counts_only_where_a_handler_gave_it() -> None:
     with pytest.raises(Violation, match="right-result"):
         stage.tell(settled(value=WRONG))
     stage.tell(WrongAnswer(stage.one.peer, "t", 1), settled(value=WRONG))
+
+
+@pytest.mark.parametrize("is_from_before", [False, True])
+def test_only_an_attempt_from_before_a_key_was_freed_may_share_a_number(is_from_before):
+    stage = Stage(AttemptsRunOnce)
+    stage.world.promises.shared["t"] = None
+    started = AttemptsStarted(stage.two.peer, "", "work", (JobKey("t", 1),))
+    stage.tell(*(started, settled("cancelled"))[:: 1 if is_from_before else -1])
+    handed = JobHanded(stage.one.peer, "t", 1, "work")
+    stage.tell(handed)
+    if is_from_before:
+        stage.checker.event(stage.world, stage.two, handed)
+    with pytest.raises(Violation, match="one-peer-an-attempt"):
+        stage.checker.event(stage.world, stage.two, handed)

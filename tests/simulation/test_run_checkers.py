@@ -12,6 +12,7 @@ from protocols.tasks.events import (
     RunJob,
     Settled,
     TasksAccepted,
+    TasksRedriven,
     TasksResumed,
     TasksSettled,
 )
@@ -22,7 +23,7 @@ from simulations.checkers.children import CLAIM_NS, FOLLOWED_NS, ChildrenFollow
 from simulations.observations import ChildTold, JobFinished, JobHanded, RedriveAsked, Sent
 from simulations.programs import BROKEN, CREW, FLOW, LEAF, RELAY, encoded
 from simulations.world import Violation
-from tests.simulation.test_checkers import INPUT, Stage
+from tests.simulation.test_checkers import INPUT, SKILL, Stage
 
 
 def settled(task: str, state: str, value: object = None) -> TasksSettled:
@@ -194,6 +195,43 @@ def test_a_suspended_workflow_loses_only_the_children_of_its_races(is_raced):
     family.stage.tell(*family.attempt(2), settled("a", "cancelled"))
     with nullcontext() if is_raced else pytest.raises(Violation, match="history-keeps-children"):
         family.stage.world.run(SECOND_NS)
+
+
+def test_a_stopped_child_whose_reason_no_later_leader_shows_is_caught():
+    family = Family(FLOW)
+    family.call(1, "a", "1")
+    family.stage.tell(settled("a", "cancelled"))
+    world = family.stage.world
+    for peer in world.peers:
+        peer.stop()
+    world.run(SECOND_NS)
+    for peer in world.peers:
+        peer.start((SKILL,))
+    with pytest.raises(Violation, match="history-keeps-children"):
+        world.run(20 * SECOND_NS)
+
+
+@pytest.mark.parametrize("is_undoing", [False, True])
+def test_only_undo_steps_above_a_returned_handler_stop_its_child(is_undoing, monkeypatch):
+    family = Family(CREW)
+    workflows = family.stage.world.workflows
+    monkeypatch.setattr(workflows, "is_undoing", lambda _, task: is_undoing and task == "top")
+    family.stage.tell(TasksAccepted(0, ("t",), CREW, "", parent="top"))
+    family.call(1, "a")
+    family.stage.tell(settled("t", "done"), settled("a", "cancelled"))
+    with nullcontext() if is_undoing else pytest.raises(Violation, match="returned-run-on"):
+        family.stage.world.run(SECOND_NS)
+
+
+@pytest.mark.parametrize("is_unknown", [False, True])
+def test_a_refused_redrive_resumes_a_child_only_if_its_outcome_is_unknown(is_unknown):
+    family = Family(FLOW)
+    family.call(1, "a", "1")
+    family.stage.tell(settled("t", "dead"), settled("a", "cancelled"), RedriveAsked("t"))
+    unknown = ("t",) * is_unknown
+    family.stage.tell(TasksRedriven(1, (), (("t", "why"),), outcome_unknown=unknown))
+    with nullcontext() if is_unknown else pytest.raises(Violation, match="resumed-by-redrive"):
+        family.stage.tell(TasksResumed(("a",)))
 
 
 def test_the_loser_of_a_race_that_outlives_its_workflow_is_caught():

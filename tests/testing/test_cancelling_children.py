@@ -7,6 +7,7 @@ from tests.testing.workflow_rig import (
     children,
     do,
     do_if_repaired,
+    do_slowly,
     effects,
     ended,
     local_mesh,
@@ -109,3 +110,58 @@ def test_the_key_of_a_child_is_free_again_when_its_caller_is_undone(agent, kind,
         )  # A crash may repeat one.
         assert undone == ["undo quote"] * (kind == "saga") + ["undo order"]
         assert result(mesh, mesh.client.options(key="second").submit(order)) == "quoted"
+
+
+@pytest.fixture
+def order(agent):
+    """A workflow whose keyed child takes ten seconds to undo."""
+
+    @agent.workflow(strict=True)
+    async def quote(ctx: Context) -> str:
+        await ctx.step(do, "quote")
+        ctx.compensate(do_slowly, "undo quote")
+        await ctx.sleep(5)
+        return "quoted"
+
+    @agent.workflow(strict=True)
+    async def order(ctx: Context, is_saga: bool = False) -> str:
+        if is_saga:
+            ctx.compensate(do, "undo order")
+        return await ctx.options(key="k").call("quote")
+
+    @agent.skill
+    async def plain_order(ctx: Context) -> str:
+        return await ctx.options(key="k").call("quote")
+
+    return order
+
+
+@pytest.mark.parametrize("caller", ["order", "plain_order"])
+@pytest.mark.parametrize("is_saga", [False, True])
+@pytest.mark.parametrize("is_near", [False, True])
+def test_a_call_waits_for_the_undo_steps_of_a_stopped_child_and_runs_it_again(
+    agent, order, caller, is_saga, is_near
+):
+    with local_mesh(agent, peers=3) as mesh:
+        mesh.run(5)
+        first = mesh.client.options(key="first").submit(order, is_saga=is_saga)
+        mesh.run(1)
+        first.cancel()
+        mesh.run(1)
+        second = mesh.client.options(key="near" if is_near else "far").submit(caller)
+        assert result(mesh, second) == "quoted"
+        partitions = {mesh.client.task(run.id)["partition"] for run in (first, second)}
+        assert (len(partitions) == 1) == is_near
+        assert [each for each in effects() if "quote" in each] == ["quote", "undo quote", "quote"]
+
+
+@pytest.mark.parametrize("peers", [1, 3])
+@pytest.mark.parametrize(("after_s", "state"), [(1, "cancelled"), (20, "done")])
+def test_a_client_joins_a_stopped_child_until_that_has_ended(agent, order, after_s, state, peers):
+    with local_mesh(agent, peers) as mesh:
+        mesh.run(5)
+        first = mesh.client.submit(order)
+        mesh.run(1)
+        first.cancel()
+        mesh.run(after_s)
+        assert mesh.client.options(key="k").submit("quote").outcome().state == state
