@@ -163,3 +163,29 @@ def test_a_child_whose_undo_step_failed_keeps_its_key_for_a_redrive(agent):
         assert mesh.client.redrive(child)["redriven"] == [child]
         mesh.run(5)
         assert effects()[-1] == "undo quote"
+
+
+def test_a_redrive_does_not_resume_a_task_that_took_its_key_in_the_same_partition(agent):
+    @agent.workflow(strict=True)
+    async def quote(ctx: Context) -> str:
+        await ctx.sleep(5)
+        return await ctx.step(do_if_repaired, "quote")
+
+    @agent.workflow(strict=True, retries=0)
+    async def buy(ctx: Context, checks: bool) -> str:
+        price = await ctx.options(key="k").submit("quote")
+        if checks:
+            await ctx.step(do_if_repaired, "check")
+        return await price
+
+    with local_mesh(agent) as mesh:
+        run = mesh.client.options(key="first").submit(buy, checks=True)
+        ended(mesh, run)
+        other = mesh.client.options(key="near").submit(buy, checks=False)
+        assert ended(mesh, other)["state"] != "done"
+        assert mesh.client.task(run.id)["partition"] == mesh.client.task(other.id)["partition"]
+        repair()
+        assert mesh.client.redrive(run.id)["redriven"] == [run.id]
+        # The new call joins the other caller's task, which has failed.
+        assert "cannot quote" in ended(mesh, run)["error"]["message"]
+        assert effects() == ["check"]
