@@ -82,7 +82,7 @@ def test_a_child_that_the_loser_of_a_failed_race_cancelled_comes_back_in_a_redri
 @pytest.mark.parametrize("peers", [1, 3])
 @pytest.mark.parametrize("kind", ["plain", "saga"])
 @pytest.mark.parametrize("restarts", [False, True])
-def test_the_key_of_a_child_is_free_again_when_its_caller_is_undone(agent, kind, peers, restarts):
+def test_an_undone_caller_frees_the_key_of_a_child_without_undo_steps(agent, kind, peers, restarts):
     async def quote(ctx: Context) -> str:
         if kind == "saga":
             ctx.compensate(do, "undo quote")
@@ -109,59 +109,58 @@ def test_the_key_of_a_child_is_free_again_when_its_caller_is_undone(agent, kind,
             list(dict.fromkeys(effects())) if restarts else effects()
         )  # A crash may repeat one.
         assert undone == ["undo quote"] * (kind == "saga") + ["undo order"]
-        assert result(mesh, mesh.client.options(key="second").submit(order)) == "quoted"
+        second = mesh.client.options(key="second").submit(order)
+        if kind == "saga":
+            assert "use a new key" in ended(mesh, second)["error"]["message"]
+        else:
+            assert result(mesh, second) == "quoted"
 
 
-@pytest.fixture
-def order(agent):
-    """A workflow whose keyed child takes ten seconds to undo."""
+def host_order(agent, has_undo):
+    """Host a workflow with a keyed child, whose undo step takes ten seconds if it has one."""
 
-    @agent.workflow(strict=True)
     async def quote(ctx: Context) -> str:
         await ctx.step(do, "quote")
-        ctx.compensate(do_slowly, "undo quote")
         await ctx.sleep(5)
         return "quoted"
 
+    async def with_undo(ctx: Context) -> str:
+        ctx.compensate(do_slowly, "undo quote")
+        return await quote(ctx)
+
+    agent.workflow(name="quote", strict=True)(with_undo if has_undo else quote)
+
     @agent.workflow(strict=True)
-    async def order(ctx: Context, is_saga: bool = False) -> str:
-        if is_saga:
-            ctx.compensate(do, "undo order")
+    async def order(ctx: Context) -> str:
         return await ctx.options(key="k").call("quote")
 
-    @agent.skill
-    async def plain_order(ctx: Context) -> str:
-        return await ctx.options(key="k").call("quote")
 
-    return order
-
-
-@pytest.mark.parametrize("caller", ["order", "plain_order"])
-@pytest.mark.parametrize("is_saga", [False, True])
+@pytest.mark.parametrize("after_s", [1, 20])
 @pytest.mark.parametrize("is_near", [False, True])
-def test_a_call_waits_for_the_undo_steps_of_a_stopped_child_and_runs_it_again(
-    agent, order, caller, is_saga, is_near
-):
+def test_a_child_that_is_undone_never_runs_again_under_its_key(agent, is_near, after_s):
+    host_order(agent, has_undo=True)
     with local_mesh(agent, peers=3) as mesh:
         mesh.run(5)
-        first = mesh.client.options(key="first").submit(order, is_saga=is_saga)
-        mesh.run(1)
-        first.cancel()
-        mesh.run(1)
-        second = mesh.client.options(key="near" if is_near else "far").submit(caller)
-        assert result(mesh, second) == "quoted"
-        partitions = {mesh.client.task(run.id)["partition"] for run in (first, second)}
-        assert (len(partitions) == 1) == is_near
-        assert [each for each in effects() if "quote" in each] == ["quote", "undo quote", "quote"]
-
-
-@pytest.mark.parametrize("peers", [1, 3])
-@pytest.mark.parametrize(("after_s", "state"), [(1, "cancelled"), (20, "done")])
-def test_a_client_joins_a_stopped_child_until_that_has_ended(agent, order, after_s, state, peers):
-    with local_mesh(agent, peers) as mesh:
-        mesh.run(5)
-        first = mesh.client.submit(order)
+        first = mesh.client.options(key="first").submit("order")
         mesh.run(1)
         first.cancel()
         mesh.run(after_s)
-        assert mesh.client.options(key="k").submit("quote").outcome().state == state
+        second = mesh.client.options(key="near" if is_near else "far").submit("order")
+        assert "it was undone" in ended(mesh, second)["error"]["message"]
+        partitions = {mesh.client.task(run.id)["partition"] for run in (first, second)}
+        assert (len(partitions) == 1) == is_near
+        assert effects() == ["quote", "undo quote"]
+
+
+@pytest.mark.parametrize("peers", [1, 3])
+@pytest.mark.parametrize(("has_undo", "after_s"), [(False, 1), (True, 1), (True, 20)])
+def test_a_client_may_name_the_key_of_a_stopped_child(agent, has_undo, after_s, peers):
+    host_order(agent, has_undo)
+    with local_mesh(agent, peers) as mesh:
+        mesh.run(5)
+        first = mesh.client.submit("order")
+        mesh.run(1)
+        first.cancel()
+        mesh.run(after_s)
+        end = mesh.client.options(key="k").submit("quote").outcome()
+        assert end.state == ("cancelled" if has_undo else "done")

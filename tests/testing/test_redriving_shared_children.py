@@ -3,6 +3,7 @@
 import pytest
 
 from mesh.agent import Context
+from protocols.machine import SECOND_NS
 from tests.testing.workflow_rig import (
     do,
     do_if_repaired,
@@ -165,27 +166,40 @@ def test_a_child_whose_undo_step_failed_keeps_its_key_for_a_redrive(agent):
         assert effects()[-1] == "undo quote"
 
 
-def test_a_redrive_does_not_resume_a_task_that_took_its_key_in_the_same_partition(agent):
+@pytest.mark.parametrize("other", [None, "near", "far", "behind"])
+def test_a_redrive_never_goes_on_without_the_message_that_its_child_had(agent, other):
     @agent.workflow(strict=True)
-    async def quote(ctx: Context) -> str:
-        await ctx.sleep(5)
-        return await ctx.step(do_if_repaired, "quote")
+    async def quote(ctx: Context) -> int:
+        try:
+            discount = await ctx.receive("discount", timeout=2)
+        except TimeoutError:
+            discount = 0
+        await ctx.sleep(4)
+        return 100 - discount
 
     @agent.workflow(strict=True, retries=0)
-    async def buy(ctx: Context, checks: bool) -> str:
+    async def order(ctx: Context) -> int:
         price = await ctx.options(key="k").submit("quote")
-        if checks:
-            await ctx.step(do_if_repaired, "check")
+        await ctx.send(price.id, "discount", 30)
+        await ctx.sleep(1)
+        await ctx.step(do_if_repaired, "check")
         return await price
 
+    @agent.workflow(strict=True)
+    async def look(ctx: Context) -> int:
+        return await ctx.options(key="k").call("quote")
+
     with local_mesh(agent) as mesh:
-        run = mesh.client.options(key="first").submit(buy, checks=True)
+        run = mesh.client.options(key="first").submit(order)
         ended(mesh, run)
-        other = mesh.client.options(key="near").submit(buy, checks=False)
-        assert ended(mesh, other)["state"] != "done"
-        assert mesh.client.task(run.id)["partition"] == mesh.client.task(other.id)["partition"]
+        if other == "behind":
+            mesh._world.peers[0].clocks.jump(-60 * SECOND_NS)  # noqa: SLF001
+        if other:
+            key = "far" if other == "far" else "near"  # "near" shares the partition of "first".
+            assert result(mesh, mesh.client.options(key=key).submit(look)) == 100
         repair()
-        assert mesh.client.redrive(run.id)["redriven"] == [run.id]
-        # The new call joins the other caller's task, which has failed.
-        assert "cannot quote" in ended(mesh, run)["error"]["message"]
-        assert effects() == ["check"]
+        refused = mesh.client.redrive(run.id)["refused"]
+        if other:
+            assert "its key has gone to a new task" in refused[0]["reason"]
+        else:
+            assert result(mesh, run) == 70

@@ -99,6 +99,7 @@ SILENCES_MOST = 8
 OVER, REDRIVEN, PUT, LATE, UNDO_DUE = "over", "redriven", "put", "late", "undo-due"
 CANNOT_REPLAY = ("WorkflowChanged", "InvalidInput", "PeerGone")
 """Kinds of errors after which a workflow's undo steps cannot be found, so they are not tried."""
+KEEPS_KEY = "it was undone, so it does not run again under the same key: use a new key"
 
 
 class Change(NamedTuple):
@@ -257,13 +258,14 @@ class Outcomes:
         message = end.error_message
         if trouble:
             self.warn(task, (trouble,), now)
+        # Under the same id, a new task would repeat the idempotency keys of work that was undone.
+        keeps_key = end.is_unasked and bool(task.key)
+        if remark := trouble or (KEEPS_KEY if keeps_key else ""):
             first, newline, rest = message.partition("\n")
             message = (
-                f"{first[: MESSAGE_LIMIT // 4]} ({trouble[: MESSAGE_LIMIT // 4]}){newline}{rest}"
+                f"{first[: MESSAGE_LIMIT // 4]} ({remark[: MESSAGE_LIMIT // 4]}){newline}{rest}"
             )
-        # The task may have a new asker by now, who must be told of this end. And one that has undo
-        # steps left keeps its key, so that they can be redriven.
-        is_unasked = end.is_unasked and not (trouble or self._store.is_wanted(task.id))
+        is_unasked = end.is_unasked and not (trouble or keeps_key)
         end = msgspec.structs.replace(
             end, error_message=message[:MESSAGE_LIMIT], is_unasked=is_unasked
         )

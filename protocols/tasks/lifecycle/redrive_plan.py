@@ -169,17 +169,15 @@ class Plan:
                     self._awaited[shared] = None
                 return True
             child = None
-        if child is not None and _has_taken_over_key(child, step, path[-1]):
-            if not child.is_unasked:
-                return False  # The new call joins it, or is refused if their inputs differ.
-            child = None
-        if child is None:
+        if child is None or _has_taken_over_key(child, step, path[-1]):
             known = self._catalogue.remembered(
                 step.label, self._catalogue.last_version(step.label) or ""
             )
             if known is not None and known.is_workflow:
-                raise Objection(f"{name} is no longer kept, and would repeat its steps: {ADVICE}")
-            return False
+                # Another task would lack its steps, and the messages that it has received.
+                why = "is no longer kept, or its key has gone to a new task"
+                raise Objection(f"{name} {why}, so it cannot go on where it was: {ADVICE}")
+            return False  # A new call joins the task of its key, unless their inputs differ.
         try:
             return self._goes_on(child, added, path)
         except Objection as objection:

@@ -613,10 +613,12 @@ def _least(one: int, other: int) -> int:
 def replace(store: TaskStore, task: Task) -> None:
     """Accept a task under the id of one that was stopped for lack of askers.
 
-    Attempt numbers continue from the old task, because workers remember the earlier ones.
+    Attempt numbers continue from the old task, because workers remember the earlier ones. The new
+    task is younger even if this peer's clock is behind, so that a redrive can tell them apart.
     """
     before = store.tasks[task.id]
     task.attempts = task.attempts_before = before.attempts
+    task.accepted_wall = max(task.accepted_wall, before.accepted_wall + 1, before.settled_wall)
     store.replace(before)
     store.add(task)
 

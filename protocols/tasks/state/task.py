@@ -313,11 +313,6 @@ class Task:
         return None if self.steps is None else self.steps.status.ending
 
     @property
-    def is_freeing_key(self) -> bool:
-        """Whether it has lost its last asker, and gives up its key once its undo steps have run."""
-        return self.state in UNDECIDED and self.ending is not None and self.ending.is_unasked
-
-    @property
     def tries(self) -> int:
         """The number of tries (1 + retries) since it was accepted or redriven."""
         return self.attempts - self.attempts_before - self.refusals

@@ -211,8 +211,6 @@ class KeyClaims:
         self._partitions.confirm(task.partition)
         if task.partition == claimant:
             return GRANTED
-        if task.is_freeing_key:
-            return NOT_HERE  # The claimant asks again.
         if task.is_unasked and not self._store.is_named(task.id):
             self._store.replace(task)  # It had no asker left, so its key is free.
             return NOT_HERE

@@ -385,15 +385,12 @@ class Keeping:
         if not call.key:
             return None
         self._check_circle(index, task, call.key)
-        child = keyed_id(task.envelope.space, call.key)
-        there = self._store.tasks.get(child)
-        if there is not None and there.is_freeing_key:
-            raise busy(f"the task that had the key {call.key[:64]!r} is running its undo steps")
         if self._leaders.is_standalone:
             return None
         if task.partition == LOCAL:
             self._promotion.want(task)
             raise _KeysUndecided(UNREPLICATED)
+        child = keyed_id(task.envelope.space, call.key)
         claim = self._claims.claim(task.partition, child, call, now.monotonic_ns)
         if claim is not None and claim.verdict == CONFLICT:
             self._claims.used(task.partition, child)
