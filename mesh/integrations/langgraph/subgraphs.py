@@ -3,6 +3,7 @@
 LangGraph numbers these subgraphs in the order in which they start, and keeps their checkpoints
 under that number. The order can differ when the node runs again. So a durable run records a
 fingerprint of the graph and its input with each number, and hands the numbers out by fingerprint.
+A subgraph with `checkpointer=True` finds the state of its previous call under its number too.
 LangGraph has no hook for this, so the constructors of its two loop classes are wrapped.
 
 A subgraph whose fingerprint is not on record, while an earlier subgraph has not started again, is
@@ -33,7 +34,7 @@ from mesh.integrations.durable import units
 from mesh.integrations.langgraph.digests import GENERATED_SETTINGS, digest_of
 from mesh.integrations.langgraph.nodes import Started, name_of_node, position
 from mesh.integrations.langgraph.saver import Log, MeshSaver
-from mesh.integrations.langgraph.stateful import CALL, is_stateful, with_call, without_call
+from mesh.integrations.langgraph.stateful import CALL, with_call, without_call
 
 SCHEDULERS = ("asyncio.", "concurrent.", "threading", "langgraph.pregel._retry")
 """Modules that call the first function of a task, a thread or a node."""
@@ -77,7 +78,9 @@ class Subgraphs:
         self._log, self._thread_id = log, thread_id
         self._known = {node: dict(each) for node, each in log.subgraphs.items()}
         self._taken: dict[Callable[[], int], _Taken] = {}
-        """By LangGraph's counter, which is new each time that a node or tool call runs."""
+        """By LangGraph's counter, which is new each time that a node runs."""
+        self._drawn: dict[Callable[[], int], list[int]] = {}
+        """What each counter has given. A start that finds its earlier number leaves one spare."""
         self._added_as_nodes: dict[tuple[str, int], object] = {}
         self._lock = Lock()
 
@@ -123,33 +126,23 @@ class Subgraphs:
         with self._lock:
             taken = self._taken.setdefault(pad.subgraph_counter, {})
             known = self._known.setdefault(node, {})
-            number = pad.subgraph_counter()
-            while (earlier := _choose(start, known, taken)) is None and number in known:
-                number = pad.subgraph_counter()
-            choice = earlier or _Choice(number, is_new=True)
+            drawn = self._drawn.setdefault(pad.subgraph_counter, [])
+            drawn.append(pad.subgraph_counter())
+            earlier = _choose(start, known, taken)
+            while earlier is None and known.keys() >= set(drawn):
+                drawn.append(pad.subgraph_counter())
+            choice = earlier or _Choice(min(drawn - known.keys()), is_new=True)
             choice = choice._replace(error=choice.error or _lookalike(start, choice, taken))
             if not choice.error:
                 known.setdefault(choice.number, subgraph)
                 taken[choice.number] = (start, choice)
                 self._log.left_over.meet(node, "starting the subgraph", choice.number)
-        suffix = choice.number
-        if subgraph.call and is_stateful(settings):
-            suffix = self._shared_number(settings, [name, sorted(nodes)], suffix - int(call, 16))
-        pad = dataclasses.replace(pad, subgraph_counter=lambda: suffix)
+        pad = dataclasses.replace(pad, subgraph_counter=lambda: choice.number)
         config = {**config, "configurable": {**settings, CONFIG_KEY_SCRATCHPAD: pad}}
         init(loop, input, **{**given, "config": with_call(config, choice.number)})
         own = loop.config["configurable"]
         begin = partial(self._begin, node, subgraph, choice)
         self._log.before_reading[own["checkpoint_ns"], own[CALL]] = begin
-
-    def _shared_number(self, settings: dict[str, Any], graph: list[Any], order: int) -> int:
-        """The number under which a stateful subgraph finds its state from any tool call.
-
-        A stored run may have that state under LangGraph's own number, which is its `order`.
-        """
-        if settings["checkpoint_ns"] in self._log.latest.get(self._thread_id, ()):
-            return order
-        return int(digest_of([*graph, order], []), 16)
 
     async def _begin(self, node: str, subgraph: Started, choice: _Choice) -> None:
         """Runs on the workflow's loop, before the subgraph reads a checkpoint."""
@@ -161,8 +154,7 @@ class Subgraphs:
             if choice.warning:
                 journal.history.differs(f"{where} {choice.warning}", CONSEQUENCE)
         if choice.number not in self._log.subgraphs.get(node, ()):
-            # As text, because the numbers of a tool call are too large for MessagePack.
-            await self._log.append("subgraph", node, str(choice.number), *subgraph)
+            await self._log.append("subgraph", node, choice.number, *subgraph)
 
 
 SUBGRAPHS: ContextVar[Subgraphs | None] = ContextVar("mesh_subgraphs", default=None)

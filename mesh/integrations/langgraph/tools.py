@@ -6,15 +6,12 @@ their interrupts together, and the output of a finished call is recorded. LangGr
 this, so three internal methods of the class are wrapped.
 """
 
-import dataclasses
 import hashlib
-import itertools
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
 from typing import Any
 
-from langgraph._internal._constants import CONFIG_KEY_SCRATCHPAD
 from langgraph.errors import GraphInterrupt
 from langgraph.prebuilt import ToolNode
 
@@ -53,15 +50,14 @@ class _Call:
         self.id = hashlib.blake2b(numbered.encode(), digest_size=12).hexdigest()
 
     @contextmanager
-    def running(self, runtime: Any) -> Iterator[Any]:
-        """The tool runs within this block, with the `ToolRuntime` that it yields."""
+    def running(self) -> Iterator[None]:
+        """The tool runs within this block."""
         current_answers().settle(self._nodes.lane())
         if not self._log.has_shared_lanes:
             self._nodes.open_lane(self._node, self.id)
-            runtime = self._with_own_subgraphs(runtime)
         reset = TOOL_CALL.set((self._node, self.id))
         try:
-            yield runtime
+            yield
         except Exception as error:
             current_answers().blame(self._nodes.lane(), error)
             raise
@@ -75,16 +71,6 @@ class _Call:
                 check = partial(self._log.left_over.check, self._node, self.id)
                 await self._log.append("tool", self.id, output, check=check)
 
-    def _with_own_subgraphs(self, runtime: Any) -> Any:
-        """LangGraph numbers a node's subgraphs as they start; each call gets a range of its own."""
-        settings = runtime.config["configurable"]
-        numbers = itertools.count(int(self.id, 16))
-        pad = dataclasses.replace(
-            settings[CONFIG_KEY_SCRATCHPAD], subgraph_counter=numbers.__next__
-        )
-        config = {**runtime.config, "configurable": {**settings, CONFIG_KEY_SCRATCHPAD: pad}}
-        return dataclasses.replace(runtime, config=config)
-
 
 def _run_one(original: Method) -> Method:
     def run(node: ToolNode, call: Any, input_type: Any, tool_runtime: Any) -> Any:
@@ -94,8 +80,8 @@ def _run_one(original: Method) -> Method:
         if own.id in log.outputs:
             return log.output_of(own.id)
         try:
-            with own.running(tool_runtime) as runtime:
-                output = original(node, call, input_type, runtime)
+            with own.running():
+                output = original(node, call, input_type, tool_runtime)
         except GraphInterrupt as interrupt:
             return interrupt
         # Not awaited, for a coroutine that invokes the node holds up the loop. The log keeps its
@@ -114,8 +100,8 @@ def _arun_one(original: Method) -> Method:
         if own.id in log.outputs:
             return log.output_of(own.id)
         try:
-            with own.running(tool_runtime) as runtime:
-                output = await original(node, call, input_type, runtime)
+            with own.running():
+                output = await original(node, call, input_type, tool_runtime)
         except GraphInterrupt as interrupt:
             return interrupt
         if units.in_workflow():

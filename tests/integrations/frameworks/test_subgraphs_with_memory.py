@@ -1,15 +1,18 @@
 """A subgraph with `checkpointer=True` gets the input of each call exactly once."""
 
+import asyncio
+
 import pytest
 from langchain_core.messages import AIMessage
 from langchain_core.tools import tool
+from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.func import task
 from langgraph.graph import END, START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Send, interrupt
 
-from mesh.integrations.langgraph import MeshSaver, run_graph, subgraphs
-from tests.integrations.frameworks.attempts import AWAY, Workflow
+from mesh.integrations.langgraph import MeshSaver, run_graph
+from tests.integrations.frameworks.attempts import Workflow
 from tests.integrations.frameworks.test_langgraph import State, workflow_of
 from tests.integrations.frameworks.test_subgraphs import make_strict, upper
 from tests.integrations.frameworks.test_task_calls import running
@@ -70,14 +73,17 @@ def test_callers_that_run_again_each_get_the_result_of_their_own_call():
     assert make_strict(workflow_of(outer)).finish(upper) == {"said": said}
 
 
-def consulting(*turns):
-    """A workflow that passes the texts of each turn to a subgraph, from calls of one tool."""
-    graph = remembering(asks=True)
+def consulting(turns, saver, asks=False):
+    """Passes each letter of a turn to a subgraph from a tool call; capitals go to a second one."""
+    graphs = remembering(asks), remembering(asks)
+    graphs[1].name = "second"
 
     @tool
     async def consult(text: str) -> str:
         """Consults."""
-        return " ".join((await graph.ainvoke({"said": [text]}))["said"])
+        if text == "-":
+            return "nothing"
+        return " ".join((await graphs[text.isupper()].ainvoke({"said": [text]}))["said"])
 
     def plan(state):
         turn = sum(each.type == "ai" for each in state["messages"])
@@ -89,29 +95,26 @@ def consulting(*turns):
     builder.add_conditional_edges(
         "plan", lambda s: "tools" if s["messages"][-1].tool_calls else END
     )
-    outer = builder.add_edge(START, "plan").add_edge("tools", "plan")
+    return builder.add_edge(START, "plan").add_edge("tools", "plan").compile(checkpointer=saver)
+
+
+def outputs(state):
+    return [each.content for each in state["messages"] if each.type == "tool"]
+
+
+@pytest.mark.parametrize("asks", [False, True])
+@pytest.mark.parametrize("turns", ["a b", "ab cd", "-a b", "aB C"])
+def test_tool_calls_find_the_state_that_they_find_in_plain_langgraph(turns, asks):
+    plain = consulting(turns.split(), InMemorySaver())
+    config = {"configurable": {"thread_id": "plain"}}
+    expected = outputs(asyncio.run(plain.ainvoke({"messages": []}, config)))
+    graph = consulting(turns.split(), MeshSaver(), asks)
 
     async def body(ctx):
-        state = await run_graph(outer.compile(checkpointer=MeshSaver()), {"messages": []})
-        return [each.content for each in state["messages"] if each.type == "tool"]
+        return outputs(await run_graph(graph, {"messages": []}))
 
-    return make_strict(Workflow(body))
-
-
-def test_it_keeps_its_state_from_one_tool_call_to_the_next():
-    assert consulting("a", "b").finish(upper) == ["a REPLY", "a REPLY b REPLY"]
-
-
-def test_tool_calls_of_one_turn_each_continue_their_own_checkpoints():
-    first, second = consulting("ab").finish(upper)
-    assert first.endswith("a REPLY")
-    assert second.endswith("b REPLY")
-
-
-def test_a_stored_run_keeps_the_state_that_is_under_the_number_of_langgraph(monkeypatch):
-    workflow = consulting("a", "b")
-    with monkeypatch.context() as patch:
-        patch.setattr(subgraphs.Subgraphs, "_shared_number", lambda *given: given[-1])
-        patch.setattr(subgraphs, "with_call", lambda config, _: subgraphs.without_call(config))
-        assert workflow.run() is AWAY
-    assert workflow.finish(upper) == ["a REPLY", "a REPLY b REPLY"]
+    workflow = make_strict(Workflow(body))
+    if turns == "ab cd":
+        assert expected == ["a REPLY", "b REPLY", "a REPLY c REPLY", "b REPLY d REPLY"]
+    for value in [workflow.finish(upper)] if asks else workflow.finish_from_each_step(upper):
+        assert value == expected
