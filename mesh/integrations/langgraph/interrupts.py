@@ -37,15 +37,33 @@ class Interrupts:
 
     Attributes:
         nodes: those of the current leg.
+        separate: the ids of the interrupts of separate graphs that its nodes have invoked.
     """
 
     def __init__(self, nodes: Nodes) -> None:
         self.nodes = nodes
+        self.separate: set[str] = set()
         self._answered: dict[str, tuple[Interrupt[Any], Any]] = {}
         self._askers: dict[str, str] = {}
         """Which node or tool call raised an interrupt, by the interrupt's id."""
         self._remarks: dict[str, str] = {}
         self._used: set[str] = set()
+
+    def check_answerable(self, raised: dict[str, Interrupt[Any]]) -> None:
+        """Checks the interrupts that have ended a leg.
+
+        Raises:
+            Refused: one has been passed on from a separate graph, which no answer would reach.
+        """
+        for id, each in raised.items():
+            if id in self.separate:
+                raise Refused(
+                    "NotDurable",
+                    f"no answer can reach the interrupt {shortened(repr(each.value), SHOWN_LIMIT)}"
+                    ", because its graph runs on a thread of its own: invoke that graph without a "
+                    "`thread_id`, or ask with `interrupt()` in the calling node and give the "
+                    "graph `Command(resume=answer)`",
+                )
 
     def notes_on(self, raised: dict[str, Interrupt[Any]]) -> dict[str, Any]:
         """What the record of a leg holds besides the interrupts that ended it."""
@@ -75,7 +93,8 @@ class Interrupts:
                 raise Refused(
                     "ChangingQuestion",
                     f"a node asks something else each time it runs: {before} was answered, and "
-                    f"now it asks {now}: compute what changes, such as a time, in an earlier node",
+                    f"now it asks {now}: compute what changes, such as a time, in an earlier node"
+                    "; a subgraph that asks needs checkpoints, and the same `thread_id` each time",
                 )
 
     def add(self, interrupt: Interrupt[Any], answer: Any) -> None:
@@ -98,7 +117,7 @@ class Interrupts:
             ids.insert(0, earlier)
         for id in ids:
             if id not in self._answered:
-                self._askers[id] = _id(f"{node}/{call}")
+                self._askers[id] = _id("/".join(self.nodes.lasting_position()))
                 if remark:
                     self._remarks[id] = remark
                 raise GraphInterrupt([Interrupt(value, id, response_schema=expected.schema)])
@@ -148,9 +167,14 @@ def wrap_interrupt() -> None:
     original = FunctionType(function.__code__, function.__globals__)
 
     def interrupt(value: Any, response_schema: Any) -> Any:
-        if (interrupts := running_interrupts()) is None:
+        if (interrupts := running_interrupts()) is not None:
+            return interrupts.answer_to(value, response_schema)
+        try:
             return original(value, response_schema=response_schema)
-        return interrupts.answer_to(value, response_schema)
+        except GraphInterrupt as raised:
+            if (around := INTERRUPTS.get()) is not None:
+                around.separate.update(each.id for each in raised.args[0])
+            raise
 
     function.__globals__["_mesh_interrupt"] = interrupt
     function.__code__ = _redirected.__code__

@@ -6,12 +6,17 @@ from threading import Lock
 from typing import Any, NamedTuple
 
 from langchain_core.runnables.config import var_child_runnable_config
-from langgraph._internal._constants import CONFIG_KEY_SCRATCHPAD
+from langgraph._internal._constants import CONFIG_KEY_CHECKPOINTER, CONFIG_KEY_SCRATCHPAD
 
 from mesh.agent.places import Branch, below
 
 TOOL_CALL: ContextVar[tuple[str, str]] = ContextVar("mesh_tool_call", default=("", ""))
 """Within a `ToolNode`: the namespace of that node, and what identifies the call in it."""
+RUN = "__mesh_run"
+"""Among the configurable values of a durable graph and of all its subgraphs: the run's thread.
+
+A graph that is given only a `thread_id` inherits nothing from its node, and is a separate one.
+"""
 
 
 class Started(NamedTuple):
@@ -47,8 +52,15 @@ class Nodes:
         self._lock = Lock()
 
     def is_current(self) -> bool:
-        """Whether the current node is one of these, and not of a graph with a thread of its own."""
-        return _settings().get("thread_id") == self._thread_id
+        """Whether the current node is one of these, and not of a separate graph."""
+        return _settings().get(RUN) == self._thread_id
+
+    def lasting_position(self) -> tuple[str, str]:
+        """`position`, or the outermost node if the current one may have a new id in each leg."""
+        settings, (node, call) = _settings(), position()
+        if settings["thread_id"] == self._thread_id and settings.get(CONFIG_KEY_CHECKPOINTER):
+            return node, call
+        return node.partition("|")[0], ""
 
     def lane(self) -> Branch:
         """The lane of the current tool call, or else of the current node."""

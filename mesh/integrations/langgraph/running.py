@@ -22,7 +22,7 @@ from mesh.integrations.durable.runs import durable_run
 from mesh.integrations.langgraph.interrupts import INTERRUPTS, Interrupts, wrap_interrupt
 from mesh.integrations.langgraph.left_over import wrap_node_ends
 from mesh.integrations.langgraph.models import wrap_chat_models
-from mesh.integrations.langgraph.nodes import Nodes, id_of_node
+from mesh.integrations.langgraph.nodes import RUN, Nodes, id_of_node
 from mesh.integrations.langgraph.questions import Refusal, ask
 from mesh.integrations.langgraph.saver import Log, MeshSaver
 from mesh.integrations.langgraph.subgraphs import SUBGRAPHS, Subgraphs, wrap_loops
@@ -77,7 +77,7 @@ async def _run_legs(
 ) -> Any:
     ctx, journal = units.workflow()
     thread_id = ctx.idempotency_key
-    config = merge_configs(config, {"configurable": {"thread_id": thread_id}})
+    config = merge_configs(config, {"configurable": {"thread_id": thread_id, RUN: thread_id}})
     interrupts = Interrupts(Nodes(lane, thread_id))
     subgraphs, calls = Subgraphs(log, thread_id), TaskCalls(log, thread_id)
 
@@ -103,6 +103,7 @@ async def _run_legs(
             TASK_CALLS.reset(reset_calls)
         if isinstance(output, dict) and INTERRUPT in output:
             raised = {each.id: each for each in output[INTERRUPT]}
+            interrupts.check_answerable(raised)
             return log.serde.dump([None, raised, interrupts.notes_on(raised)])
         return log.serde.dump([output, {}])
 

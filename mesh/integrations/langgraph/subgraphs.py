@@ -32,7 +32,7 @@ from langgraph.pregel._loop import AsyncPregelLoop, SyncPregelLoop
 from mesh.agent import WorkflowChanged
 from mesh.integrations.durable import units
 from mesh.integrations.langgraph.digests import GENERATED_SETTINGS, digest_of
-from mesh.integrations.langgraph.nodes import Started, name_of_node, position
+from mesh.integrations.langgraph.nodes import RUN, Started, name_of_node, position
 from mesh.integrations.langgraph.saver import Log, MeshSaver
 from mesh.integrations.langgraph.stateful import CALL, with_call, without_call
 
@@ -113,7 +113,7 @@ class Subgraphs:
                 self._added_as_nodes[name, id(inner)] = inner
         pad, (node, call) = settings.get(CONFIG_KEY_SCRATCHPAD), position()
         is_node = (name_of_node(node), id(nodes)) in self._added_as_nodes
-        if pad is None or settings.get("thread_id") != self._thread_id:
+        if pad is None or settings.get(RUN) != self._thread_id:
             init(loop, input, **{**given, "config": without_call(config)})
             return
         if is_node:

@@ -23,7 +23,7 @@ from mesh.agent import WorkflowChanged
 from mesh.integrations.durable import units
 from mesh.integrations.durable.failures import rebuilt
 from mesh.integrations.langgraph.digests import digest_of
-from mesh.integrations.langgraph.nodes import Started, name_of_node, position
+from mesh.integrations.langgraph.nodes import RUN, Started, name_of_node, position
 from mesh.integrations.langgraph.saver import Log, MeshSaver, is_on_loop
 
 INSTEAD = (
@@ -73,7 +73,7 @@ class TaskCalls:
             WorkflowChanged: the call cannot be matched with the history.
         """
         settings = caller.config["configurable"]
-        if settings.get("thread_id") != self._thread_id:
+        if settings.get(RUN) != self._thread_id:
             return push(number)
         node, counter = settings["checkpoint_ns"], settings[CONFIG_KEY_SCRATCHPAD].call_counter
         name = str(getattr(call.func, "__name__", type(call.func).__name__))
