@@ -29,14 +29,12 @@ class LeftOver:
         self._journal = journal
         self._expected: dict[str, dict[tuple[Kind, int], Started]] = {}
         """By the namespace of a node, and by their numbers in it."""
-        self._met: set[tuple[str, Started]] = set()
         self._ended: list[str] = []
         """The namespaces of those nodes that have run to their end."""
 
     def clear(self) -> None:
         """Forgets what the previous leg expected."""
         self._expected.clear()
-        self._met.clear()
         self._ended.clear()
 
     def expect(self, node: str, kind: Kind, number: int, started: Started) -> None:
@@ -45,8 +43,7 @@ class LeftOver:
 
     def meet(self, node: str, kind: Kind, number: int) -> None:
         """A node has asked for this."""
-        if started := self._expected.get(node, {}).pop((kind, number), None):
-            self._met.add((node, started))
+        self._expected.get(node, {}).pop((kind, number), None)
 
     def end(self, node: str) -> None:
         """A node has run to its end. One whose result comes from a cache has not."""
@@ -54,11 +51,8 @@ class LeftOver:
             self._ended.append(node)
 
     def may_retry(self, node: str) -> None:
-        """A node has a retry policy. Each try starts its work anew, so equal ones count once."""
-        expected = self._expected.get(node, {})
-        for key, started in tuple(expected.items()):
-            if (node, started) in self._met:
-                del expected[key]
+        """A node has a retry policy. Any of its work may be that of a try which has failed."""
+        self._expected.pop(node, None)
 
     def check_writes(self, id: str) -> None:
         """Checks the node with this id, and nodes below it that ended with a command to it.

@@ -57,6 +57,8 @@ class Log:
         tasks: the same for the calls of tasks, each with the id that LangGraph gave it.
         task_errors: what the calls of tasks have raised.
         progressed: the ids of the nodes and calls that have recorded anything but an error.
+        optional: the calls and subgraphs whose caller has failed since. Any of them may have
+            been made because of that failure.
         left_over: the calls and subgraphs on record that their nodes have to ask for again.
         before_reading: what to do before a namespace is next read, by it and by the `CALL`.
         errors: what nodes raised in this attempt, by the id of their task.
@@ -74,6 +76,7 @@ class Log:
         self.tasks: dict[str, dict[int, tuple[Started, str]]] = {}
         self.task_errors = TaskErrors()
         self.progressed: set[str] = set()
+        self.optional: set[str] = set()
         self._noted: deque[list[Any] | str] = deque()
         """Calls, and the ids of what has failed, that are not kept yet."""
         self.before_reading: dict[tuple[str, str], Callable[[], Awaitable[None]]] = {}
@@ -127,9 +130,10 @@ class Log:
 
     async def _keep_failure(self, id: str) -> None:
         retried, is_call = self.task_errors.to_retry(id, self.errors), self.task_errors.is_call(id)
-        if is_call or retried:
+        cleanups = self.task_errors.cleanups(id, self.errors)
+        if is_call or retried or cleanups:
             details = decode_value(noted_error(self.errors[id]).value) if is_call else None
-            await self._keep(self.serde.dump(["failed", id, details, retried]))
+            await self._keep(self.serde.dump(["failed", id, details, retried, *cleanups]))
 
     async def _keep(self, record: str) -> None:
         noted = units.noted_plain(record)
@@ -173,6 +177,8 @@ class Log:
                 self.memory.put_writes({"configurable": where}, writes, task, path)
                 if any(channel != ERROR for channel, _ in writes):
                     self.progressed.add(task)
+                if any(channel == ERROR for channel, _ in writes):
+                    self.optional.update(self.task_errors.calls_of(task))
             case ["tool", call, _]:
                 self.outputs[call] = record
             case ["subgraph", node, number, call, name, digest]:
@@ -184,8 +190,9 @@ class Log:
                     self.tasks.setdefault(node, {})[number] = (Started(*started), id)
                     self.progressed.add(caller := id_of_node(node))
                     self.task_errors.called(caller, id)
-            case ["failed", id, details, retried]:
+            case ["failed", id, details, retried, *cleanups]:
                 self.task_errors.failed(id, details, retried)
+                self.task_errors.after_retried.update(cleanups)
             case ["delete", thread_id]:
                 self.memory.delete_thread(thread_id)
                 self.latest.pop(thread_id, None)

@@ -88,13 +88,14 @@ class Subgraphs:
         """The graph is about to start or resume."""
         for node, subgraphs in self._log.subgraphs.items():
             for number, each in subgraphs.items():
-                is_exempt = f"{node}/{number}" in self._log.task_errors.after_retried
+                is_exempt = f"{node}/{number}" in self._log.optional
                 if not is_exempt and each.call not in self._log.outputs:
                     self._log.left_over.expect(node, "starting the subgraph", number, each)
 
     def prepare(self, loop: Any) -> None:
         """Fits a new loop to this run."""
-        loop.mesh_left_over = self._log.left_over  # The ends of nodes have no context variables.
+        # The callbacks that end nodes and calls have no context variables.
+        loop.mesh_log, loop.mesh_left_over = self._log, self._log.left_over
         loop.config = self._log.stateful.resuming_or_not(loop.config)
 
     def start(
@@ -128,7 +129,9 @@ class Subgraphs:
             known = self._known.setdefault(node, {})
             drawn = self._drawn.setdefault(pad.subgraph_counter, [])
             drawn.append(pad.subgraph_counter())
-            earlier = _choose(start, known, taken)
+            errors = self._log.task_errors
+            dropped = {each for each in known if f"{node}/{each}" in errors.after_retried}
+            earlier = _choose(start, known, taken, dropped)
             while earlier is None and known.keys() >= set(drawn):
                 drawn.append(pad.subgraph_counter())
             choice = earlier or _Choice(min(drawn - known.keys()), is_new=True)
@@ -136,6 +139,8 @@ class Subgraphs:
             if not choice.error:
                 known.setdefault(choice.number, subgraph)
                 taken[choice.number] = (start, choice)
+                if (error := sys.exception()) is not None:
+                    errors.handling[f"{node}/{choice.number}"] = error
                 self._log.left_over.meet(node, "starting the subgraph", choice.number)
         pad = dataclasses.replace(pad, subgraph_counter=lambda: choice.number)
         config = {**config, "configurable": {**settings, CONFIG_KEY_SCRATCHPAD: pad}}
@@ -190,8 +195,13 @@ def _run_in(context: Context, function: Callable[..., Any], *args: Any, **kwargs
     return context.copy().run(function, *args, **kwargs)
 
 
-def _choose(start: _Start, known: dict[int, Started], taken: _Taken) -> _Choice | None:
-    """The earlier subgraph that this one continues; None if it is new."""
+def _choose(
+    start: _Start, known: dict[int, Started], taken: _Taken, dropped: set[int]
+) -> _Choice | None:
+    """The earlier subgraph that this one continues; None if it is new.
+
+    Those in `dropped` followed a failure, and are continued only by an equal one.
+    """
     subgraph = start.subgraph
     equal = [number for number, each in known.items() if each == subgraph]
     for number in equal:
@@ -202,7 +212,7 @@ def _choose(start: _Start, known: dict[int, Started], taken: _Taken) -> _Choice 
             error = "in another order than before, and another one has taken its checkpoints"
             return _Choice(number, error=f"{error}: {INSTEAD}")
     for number, each in known.items():
-        if number in taken or each.call != subgraph.call:
+        if number in taken or number in dropped or each.call != subgraph.call:
             continue
         if not start.is_concurrent:
             return _Choice(number, warning="with another graph or input than before")

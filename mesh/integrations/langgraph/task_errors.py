@@ -6,6 +6,9 @@ recorded and raised again.
 
 When the caller itself fails, its failed calls are to run again. Only if the error of one of them
 has ended it, those that had failed before that one was made count as caught, and stay on record.
+
+A cleanup is a call that a caller makes while it handles the error that then ends it. The next
+execution may well not make it, so no other call continues it.
 """
 
 import math
@@ -21,11 +24,13 @@ class TaskErrors:
     Attributes:
         recorded: what `noted_error` has written, by call.
         after_retried: calls that followed a failure which is retried, and may not be made again.
+        handling: the error that the caller was handling at a call of this attempt, if any.
     """
 
     def __init__(self) -> None:
         self.recorded: dict[str, Any] = {}
         self.after_retried: set[str] = set()
+        self.handling: dict[str, BaseException] = {}
         self._order = count()
         self._callers: dict[str, str] = {}
         self._made: dict[str, dict[str, int]] = {}
@@ -37,6 +42,10 @@ class TaskErrors:
         """A caller has made a new call, or started a new subgraph."""
         self._callers[call] = caller
         self._made.setdefault(caller, {})[call] = next(self._order)
+
+    def calls_of(self, caller: str) -> list[str]:
+        """The calls and subgraphs of a caller so far."""
+        return list(self._made.get(caller, ()))
 
     def is_call(self, id: str) -> bool:
         """Whether this is the id of a call of a task."""
@@ -55,15 +64,26 @@ class TaskErrors:
 
     def to_retry(self, id: str, raised: dict[str, Exception]) -> list[str]:
         """The failed calls that run again after their caller has failed with `raised[id]`."""
-        behind: list[BaseException] = [raised[id]]
-        for each in behind:
-            if len(behind) < CHAIN_LIMIT + len(raised):
-                members = each.exceptions if isinstance(each, BaseExceptionGroup) else ()
-                behind += filter(None, (each.__cause__ or each.__context__, *members))
+        behind = _behind(id, raised)
         failed = self._failed.get(id, {})
         causes = [call for call in failed if any(_is_same(raised.get(call), e) for e in behind)]
         since = min([self._made[id][call] for call in causes], default=-1)
         return [call for call, at in failed.items() if at > since]
+
+    def cleanups(self, id: str, raised: dict[str, Exception]) -> list[str]:
+        """The calls that a caller has made while it handled `raised[id]`, or a cause of that."""
+        behind = _behind(id, raised)
+        handled = ((call, self.handling.get(call)) for call in self.calls_of(id))
+        return [call for call, error in handled if any(error is each for each in behind)]
+
+
+def _behind(id: str, raised: dict[str, Exception]) -> list[BaseException]:
+    behind: list[BaseException] = [raised[id]]
+    for each in behind:
+        if len(behind) < CHAIN_LIMIT + len(raised):
+            members = each.exceptions if isinstance(each, BaseExceptionGroup) else ()
+            behind += filter(None, (each.__cause__ or each.__context__, *members))
+    return behind
 
 
 def _is_same(raised: BaseException | None, seen: BaseException) -> bool:

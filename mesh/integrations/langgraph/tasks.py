@@ -9,6 +9,7 @@ A call with new arguments continues an earlier call of that task, with a warning
 recorded something and has not been made again. It is an error if it is made after all.
 """
 
+import sys
 from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial, wraps
@@ -17,6 +18,7 @@ from typing import Any, NamedTuple
 
 from langgraph._internal._constants import CONFIG_KEY_SCRATCHPAD
 from langgraph.checkpoint.serde.types import ERROR
+from langgraph.func import _TaskFunction
 from langgraph.pregel._loop import PregelLoop
 
 from mesh.agent import WorkflowChanged
@@ -63,7 +65,8 @@ class TaskCalls:
         self._callers.clear()
         for node, calls in self.log.tasks.items():
             for number, (started, id) in calls.items():
-                if self._may_continue(id) and started.call not in self.log.outputs:
+                is_exempt = id in self.log.optional or started.call in self.log.outputs
+                if self._may_continue(id) and not is_exempt:
                     self.log.left_over.expect(node, "calling the task", number, started)
 
     def accept(self, push: Callable[[int], Any], caller: Any, number: int, call: Any) -> Any:
@@ -156,24 +159,39 @@ class TaskCalls:
 
 TASK_CALLS: ContextVar[TaskCalls | None] = ContextVar("mesh_task_calls", default=None)
 """Those of the graph that runs here."""
+_HANDLING: ContextVar[BaseException | None] = ContextVar("mesh_handling", default=None)
+"""The error that the caller of a task is handling. The call is accepted in another coroutine."""
 
 
 def wrap_task_calls() -> None:
-    """Wraps the methods that accept a call and take its end; to be called once.
+    """Wraps the methods that make a call, accept it and take its end; to be called once.
 
-    LangGraph has no hook for the first, and tells a checkpointer of an error only when the caller
-    may have gone on already.
+    LangGraph has no hook for the first two, and tells a checkpointer of an error only when the
+    caller may have gone on already.
     """
     loop_class: Any = PregelLoop
     accept, put = loop_class.accept_push, loop_class.put_writes
+
+    function_class: Any = _TaskFunction
+    make = function_class.__call__
+
+    @wraps(make)
+    def make_call(function: Any, /, *args: Any, **kwargs: Any) -> Any:
+        reset = _HANDLING.set(sys.exception())
+        try:
+            return make(function, *args, **kwargs)
+        finally:
+            _HANDLING.reset(reset)
 
     @wraps(accept)
     def accept_push(loop: Any, task: Any, write_idx: int, call: Any = None) -> Any:
         calls = TASK_CALLS.get()
         if calls is None or call is None or not isinstance(loop.checkpointer, MeshSaver):
             return accept(loop, task, write_idx, call)
-        loop.mesh_log = calls.log  # The callbacks that end calls have no context variables.
-        return calls.accept(partial(accept, loop, task, call=call), task, write_idx, call)
+        pushed = calls.accept(partial(accept, loop, task, call=call), task, write_idx, call)
+        if pushed and (error := _HANDLING.get()) is not None:
+            calls.log.task_errors.handling[pushed.id] = error
+        return pushed
 
     @wraps(put)
     def put_writes(loop: Any, task_id: str, writes: Any, **how: Any) -> None:
@@ -183,3 +201,4 @@ def wrap_task_calls() -> None:
         put(loop, task_id, writes, **how)
 
     loop_class.accept_push, loop_class.put_writes = accept_push, put_writes
+    function_class.__call__ = make_call

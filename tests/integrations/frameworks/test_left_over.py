@@ -189,3 +189,86 @@ def test_what_the_tries_of_a_retry_policy_have_repeated_is_needed_once():
     builder = StateGraph(State).add_node(node, retry_policy=policy).add_edge(START, "node")
     workflow = make_strict(workflow_of(builder.compile(checkpointer=MeshSaver())))
     assert workflow.finish(upper) == {"said": ["A", "booked", "MORE?"]}
+
+
+def failing_once(how, ran):
+    """A node whose own code fails once, after which it reports that with a task or a subgraph."""
+    outages = [ConnectionError("it is down")]
+    inner = as_subgraph(lambda state: ran.append(state["said"][0]) or {})
+
+    @task
+    def log(text):
+        ran.append(text)
+        return text
+
+    @task
+    def clean_up():
+        ran.append("failed")
+
+    async def report(text):
+        if how == "subgraph":
+            return (await inner.ainvoke({"said": [text]}))["said"][0]
+        return await (log(text) if how == "same task" or text == "done" else clean_up())
+
+    async def node(state):
+        said = await shout("a")
+        if how == "before raising" and outages:
+            await report("failed")
+            raise outages.pop()
+        try:
+            if outages:
+                raise outages.pop()
+        except ConnectionError:
+            await report("failed")
+            raise
+        return {"said": [said, await report("done"), interrupt("more?")]}
+
+    def plain(state):
+        text = "failed"
+        try:
+            if outages:
+                raise outages.pop()
+            text = "done"
+        finally:
+            logged = log(text).result()
+        return {"said": ["A", logged, interrupt("more?")]}
+
+    return plain if how == "plain" else node
+
+
+@pytest.mark.parametrize("how", ["task", "before raising", "same task", "plain", "subgraph"])
+def test_the_cleanup_of_a_node_that_has_failed_need_not_be_repeated(how):
+    workflow = make_strict(workflow_of(beside(failing_once(how, ran := []))))
+    with pytest.raises(ConnectionError):
+        workflow.run()
+    assert workflow.finish(upper) == {"said": ["A", "done", "MORE?"]}
+    assert ran == ["failed", "done"]
+
+
+@pytest.mark.parametrize("how", ["task", "before raising", "same task", "plain", "subgraph"])
+def test_nor_need_the_cleanup_of_a_try_of_a_retry_policy(how):
+    policy = RetryPolicy(initial_interval=0.001, jitter=False)
+    builder = StateGraph(State).add_node("node", failing_once(how, ran := []), retry_policy=policy)
+    graph = builder.add_edge(START, "node").compile(checkpointer=MeshSaver())
+    assert make_strict(workflow_of(graph)).finish(upper) == {"said": ["A", "done", "MORE?"]}
+    assert ran == ["failed", "done"]
+
+
+def test_a_call_from_before_the_failure_does_not_run_again_with_other_arguments():
+    outages, times, ran = [ConnectionError()], itertools.count(), []
+
+    @task
+    def charge(time):
+        ran.append(time)
+
+    def flow(given):
+        charge(next(times)).result()
+        if outages:
+            raise outages.pop()
+
+    workflow = make_strict(running(flow))
+    with pytest.raises(ConnectionError):
+        workflow.run()
+    with pytest.raises(WorkflowChanged, match="other arguments"):
+        workflow.run()
+    assert ran == [0]
