@@ -24,7 +24,7 @@ from langgraph.checkpoint.base import (
     get_checkpoint_metadata,
 )
 from langgraph.checkpoint.memory import InMemorySaver
-from langgraph.checkpoint.serde.types import ERROR
+from langgraph.checkpoint.serde.types import ERROR, INTERRUPT
 
 from mesh.agent import Refused
 from mesh.agent.notes import DONE, NOTE
@@ -175,10 +175,13 @@ class Log:
                     self.has_shared_lanes = not format
             case ["writes", where, writes, task, path]:
                 self.memory.put_writes({"configurable": where}, writes, task, path)
-                if any(channel != ERROR for channel, _ in writes):
+                channels = {channel for channel, _ in writes}
+                if channels - {ERROR}:
                     self.progressed.add(task)
-                if any(channel == ERROR for channel, _ in writes):
+                if ERROR in channels:
                     self.optional.update(self.task_errors.calls_of(task))
+                if INTERRUPT in channels:
+                    self.stateful.add_interrupt(task)
             case ["tool", call, _]:
                 self.outputs[call] = record
             case ["subgraph", node, number, call, name, digest]:

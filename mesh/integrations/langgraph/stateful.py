@@ -4,11 +4,16 @@ All calls of such a subgraph share one series of checkpoints. While its parent r
 continues the newest of them, whichever call made it, and so drops the input of a new call. A
 durable run notes the call in each checkpoint. A call that has checkpoints continues its own, and a
 new one starts from the newest with its input.
+
+The checkpoints of a run that addc65ee stored name no call. The newest is continued by any call that
+may have made it.
 """
 
-from typing import Any
+from typing import Any, NamedTuple
 
 from langgraph._internal._constants import CONFIG_KEY_RESUMING, CONFIG_KEY_TASK_ID
+
+from mesh.integrations.langgraph.nodes import id_of_node, position
 
 CALL = "__mesh_call"
 """Among the configurable values of a subgraph: which call this is, or "" if it is not stateful."""
@@ -35,22 +40,46 @@ def without_call(config: dict[str, Any]) -> dict[str, Any]:
     return {**config, "configurable": {**config["configurable"], CALL: ""}}
 
 
+class _Unnamed(NamedTuple):
+    """A checkpoint that does not name its call.
+
+    Attributes:
+        parents: the checkpoints at which the graphs around it were.
+        interrupted: the ids of the nodes and tasks that have been interrupted since.
+    """
+
+    parents: dict[str, str]
+    interrupted: set[str]
+
+    def may_be_of(self, settings: dict[str, Any]) -> bool:
+        """Whether the current caller may have begun before this checkpoint was made."""
+        *around, caller = map(id_of_node, position()[0].split("|"))
+        # An interrupt around a caller that had begun would have come from it, or waited for it.
+        is_later = caller not in self.interrupted and not self.interrupted.isdisjoint(around)
+        return self.parents == settings.get("checkpoint_map", {}) and not is_later
+
+
 class StatefulCalls:
     """The calls of stateful subgraphs in one run."""
 
     def __init__(self) -> None:
         self._checkpoints: dict[tuple[str, str], str] = {}
         """The id of the newest one, by namespace and call."""
-        self._unnamed: set[str] = set()
-        """The namespaces whose newest checkpoint does not name its call."""
+        self._unnamed: dict[str, _Unnamed] = {}
+        """By namespace: the newest checkpoint, if it does not name its call."""
 
     def add(self, namespace: str, id: str, metadata: dict[str, Any]) -> None:
         """Takes a checkpoint that has been kept."""
         if call := metadata.get(CALLER):
             self._checkpoints[namespace, call] = id
-            self._unnamed.discard(namespace)
+            self._unnamed.pop(namespace, None)
         else:
-            self._unnamed.add(namespace)
+            self._unnamed[namespace] = _Unnamed(metadata.get("parents", {}), set())
+
+    def add_interrupt(self, task: str) -> None:
+        """Takes the id of a node or task whose interrupt has been kept."""
+        for each in self._unnamed.values():
+            each.interrupted.add(task)
 
     def checkpoint_of(self, settings: dict[str, Any]) -> str | None:
         """The id of the checkpoint that the call with these configurable values continues."""
@@ -62,7 +91,8 @@ class StatefulCalls:
     def resuming_or_not(self, config: dict[str, Any]) -> dict[str, Any]:
         """The config of a subgraph's loop, which resumes only a call that has begun before."""
         settings = config["configurable"]
-        if not settings.get(CALL) or settings["checkpoint_ns"] in self._unnamed:
+        unnamed = self._unnamed.get(settings.get("checkpoint_ns", ""))
+        if not settings.get(CALL) or (unnamed and unnamed.may_be_of(settings)):
             return config
         own = {**settings, CONFIG_KEY_RESUMING: True}
         if self.checkpoint_of(settings) is None:
