@@ -6,7 +6,7 @@ from threading import Lock
 from typing import Any, NamedTuple
 
 from langchain_core.runnables.config import var_child_runnable_config
-from langgraph._internal._constants import CONFIG_KEY_CHECKPOINTER, CONFIG_KEY_SCRATCHPAD
+from langgraph._internal._constants import CONFIG_KEY_SCRATCHPAD
 
 from mesh.agent.places import Branch, below
 
@@ -17,6 +17,8 @@ RUN = "__mesh_run"
 
 A graph that is given only a `thread_id` inherits nothing from its node, and is a separate one.
 """
+UNKEPT = "__mesh_unkept"
+"""Among the same values, within a subgraph that has no checkpoints."""
 
 
 class Started(NamedTuple):
@@ -58,7 +60,7 @@ class Nodes:
     def lasting_position(self) -> tuple[str, str]:
         """`position`, or the outermost node if the current one may have a new id in each leg."""
         settings, (node, call) = _settings(), position()
-        if settings["thread_id"] == self._thread_id and settings.get(CONFIG_KEY_CHECKPOINTER):
+        if settings["thread_id"] == self._thread_id and not settings.get(UNKEPT):
             return node, call
         return node.partition("|")[0], ""
 

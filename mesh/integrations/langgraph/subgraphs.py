@@ -16,9 +16,11 @@ either new or the earlier one with another input, such as the time:
 Stored runs that have no fingerprints get LangGraph's own numbers.
 """
 
+import asyncio
 import dataclasses
 import sys
 from collections.abc import Callable
+from concurrent.futures import Future
 from contextvars import Context, ContextVar, copy_context
 from functools import partial, wraps
 from threading import Lock
@@ -32,7 +34,7 @@ from langgraph.pregel._loop import AsyncPregelLoop, SyncPregelLoop
 from mesh.agent import WorkflowChanged
 from mesh.integrations.durable import units
 from mesh.integrations.langgraph.digests import GENERATED_SETTINGS, digest_of
-from mesh.integrations.langgraph.nodes import RUN, Started, name_of_node, position
+from mesh.integrations.langgraph.nodes import RUN, UNKEPT, Started, name_of_node, position
 from mesh.integrations.langgraph.saver import Log, MeshSaver
 from mesh.integrations.langgraph.stateful import CALL, with_call, without_call
 
@@ -179,6 +181,8 @@ def _wrapped(original: Callable[..., None]) -> Callable[..., None]:
         subgraphs = SUBGRAPHS.get()
         if subgraphs is None or not isinstance(given.get("checkpointer"), MeshSaver):
             original(loop, input, **given)
+            if subgraphs is not None and given.get("checkpointer") is None:
+                _prepare_unkept(loop)
         else:
             subgraphs.start(original, loop, input, given, sys._getframe(1))  # noqa: SLF001
             subgraphs.prepare(loop)
@@ -189,6 +193,16 @@ def _wrapped(original: Callable[..., None]) -> Callable[..., None]:
                 )
 
     return init
+
+
+def _prepare_unkept(loop: Any) -> None:
+    """Fits the loop of a subgraph that has no checkpoints to a durable run."""
+    settings = loop.config.get("configurable", {})
+    loop.config = {**loop.config, "configurable": {**settings, UNKEPT: True}}
+    # It inherits `durability="sync"`, and so waits for a write although it makes none.
+    done: Any = Future() if isinstance(loop, SyncPregelLoop) else asyncio.Future()
+    done.set_result(None)
+    loop._put_checkpoint_fut = done  # noqa: SLF001
 
 
 def _run_in(context: Context, function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:

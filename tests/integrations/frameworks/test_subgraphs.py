@@ -222,3 +222,14 @@ def test_concurrent_subgraphs_come_to_the_same_wherever_the_run_is_lost():
 
     for value in make_strict(in_a_node(both)).finish_from_each_step(upper):
         assert value == {"said": ["A", "B"]}
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_subgraph_may_go_without_checkpoints(is_async):
+    graph = beside(lambda state: {"said": ["inner"]}, checkpointer=False)
+
+    async def node(state):
+        return await graph.ainvoke(state)
+
+    workflow = workflow_of(beside(node if is_async else lambda state: graph.invoke(state)))
+    assert make_strict(workflow).finish(upper) == {"said": ["inner"]}
