@@ -12,6 +12,7 @@ from tests.testing.workflow_rig import (
     ended,
     local_mesh,
     repair,
+    restart_all,
     result,
 )
 
@@ -164,3 +165,49 @@ def test_a_client_may_name_the_key_of_a_stopped_child(agent, has_undo, after_s, 
         mesh.run(after_s)
         end = mesh.client.options(key="k").submit("quote").outcome()
         assert end.state == ("cancelled" if has_undo else "done")
+
+
+def test_a_child_that_had_nothing_to_undo_frees_its_key(agent):
+    @agent.workflow(strict=True)
+    async def quote(ctx: Context) -> str:
+        await ctx.sleep(5)
+        ctx.compensate(do, "undo quote")
+        return "quoted"
+
+    @agent.workflow(strict=True)
+    async def order(ctx: Context) -> str:
+        return await ctx.options(key="k").call("quote")
+
+    with local_mesh(agent) as mesh:
+        first = mesh.client.submit(order)
+        mesh.run(1)
+        first.cancel()
+        mesh.run(5)
+        assert result(mesh, mesh.client.submit(order)) == "quoted"
+
+
+@pytest.mark.parametrize("trouble", ["crash", "error"])
+def test_a_keyed_child_is_not_undone_because_its_plain_caller_is_slow_to_ask_again(agent, trouble):
+    @agent.workflow(strict=True)
+    async def quote(ctx: Context) -> str:
+        ctx.compensate(do, "undo quote")
+        await ctx.step(do, "quote")
+        await ctx.sleep(200)
+        return "quoted"
+
+    @agent.skill
+    async def order(ctx: Context) -> str:
+        await ctx.sleep(45)
+        child = await ctx.options(key="k").submit("quote")
+        if trouble == "error" and ctx.attempt == 1:
+            await ctx.sleep(1)
+            raise ConnectionError("it stumbled")
+        return await child
+
+    with local_mesh(agent) as mesh:
+        run = mesh.client.options(key="first").submit(order)
+        mesh.run(50)
+        if trouble == "crash":
+            restart_all(mesh)
+        assert result(mesh, run) == "quoted"
+        assert effects() == ["quote"]

@@ -166,6 +166,10 @@ def test_a_child_whose_undo_step_failed_keeps_its_key_for_a_redrive(agent):
         assert effects()[-1] == "undo quote"
 
 
+def set_clock_back(mesh):
+    mesh._world.peers[0].clocks.jump(-60 * SECOND_NS)  # noqa: SLF001
+
+
 @pytest.mark.parametrize("other", [None, "near", "far", "behind"])
 def test_a_redrive_never_goes_on_without_the_message_that_its_child_had(agent, other):
     @agent.workflow(strict=True)
@@ -193,7 +197,7 @@ def test_a_redrive_never_goes_on_without_the_message_that_its_child_had(agent, o
         run = mesh.client.options(key="first").submit(order)
         ended(mesh, run)
         if other == "behind":
-            mesh._world.peers[0].clocks.jump(-60 * SECOND_NS)  # noqa: SLF001
+            set_clock_back(mesh)
         if other:
             key = "far" if other == "far" else "near"  # "near" shares the partition of "first".
             assert result(mesh, mesh.client.options(key=key).submit(look)) == 100
@@ -203,3 +207,26 @@ def test_a_redrive_never_goes_on_without_the_message_that_its_child_had(agent, o
             assert "its key has gone to a new task" in refused[0]["reason"]
         else:
             assert result(mesh, run) == 70
+
+
+def test_a_caller_that_reused_a_key_can_be_redriven_although_the_clock_went_back(agent):
+    @agent.workflow(strict=True)
+    async def quote(ctx: Context) -> str:
+        await ctx.sleep(5)
+        return await ctx.step(do_if_repaired, "quote")
+
+    @agent.workflow(strict=True, retries=0)
+    async def order(ctx: Context) -> str:
+        return await ctx.options(key="k").call("quote")
+
+    with local_mesh(agent) as mesh:
+        first = mesh.client.options(key="first").submit(order)
+        mesh.run(1)
+        first.cancel()
+        mesh.run(1)
+        set_clock_back(mesh)
+        run = mesh.client.options(key="near").submit(order)
+        ended(mesh, run)
+        repair()
+        assert mesh.client.redrive(run.id)["redriven"] == [run.id]
+        assert result(mesh, run) == "quote"

@@ -58,7 +58,7 @@ from protocols.tasks.records import (
 )
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.people import PEOPLE, PLACE
-from protocols.tasks.state.steps import Steps, steps_of
+from protocols.tasks.state.steps import Steps, is_undo, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.strays import attach_strays
 from protocols.tasks.state.task import (
@@ -259,13 +259,15 @@ class Outcomes:
         if trouble:
             self.warn(task, (trouble,), now)
         # Under the same id, a new task would repeat the idempotency keys of work that was undone.
-        keeps_key = end.is_unasked and bool(task.key)
+        is_undone = any(map(is_undo, steps_of(task).by_place))
+        keeps_key = end.is_unasked and bool(task.key) and is_undone
         if remark := trouble or (KEEPS_KEY if keeps_key else ""):
             first, newline, rest = message.partition("\n")
             message = (
                 f"{first[: MESSAGE_LIMIT // 4]} ({remark[: MESSAGE_LIMIT // 4]}){newline}{rest}"
             )
-        is_unasked = end.is_unasked and not (trouble or keeps_key)
+        # The task may have a new asker by now, who must be told of this end.
+        is_unasked = end.is_unasked and not (remark or self._store.is_wanted(task.id))
         end = msgspec.structs.replace(
             end, error_message=message[:MESSAGE_LIMIT], is_unasked=is_unasked
         )

@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from protocols.machine import Now
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.followers import Followers
+from protocols.tasks.lifecycle.outcomes import must_compensate
 from protocols.tasks.messages import DONE
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.state.steps import is_fresh
@@ -96,6 +97,7 @@ class Stopping:
         """Stop the children of earlier attempts that the current one has not asked for in time.
 
         The children of a workflow belong to its history, not to an attempt, unless they are fresh.
+        A keyed child with undo steps goes on too, because it could not run again once undone.
         """
         attempt, steps = task.current, task.steps
         if attempt is None or now.monotonic_ns - attempt.started < self._parameters.claim_ns:
@@ -107,7 +109,7 @@ class Stopping:
             return
         for child_id in tuple(self._store.children.get(task.id, ())):
             child = self._store.tasks.get(child_id)
-            if child is None or child.state in SETTLED:
+            if child is None or child.state in SETTLED or (child.key and must_compensate(child)):
                 continue
             askers = self._store.askers.get(child_id, ())
             known = () if steps is None else steps.by_place

@@ -27,7 +27,7 @@ from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import CALL, DONE, OPEN
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
-from protocols.tasks.state.steps import Steps, ended_call, is_stray
+from protocols.tasks.state.steps import Steps, ended_call, is_stray, is_undo
 from protocols.tasks.state.task import (
     ACCEPTED,
     DEAD,
@@ -253,6 +253,14 @@ class TaskStore:
         """Return whether a step refers to a task."""
         askers = self.askers.get(task)
         return askers is not None and any(place for _, place in askers)
+
+    def is_wanted(self, task: str) -> bool:
+        """Return whether a task has an asker, other than a workflow that waits for it to stop."""
+        for asker, place in self.askers.get(task, ()):
+            parent = self.tasks.get(asker)
+            if parent is None or parent.ending is None or not place or is_undo(place):
+                return True
+        return False
 
     def _disown(self, parent: str, task_id: str) -> None:
         """Remove a task from an asker's children, unless that asker is its original parent."""

@@ -430,7 +430,9 @@ class Keeping:
         recorded: list[KeptStep] = []
         calls = [(step, body) for _, step, body in fresh.values() if isinstance(body, Call)]
         for (step, call), child_id in zip(calls, children, strict=True):
-            kept = call_of(step.place, call.skill, child_id, wall, step.fingerprint)
+            # Whatever the clocks say, a step is never older than its child: see `redrive_plan.py`.
+            begun = max(wall, self._store.tasks[child_id].accepted_wall)
+            kept = call_of(step.place, call.skill, child_id, begun, step.fingerprint)
             if self._store.ask(child_id, (task.id, step.place)):
                 # The child existed already, so its own record does not name this caller.
                 recorded.append(kept)
