@@ -116,6 +116,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("tree", 440603700),
     # The undo steps of a stopped child are redriven while its parent still runs.
     ("tree", 416947597),
+    # The fastest peer is half-open, and slower ones leave the last tasks to it.
+    ("redrives", 170506850),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

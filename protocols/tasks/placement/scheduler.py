@@ -325,8 +325,9 @@ class Pool:
             if room <= 0:
                 del self.free[slots]
                 continue
-            # A refill is worth a message only if it is at least a quarter of the window.
-            if slots.window >= 8 and 0 < room < slots.window * slots.count // 4:
+            # A refill is worth a message only if it is at least a quarter of the window. Idle slots
+            # never gain more room: those of a half-open peer have room for one probe.
+            if slots.running and slots.window >= 8 and room < slots.window * slots.count // 4:
                 continue
             tasks = self._take(slots, self._share(slots, room), now)
             if tasks:

@@ -20,7 +20,7 @@ from protocols.signals import (
 from protocols.tasks import commands, messages
 from protocols.tasks.messages import NIL
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.placement.breakers import Breakers
+from protocols.tasks.placement.breakers import HALF_OPEN, Breakers
 from protocols.tasks.placement.scheduler import FAR, HANDING_US, Pace, Pool
 from protocols.tasks.state.task import Attempt, Task
 from tests.protocols.tasks.makespan import ENVELOPE, bound_ns, makespan_ns
@@ -372,3 +372,12 @@ def test_a_slot_gets_no_more_than_it_was_seen_to_take() -> None:
 
 def test_long_tasks_are_bound_one_by_one_however_seldom_they_end() -> None:
     assert seen(20_000, 40_000).window(TARGET_US, 0) == 1
+
+
+def test_a_half_open_peer_gets_its_probe_however_wide_its_window_is():
+    pool = Pool(("work", "1", b"", (), ""), TARGET_US, Breakers())
+    slots = pool.hold("lot", peer_id("b"), 1, 0)
+    slots.window, slots.breaker.state = 16, HALF_OPEN
+    task = Task("t", ENVELOPE, pool, NIL, "", 0, b"", 0)
+    pool.queue.push(task)
+    assert list(pool.fill(0)) == [(slots, [task])]
