@@ -57,6 +57,7 @@ class Log:
         tasks: the same for the calls of tasks, each with the id that LangGraph gave it.
         task_errors: what the calls of tasks have raised.
         progressed: the ids of the nodes and calls that have recorded anything but an error.
+        failed: the ids of the nodes and calls that have failed. Being cancelled is no failure.
         optional: the calls and subgraphs whose caller has failed since. Any of them may have
             been made because of that failure.
         left_over: the calls and subgraphs on record that their nodes have to ask for again.
@@ -76,6 +77,7 @@ class Log:
         self.tasks: dict[str, dict[int, tuple[Started, str]]] = {}
         self.task_errors = TaskErrors()
         self.progressed: set[str] = set()
+        self.failed: set[str] = set()
         self.optional: set[str] = set()
         self._noted: deque[list[Any] | str] = deque()
         """Calls, and the ids of what has failed, that are not kept yet."""
@@ -131,9 +133,8 @@ class Log:
     async def _keep_failure(self, id: str) -> None:
         retried, is_call = self.task_errors.to_retry(id, self.errors), self.task_errors.is_call(id)
         cleanups = self.task_errors.cleanups(id, self.errors)
-        if is_call or retried or cleanups:
-            details = decode_value(noted_error(self.errors[id]).value) if is_call else None
-            await self._keep(self.serde.dump(["failed", id, details, retried, *cleanups]))
+        details = decode_value(noted_error(self.errors[id]).value) if is_call else None
+        await self._keep(self.serde.dump(["failed", id, details, retried, *cleanups]))
 
     async def _keep(self, record: str) -> None:
         noted = units.noted_plain(record)
@@ -178,8 +179,6 @@ class Log:
                 channels = {channel for channel, _ in writes}
                 if channels - {ERROR}:
                     self.progressed.add(task)
-                if ERROR in channels:
-                    self.optional.update(self.task_errors.calls_of(task))
                 if INTERRUPT in channels:
                     self.stateful.add_interrupt(task)
             case ["tool", call, _]:
@@ -196,6 +195,8 @@ class Log:
             case ["failed", id, details, retried, *cleanups]:
                 self.task_errors.failed(id, details, retried)
                 self.task_errors.after_retried.update(cleanups)
+                self.optional.update(self.task_errors.calls_of(id))
+                self.failed.add(id)
             case ["delete", thread_id]:
                 self.memory.delete_thread(thread_id)
                 self.latest.pop(thread_id, None)

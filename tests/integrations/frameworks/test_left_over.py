@@ -272,3 +272,35 @@ def test_a_call_from_before_the_failure_does_not_run_again_with_other_arguments(
     with pytest.raises(WorkflowChanged, match="other arguments"):
         workflow.run()
     assert ran == [0]
+
+
+def test_a_node_that_was_cancelled_for_its_sibling_has_not_failed():
+    ways, outages, has_paid = ["bank", "card"], [ConnectionError()], asyncio.Event()
+
+    @task
+    async def card():
+        return "card"
+
+    @task
+    async def bank():
+        return "bank"
+
+    async def pay(state):
+        await {"card": card, "bank": bank}[ways.pop()]()
+        if ways:
+            has_paid.set()
+            await asyncio.Event().wait()
+        return {"said": ["paid"]}
+
+    async def other(state):
+        if outages:
+            await has_paid.wait()
+            await asyncio.sleep(0.1)
+            raise outages.pop()
+        return {"said": ["other"]}
+
+    workflow = make_strict(workflow_of(beside(pay, other)))
+    with pytest.raises(ConnectionError):
+        workflow.run()
+    with pytest.raises(WorkflowChanged, match="without calling the task card"):
+        workflow.run()
