@@ -27,7 +27,7 @@ from mesh.integrations.langgraph.questions import Expected, InvalidAnswer
 INVALID_ANSWERS_LIMIT = 10
 """How many answers to one interrupt may be invalid before the run fails."""
 UNUSED_ANSWERS_LIMIT = 4
-"""How many answers a node or tool call may leave unused, by asking something else each time."""
+"""In how many legs a node or tool call may leave answers unused, by asking something else."""
 SHOWN_LIMIT = 300
 """Characters of an interrupt's value that an error quotes."""
 
@@ -46,6 +46,9 @@ class Interrupts:
         self._answered: dict[str, tuple[Interrupt[Any], Any]] = {}
         self._askers: dict[str, str] = {}
         """Which node or tool call raised an interrupt, by the interrupt's id."""
+        self._legs: dict[str, int] = {}
+        """Which leg an interrupt has ended, by its id."""
+        self._leg_numbers = count()
         self._remarks: dict[str, str] = {}
         self._used: set[str] = set()
 
@@ -83,9 +86,10 @@ class Interrupts:
         for id in notes.get("used", ()):
             self._askers.pop(id, None)
         self._used.clear()
+        self._legs.update(dict.fromkeys(raised, next(self._leg_numbers)))
         for id, asker in notes.get("askers", {}).items():
             unused = [each for each in self._answered if self._askers.get(each) == asker]
-            if len(unused) >= UNUSED_ANSWERS_LIMIT:
+            if len({self._legs[each] for each in unused}) >= UNUSED_ANSWERS_LIMIT:
                 before, now = (
                     shortened(repr(each.value), SHOWN_LIMIT)
                     for each in (self._answered[unused[-1]][0], raised[id])

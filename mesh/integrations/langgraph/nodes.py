@@ -12,6 +12,8 @@ from mesh.agent.places import Branch, below
 
 TOOL_CALL: ContextVar[tuple[str, str]] = ContextVar("mesh_tool_call", default=("", ""))
 """Within a `ToolNode`: the namespace of that node, and what identifies the call in it."""
+LASTING_CALL: ContextVar[str] = ContextVar("mesh_lasting_call", default="")
+"""The nearest tool call around the current code that has the same id in each leg."""
 RUN = "__mesh_run"
 """Among the configurable values of a durable graph and of all its subgraphs: the run's thread.
 
@@ -62,7 +64,7 @@ class Nodes:
         settings, (node, call) = _settings(), position()
         if settings["thread_id"] == self._thread_id and not settings.get(UNKEPT):
             return node, call
-        return node.partition("|")[0], ""
+        return node.partition("|")[0], LASTING_CALL.get()
 
     def lane(self) -> Branch:
         """The lane of the current tool call, or else of the current node."""

@@ -20,7 +20,7 @@ from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.langgraph.interrupts import running_interrupts
-from mesh.integrations.langgraph.nodes import TOOL_CALL, Nodes, position
+from mesh.integrations.langgraph.nodes import LASTING_CALL, TOOL_CALL, Nodes, position
 from mesh.integrations.langgraph.saver import Log, current_log
 
 Method = Callable[..., Any]
@@ -56,12 +56,14 @@ class _Call:
         if not self._log.has_shared_lanes:
             self._nodes.open_lane(self._node, self.id)
         reset = TOOL_CALL.set((self._node, self.id))
+        reset_lasting = LASTING_CALL.set(self._nodes.lasting_position()[1])
         try:
             yield
         except Exception as error:
             current_answers().blame(self._nodes.lane(), error)
             raise
         finally:
+            LASTING_CALL.reset(reset_lasting)
             TOOL_CALL.reset(reset)
 
     async def keep(self, output: Any) -> None:

@@ -1,14 +1,20 @@
 """A subgraph with a `thread_id` of its own gets its answers, or the run says why it cannot."""
 
+import asyncio
 import itertools
+import uuid
 
 import pytest
+from langchain_core.runnables import RunnableConfig
+from langchain_core.tools import tool
 from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.graph import START, StateGraph
 from langgraph.types import Command, interrupt
 
 from mesh.agent import Refused
 from mesh.integrations.langgraph import MeshSaver
-from tests.integrations.frameworks.test_langgraph import beside, workflow_of
+from tests.integrations.frameworks.test_interrupts import calling
+from tests.integrations.frameworks.test_langgraph import State, beside, workflow_of
 from tests.integrations.frameworks.test_subgraphs import make_strict, upper
 from tests.integrations.frameworks.test_task_calls import running
 
@@ -68,3 +74,20 @@ def test_a_node_may_pass_on_the_question_of_a_separate_graph(shares_the_id):
         return inner.invoke(Command(resume=interrupt(asked.value)), own)
 
     assert make_strict(workflow_of(beside(node))).finish(upper) == {"said": ["A"]}
+
+
+def test_a_loss_does_not_make_the_questions_of_tool_calls_changing_ones():
+    builder = StateGraph(State).add_node("x", lambda _: {"said": [interrupt("x")]})
+    builder.add_node("y", lambda _: {"said": [interrupt("y")]})
+    inner = builder.add_edge(START, "x").add_edge("x", "y").compile()
+
+    @tool
+    async def act(name: str, config: RunnableConfig) -> str:
+        """Acts."""
+        return " ".join((await inner.ainvoke({"said": [name]}, on_thread(config, name)))["said"])
+
+    workflow = calling([act], *[("act", {"name": name}) for name in "abcd"])
+    expected = workflow.finish(upper)
+    for count in range(len(workflow.ended) - 1, 10, -7):
+        workflow.cut(count)
+        assert workflow.finish(upper) == expected
