@@ -13,6 +13,8 @@ either new or the earlier one with another input, such as the time:
     elsewhere                                  it continues the earlier one, with a warning; an
                                                error if the earlier one starts after all
 
+One on another thread that has no checkpoints yet is always new.
+
 Stored runs that have no fingerprints get LangGraph's own numbers.
 """
 
@@ -34,14 +36,25 @@ from langgraph.pregel._loop import AsyncPregelLoop, SyncPregelLoop
 from mesh.agent import WorkflowChanged
 from mesh.integrations.durable import units
 from mesh.integrations.langgraph.digests import GENERATED_SETTINGS, digest_of
-from mesh.integrations.langgraph.nodes import RUN, UNKEPT, Started, name_of_node, position
+from mesh.integrations.langgraph.nodes import (
+    RUN,
+    UNKEPT,
+    Started,
+    id_of_node,
+    name_of_node,
+    position,
+)
 from mesh.integrations.langgraph.saver import Log, MeshSaver
-from mesh.integrations.langgraph.stateful import CALL, with_call, without_call
+from mesh.integrations.langgraph.stateful import CALL, is_stateful, with_call, without_call
 
 SCHEDULERS = ("asyncio.", "concurrent.", "threading", "langgraph.pregel._retry")
 """Modules that call the first function of a task, a thread or a node."""
 FRAMEWORKS = ("langgraph.", "langchain_core.", "mesh.integrations.")
 CONSEQUENCE = ", so it continues from the checkpoints of the earlier one"
+DOUBT = (
+    "after a failure or a new `thread_id` has changed the order of its subgraphs, so it may get "
+    "the state of another one: give each graph with `checkpointer=True` a node of its own"
+)
 INSTEAD = (
     "give each subgraph a node, a `Send` or a tool call of its own, and compute what changes in "
     "its input, such as a time, in an earlier node"
@@ -68,6 +81,7 @@ class _Choice(NamedTuple):
     is_new: bool = False
     warning: str = ""
     error: str = ""
+    may_have_other_state: bool = False
 
 
 _Taken = dict[int, tuple[_Start, _Choice]]
@@ -83,6 +97,8 @@ class Subgraphs:
         """By LangGraph's counter, which is new each time that a node runs."""
         self._drawn: dict[Callable[[], int], list[int]] = {}
         """What each counter has given. A start that finds its earlier number leaves one spare."""
+        self._replaced: dict[Callable[[], int], set[int]] = {}
+        """By counter: the earlier subgraphs whose graph has started on a new thread."""
         self._added_as_nodes: dict[tuple[str, int], object] = {}
         self._lock = Lock()
 
@@ -133,23 +149,52 @@ class Subgraphs:
             drawn.append(pad.subgraph_counter())
             errors = self._log.task_errors
             dropped = {each for each in known if f"{node}/{each}" in errors.after_retried}
-            earlier = _choose(start, known, taken, dropped)
+            replaced = self._replaced.setdefault(pad.subgraph_counter, set())
+            thread = settings["thread_id"]
+            is_fresh = thread != self._thread_id and thread not in self._log.latest
+            earlier = _choose(start, known, taken, set(known) if is_fresh else dropped | replaced)
+            if is_fresh and earlier is None:
+                replaced |= self._replace(node, subgraph, known.keys() - taken.keys())
             while earlier is None and known.keys() >= set(drawn):
                 drawn.append(pad.subgraph_counter())
             choice = earlier or _Choice(min(drawn - known.keys()), is_new=True)
             choice = choice._replace(error=choice.error or _lookalike(start, choice, taken))
+            suffix = choice.number
+            if is_stateful(settings):
+                # Its state goes by its order in an execution that nothing has disturbed.
+                absent = known.keys() - taken.keys() - {choice.number}
+                void = absent & (replaced | {n for n in dropped if self._is_stateless(node, n)})
+                if void and not (call or start.is_concurrent):
+                    suffix, absent = len(taken), absent - void
+                if id_of_node(node) not in self._log.failed:
+                    absent &= set() if is_fresh else replaced
+                is_shifted = choice.is_new and any(each < choice.number for each in absent)
+                choice = choice._replace(may_have_other_state=is_shifted)
             if not choice.error:
                 known.setdefault(choice.number, subgraph)
                 taken[choice.number] = (start, choice)
                 if (error := sys.exception()) is not None:
                     errors.handling[f"{node}/{choice.number}"] = error
                 self._log.left_over.meet(node, "starting the subgraph", choice.number)
-        pad = dataclasses.replace(pad, subgraph_counter=lambda: choice.number)
+        pad = dataclasses.replace(pad, subgraph_counter=lambda: suffix)
         config = {**config, "configurable": {**settings, CONFIG_KEY_SCRATCHPAD: pad}}
         init(loop, input, **{**given, "config": with_call(config, choice.number)})
         own = loop.config["configurable"]
         begin = partial(self._begin, node, subgraph, choice)
         self._log.before_reading[own["checkpoint_ns"], own[CALL]] = begin
+
+    def _is_stateless(self, node: str, number: int) -> bool:
+        """Whether an earlier subgraph has checkpoints that only its own call can find."""
+        return any(_namespace(node, number) in each for each in tuple(self._log.latest.values()))
+
+    def _replace(self, node: str, subgraph: Started, numbers: set[int]) -> set[int]:
+        """Those of `numbers` that were this graph on other threads. They need not start again."""
+        known, own = self._known[node], self._log.latest.get(self._thread_id, {})
+        alike = (n for n in numbers if (known[n].call, known[n].name) == subgraph[:2])
+        replaced = {number for number in alike if _namespace(node, number) not in own}
+        for number in replaced:
+            self._log.left_over.meet(node, "starting the subgraph", number)
+        return replaced
 
     async def _begin(self, node: str, subgraph: Started, choice: _Choice) -> None:
         """Runs on the workflow's loop, before the subgraph reads a checkpoint."""
@@ -160,6 +205,8 @@ class Subgraphs:
                 raise WorkflowChanged(f"{where} {choice.error}")
             if choice.warning:
                 journal.history.differs(f"{where} {choice.warning}", CONSEQUENCE)
+            if choice.may_have_other_state:
+                journal.history.differs(f"{where} {DOUBT}")
         if choice.number not in self._log.subgraphs.get(node, ()):
             await self._log.append("subgraph", node, choice.number, *subgraph)
 
@@ -205,6 +252,11 @@ def _prepare_unkept(loop: Any) -> None:
     loop._put_checkpoint_fut = done  # noqa: SLF001
 
 
+def _namespace(node: str, number: int) -> str:
+    """Where LangGraph keeps the checkpoints of a subgraph that has no lasting state."""
+    return f"{node}|{number}" if number else node
+
+
 def _run_in(context: Context, function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     return context.copy().run(function, *args, **kwargs)
 
@@ -214,7 +266,7 @@ def _choose(
 ) -> _Choice | None:
     """The earlier subgraph that this one continues; None if it is new.
 
-    Those in `dropped` followed a failure, and are continued only by an equal one.
+    Those in `dropped` are continued only by an equal one.
     """
     subgraph = start.subgraph
     equal = [number for number, each in known.items() if each == subgraph]

@@ -91,3 +91,21 @@ def test_a_loss_does_not_make_the_questions_of_tool_calls_changing_ones():
     for count in range(len(workflow.ended) - 1, 10, -7):
         workflow.cut(count)
         assert workflow.finish(upper) == expected
+
+
+@pytest.mark.parametrize("checkpointer", [None, True])
+@pytest.mark.parametrize("is_concurrent", [False, True])
+def test_one_that_does_not_ask_may_have_a_new_thread_each_time(is_concurrent, checkpointer):
+    inner = beside(lambda _: {"said": ["reply"]}, checkpointer=checkpointer)
+    later = beside(lambda _: {"said": ["later"]}, checkpointer=None)
+
+    async def node(state, config):
+        async def one(text):
+            own = on_thread(config, str(uuid.uuid4()))
+            return (await inner.ainvoke({"said": [text]}, own))["said"][0]
+
+        said = await asyncio.gather(*map(one, "ab")) if is_concurrent else [await one("a"), "b"]
+        return await later.ainvoke({"said": [*said, interrupt("c"), interrupt("d")]})
+
+    value = make_strict(workflow_of(beside(node))).finish(upper)
+    assert value == {"said": ["a", "b", "C", "D", "later"]}

@@ -11,9 +11,10 @@ from langgraph.graph import END, START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Send, interrupt
 
+from mesh.agent import WorkflowChanged
 from mesh.integrations.langgraph import MeshSaver, run_graph
 from tests.integrations.frameworks.attempts import Workflow
-from tests.integrations.frameworks.test_langgraph import State, workflow_of
+from tests.integrations.frameworks.test_langgraph import State, beside, workflow_of
 from tests.integrations.frameworks.test_subgraphs import make_strict, upper
 from tests.integrations.frameworks.test_task_calls import running
 
@@ -73,7 +74,7 @@ def test_callers_that_run_again_each_get_the_result_of_their_own_call():
     assert make_strict(workflow_of(outer)).finish(upper) == {"said": said}
 
 
-def consulting(turns, saver, asks=False):
+def consulting(turns, saver, asks=False, failing=()):
     """Passes each letter of a turn to a subgraph from a tool call; capitals go to a second one."""
     graphs = remembering(asks), remembering(asks)
     graphs[1].name = "second"
@@ -81,6 +82,9 @@ def consulting(turns, saver, asks=False):
     @tool
     async def consult(text: str) -> str:
         """Consults."""
+        if text in failing:
+            await asyncio.sleep(0.2)
+            raise ConnectionError(failing.pop())
         if text == "-":
             return "nothing"
         return " ".join((await graphs[text.isupper()].ainvoke({"said": [text]}))["said"])
@@ -118,3 +122,49 @@ def test_tool_calls_find_the_state_that_they_find_in_plain_langgraph(turns, asks
         assert expected == ["a REPLY", "b REPLY", "a REPLY c REPLY", "b REPLY d REPLY"]
     for value in [workflow.finish(upper)] if asks else workflow.finish_from_each_step(upper):
         assert value == expected
+
+
+@pytest.mark.parametrize("turns", ["aB cD", "ab cd"])
+def test_a_retry_that_changes_the_order_of_tool_calls_is_a_difference(turns):
+    graph = consulting(turns.split(), MeshSaver(), failing=["c"])
+
+    async def body(ctx):
+        return outputs(await run_graph(graph, {"messages": []}))
+
+    workflow = make_strict(Workflow(body))
+    with pytest.raises(ConnectionError):
+        workflow.run()
+    for _ in range(2):
+        workflow.redrive()
+        with pytest.raises(WorkflowChanged, match="the state of another one"):
+            workflow.run()
+
+
+@pytest.mark.parametrize("how", ["subgraph", "after another subgraph", "task"])
+def test_the_cleanup_of_a_failure_does_not_cost_it_its_state(how):
+    graph, outages = remembering(asks=False), [ConnectionError()]
+    stateless = beside(lambda _: {"said": ["clean"]}, checkpointer=None)
+
+    def say():
+        return " ".join(graph.invoke({"said": ["hi"]})["said"])
+
+    def clean_up():
+        stateless.invoke({"said": ["failed"]})
+
+    def talk(state):
+        try:
+            if state["said"] and outages:
+                raise outages.pop()
+        except ConnectionError:
+            task(clean_up)().result() if how == "task" else clean_up()
+            raise
+        if how == "after another subgraph":
+            stateless.invoke({"said": []})
+        said = task(say)().result() if how == "task" else say()
+        interrupt("more?")
+        return {"said": [said]}
+
+    workflow = twice(talk)
+    with pytest.raises(ConnectionError):
+        workflow.finish(upper)
+    assert workflow.finish(upper) == {"said": ["hi REPLY", "hi REPLY hi REPLY"]}
