@@ -118,6 +118,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("tree", 416947597),
     # The fastest peer is half-open, and slower ones leave the last tasks to it.
     ("redrives", 170506850),
+    # A new leader finds that a task and its children have all expired.
+    ("tree", 170506860),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

@@ -299,10 +299,9 @@ class TaskStore:
             return
         if steps is not None:
             self.steps_bytes -= steps.size
-            for place in steps.open:
-                child = steps.by_place[place].child
-                if child:
-                    self.unask(child, (task.id, place), goes_on=True)
+            # A child may have ended just now too, so that its step is still open.
+            still_open = [steps.by_place[place] for place in steps.open]
+            self.reshelve(self.release(task, still_open, goes_on=True), monotonic_ns)
         self._shelve(task, monotonic_ns)
 
     def _shelve(self, ended: Task, now: int) -> None:
@@ -362,11 +361,11 @@ class TaskStore:
         assert task.steps is not None, "kept-below: it has no steps"
         return self.release(task, task.steps.by_place.values())
 
-    def release(self, task: Task, steps: Iterable[KeptStep]) -> list[Task]:
+    def release(self, task: Task, steps: Iterable[KeptStep], goes_on: bool = False) -> list[Task]:
         """Release the children of these steps. Return the ended ones that no step refers to now."""
         ended: list[Task] = []
         for step in steps:
-            if step.child and self.unask(step.child, (task.id, step.place)):
+            if step.child and self.unask(step.child, (task.id, step.place), goes_on):
                 child = self.tasks.get(step.child)
                 if child is not None and child.state in SETTLED:
                     ended.append(child)
