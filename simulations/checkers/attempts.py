@@ -9,6 +9,7 @@ Invariants:
 
 import msgspec
 
+from protocols.partitions.events import LeadershipStarted
 from protocols.tasks.events import AttemptsStarted, QuestionOpened, TasksSettled
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.task import CANCELLED
@@ -20,7 +21,7 @@ from simulations.world import Violation, World
 class AttemptsRunOnce:
     """A core hands an attempt to its agents once; no two peers ever get the same one."""
 
-    hears = (AttemptsStarted, JobHanded, JobFinished, TasksSettled)
+    hears = (AttemptsStarted, JobHanded, JobFinished, TasksSettled, LeadershipStarted)
 
     def __init__(self) -> None:
         self._handed: dict[tuple[str, int], tuple[str, int]] = {}
@@ -37,6 +38,12 @@ class AttemptsRunOnce:
                 if key.task in world.promises.shared:
                     sent = self._on_the_way.setdefault(key.task, {})
                     sent[peer.peer, event.peer, key.attempt] = False
+            return
+        if isinstance(event, LeadershipStarted):
+            # The previous leader may have failed before it could tell of such an end.
+            for task in world.promises.shared:
+                if world.shows_end(task, (CANCELLED,)):
+                    self._free(task)
             return
         if isinstance(event, TasksSettled):
             for each in event.settled:

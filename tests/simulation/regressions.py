@@ -120,6 +120,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("redrives", 170506850),
     # A new leader finds that a task and its children have all expired.
     ("tree", 170506860),
+    # A leader fails before it tells that a keyed child was stopped, and the key is named again.
+    ("tree", 523522005),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

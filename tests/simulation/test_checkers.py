@@ -9,6 +9,8 @@ import pytest
 from mesh.core.outward import Accuse
 from mesh.local.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.partitions.events import LeadershipStarted
+from protocols.partitions.routes import Generation
 from protocols.signals import MemberDown, SlotsGranted
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.events import (
@@ -385,5 +387,14 @@ def test_only_an_attempt_from_before_a_key_was_freed_may_share_a_number(is_from_
     stage.tell(handed)
     if is_from_before:
         stage.checker.event(stage.world, stage.two, handed)
+    with pytest.raises(Violation, match="one-peer-an-attempt"):
+        stage.checker.event(stage.world, stage.two, handed)
+
+
+def test_a_failover_alone_does_not_free_the_attempts_of_a_keyed_child():
+    stage = Stage(AttemptsRunOnce)
+    stage.world.promises.shared["t"] = None
+    handed = JobHanded(stage.one.peer, "t", 1, "work")
+    stage.tell(handed, LeadershipStarted(0, Generation(1, 0), 3, 1))
     with pytest.raises(Violation, match="one-peer-an-attempt"):
         stage.checker.event(stage.world, stage.two, handed)
