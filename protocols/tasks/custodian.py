@@ -30,6 +30,7 @@ from protocols.tasks.lifecycle.direct import DirectTasks
 from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.queries import Queries, awaits
+from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.lifecycle.redrive import Redrives
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.submission import Submissions
@@ -44,6 +45,7 @@ from protocols.tasks.limits.schedule_firing import Firing
 from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.messages import (
     ASK,
+    Beat,
 )
 from protocols.tasks.parameters import (
     MEMBERS_LIMIT,
@@ -136,6 +138,7 @@ class Custodian:
             promotion,
             outbox,
         )  # fmt: skip
+        self.reclaiming = Reclaiming(store, catalogue, outbox)
         ids = Ids(me, boot, drawn)
         self.submissions = Submissions(
             me, parameters, ids, leaders, store, pools, gate, outcomes, promotion, timers,
@@ -255,6 +258,11 @@ class Custodian:
         self.attempts.peer_lost(command.peer, why, command.has_ended, now)
         self.touch_spread()
 
+    def beat(self, link: bytes, message: Beat, now: Now) -> None:
+        """Handle a worker's heartbeat."""
+        self.attempts.beat(link, message, now)
+        self.reclaiming.beat(link, message, now)
+
     # Steps.
 
     def touch_spread(self) -> None:
@@ -340,11 +348,11 @@ class Custodian:
                 has_host = not pool.to or self._direct.tend(pool, mono)
                 if has_host and len(pool.queue):
                     attempts.fill(pool, now)
-                attempts.reclaim(pool, now)
+                self.reclaiming.sent_ahead(pool, now)
                 self.pools.settle_demand(pool, mono)
         if attempts.vacated:
             for slots, count in attempts.vacated.items():
-                self.pools.vacate(slots, count)
+                self.pools.vacate(slots, count, mono)
             attempts.vacated.clear()
         self.exclusion.end_step(now)
 

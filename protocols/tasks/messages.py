@@ -226,12 +226,14 @@ class ResultsAck(Message, frozen=True, array_like=True, tag="tasks.results-ack")
 class Beat(Message, frozen=True, array_like=True, tag="tasks.beat"):
     """Heartbeat from running work: every attempt that this peer still holds for the custodian.
 
-    `parked` are those that wait for a child and have given their slot back.
+    `parked` are those that wait for a child and have given their slot back. `waiting` are the first
+    of `running` that came with a lot and have not started, because all places are busy.
     """
 
     boot: CountField
     running: Annotated[tuple[JobKey, ...], msgspec.Meta(max_length=8192)]
     parked: Annotated[tuple[JobKey, ...], msgspec.Meta(max_length=8192)]
+    waiting: Annotated[tuple[JobKey, ...], msgspec.Meta(max_length=BATCH_LIMIT)] = ()
 
 
 class Parked(Message, frozen=True, array_like=True, tag="tasks.parked"):

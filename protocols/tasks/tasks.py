@@ -342,7 +342,7 @@ class Tasks:
         self._custodian.pools.gone(command)
 
     def _on_slots_recalled(self, command: SlotsRecalled, now: Now) -> None:
-        pool = self._custodian.pools.recalled(command)
+        pool = self._custodian.pools.recalled(command, now.monotonic_ns)
         if pool is not None:
             self._custodian.pools.touch(pool)
 
@@ -549,7 +549,7 @@ class Tasks:
     _ASKED: ClassVar[dict[type[msgspec.Struct], Callable[[Custodian, bytes, Any, Now], None]]] = {
         messages.Results: lambda of, link, message, now: of.attempts.results(link, message, now),
         messages.Rejected: lambda of, link, message, now: of.attempts.rejected(link, message, now),
-        messages.Beat: lambda of, link, message, now: of.attempts.beat(link, message, now),
+        messages.Beat: lambda of, link, message, now: of.beat(link, message, now),
         messages.Parked: lambda of, link, message, now: of.attempts.parked(link, message, now),
         messages.Progress: lambda of, link, message, now: of.attempts.progress(link, message),
         messages.StepsWanted: lambda of, link, message, now: of.keeping.wanted(link, message, now),

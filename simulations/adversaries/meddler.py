@@ -61,7 +61,7 @@ class Meddler(Adversary):
             Results(batch, outcomes),
             Rejected("", keys, "busy"),
             Parked(keys, rng.random() < 0.5),
-            Beat(1 << 40, keys, keys),
+            Beat(1 << 40, keys, keys, keys),
             Progress(key.task, key.attempt, 500_000, "nearly"),
         )
         to_worker = (CancelJobs(keys), ResultsAck((batch, (1 << 32) + 1, (1 << 32) + 2)))

@@ -26,6 +26,7 @@ from protocols.tasks.custodian import Custodian
 from protocols.tasks.lifecycle import outcomes, submission
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.messages import Results
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
@@ -326,7 +327,7 @@ MACHINE_MUTANTS = (
     ),
     Mutant(
         "what waits behind a slow task is not asked back",
-        lambda: patch.object(Attempts, "reclaim", nothing),
+        lambda: patch.object(Reclaiming, "_ask", nothing),
         ("mixed-durations",),
     ),
     Mutant(

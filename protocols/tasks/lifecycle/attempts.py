@@ -32,7 +32,6 @@ from protocols.tasks.messages import (
     Outcome,
     Parked,
     Progress,
-    ReclaimJobs,
     Rejected,
     Results,
     ResultsAck,
@@ -283,17 +282,6 @@ class Attempts:
             attempt.status = "cancelled"
             self._outbox.send(attempt.peer, CancelJobs((JobKey(task.id, attempt.number),)))
         return attempt
-
-    def reclaim(self, pool: Pool, now: Now) -> None:
-        """Reclaim jobs that are queued behind a slow one while other slots are free."""
-        for slots, tasks in pool.behind(now.monotonic_ns):
-            keys: list[JobKey] = []
-            for task in tasks:
-                assert task.current is not None, "one-attempt-out: nothing is out"
-                task.current.reclaimed_at = now.monotonic_ns
-                keys.append(JobKey(task.id, task.current.number))
-            for at in range(0, len(keys), BATCH_LIMIT):
-                self._outbox.send(slots.peer, ReclaimJobs(tuple(keys[at : at + BATCH_LIMIT])))
 
     # Results.
 

@@ -480,7 +480,7 @@ class Outcomes:
         else:
             task.refusals += 1
         attempt.is_over = not attempt.is_resent
-        if task.pool.placing or reason in (SUSPECT, LEASE_OVER):
+        if task.pool.placing or attempt.is_held_up or reason in (SUSPECT, LEASE_OVER):
             # A peer that refuses everything looks idle, and would be chosen again and again.
             self._avoid(task, attempt.peer, now.monotonic_ns)
         if task.refusals >= REFUSALS_FREE and not is_returned:

@@ -184,13 +184,13 @@ class Pools:
                 pool.drop(slots, min(command.slots, slots.count))
                 return
 
-    def recalled(self, command: SlotsRecalled) -> Pool | None:
+    def recalled(self, command: SlotsRecalled, now: int) -> Pool | None:
         """Give back slots that others are waiting for, once their attempts have ended."""
         for pool in self._pools.values():
             slots = pool.slots.get((command.lot, command.bidder))
             if slots is not None and command.slots > 0 and not pool.has_no_lots:
                 if command.if_idle:
-                    self.vacate(slots, command.slots)
+                    self.vacate(slots, command.slots, now)
                     return pool
                 slots.owed = min(slots.count, slots.owed + command.slots)
                 pool.owing[slots] = None
@@ -239,7 +239,7 @@ class Pools:
             return
         if pool.owing:
             self._pay(pool)
-        wanted = pool.demand(self._parameters.units)
+        wanted = pool.demand(self._parameters.units, now)
         if wanted > pool.asked:
             self._ask(pool, wanted, pool.avoided(now))
         if pool.check_at == NEVER and (wanted < pool.asked or pool.has_idle()):
@@ -280,7 +280,7 @@ class Pools:
         pool.drop(slots, count)
         self._outbox.emit(SlotsReturned(slots.lot, slots.peer, count))
 
-    def vacate(self, slots: Slots, count: int) -> None:
+    def vacate(self, slots: Slots, count: int, now: int) -> None:
         """Give back up to `count` slots, as far as they are idle."""
         pool = slots.pool
         idle = slots.count - len(slots.running)
@@ -288,7 +288,7 @@ class Pools:
         if pool.has_no_lots or count <= 0 or pool.slots.get((slots.lot, slots.peer)) is not slots:
             return
         # Lower the demand first, or the auction would at once try to replace the returned slots.
-        self._ask(pool, min(pool.asked, max(pool.demand(self._parameters.units), 0)))
+        self._ask(pool, min(pool.asked, pool.demand(self._parameters.units, now)))
         self._give_back(pool, slots, count)
 
     def wake(self, now: int) -> None:
@@ -310,7 +310,7 @@ class Pools:
             return
         idle = [(slots, slots.count - slots.peak) for slots in pool.slots.values()]
         used = sum(slots.peak for slots in pool.slots.values())
-        wanted = min(pool.asked, max(pool.demand(self._parameters.units), used))
+        wanted = min(pool.asked, max(pool.demand(self._parameters.units, now), used))
         if wanted < pool.asked:
             self._ask(pool, wanted)
         for slots, count in idle:

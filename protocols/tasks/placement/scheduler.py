@@ -115,7 +115,8 @@ DIRECT_SLOTS = 4
 ROUND_TRIP_BORNE_US = 8_000
 """The longest round trip that is allowed for when deciding whether a peer's slots are slow."""
 RECLAIMED_NS = SECOND_NS
-"""How long to wait for an attempt that was reclaimed before reclaiming it again."""
+"""How long to wait for an attempt that was reclaimed before reclaiming it again. An attempt also
+waits at least this long at its worker before a heartbeat has it reclaimed."""
 SUSPECT_PAUSE_NS = 50 * MILLISECOND_NS
 """How soon a suspected poison task is tried again after it found another suspect at a peer."""
 
@@ -176,6 +177,15 @@ class Slots:
         """The time from which these slots count as slow, so that no task should wait at them."""
         way_us = 2 * min(self.pace.round_trip_us, ROUND_TRIP_BORNE_US)
         return self.heard_at + int(self.pool.target_us + way_us) * MICROSECOND_NS
+
+    def demand(self, now: int) -> int:
+        """Return how many slots the attempts here could fill.
+
+        Those that were sent ahead count only at first. Later they have either started in a spare
+        place at their worker, or its heartbeats have them reclaimed.
+        """
+        out = len(self.running)
+        return out if now < self.heard_at + RECLAIMED_NS else min(out, self.count)
 
     def expected_us(self, weight_us: int) -> float:
         """Return a task's expected duration here: as measured, or else as bid, or else 0."""
@@ -269,12 +279,18 @@ class Pool:
 
     # Demand.
 
-    def demand(self, most: int) -> int:
-        """Return how many slots could be filled now, up to `most`."""
+    def demand(self, most: int, now: int) -> int:
+        """Return how many slots could be filled now, up to `most`.
+
+        Attempts that have no slot do not count, because a slot that is won for one stays idle.
+        """
         if not len(self.queue):
             self.avoiding = 0
         waiting = self.queue.children if self.is_saturated else len(self.queue)
-        return min(most, waiting + self.running + self.avoiding)
+        if waiting >= most:
+            return most
+        in_use = sum(slots.demand(now) for slots in self.slots.values())
+        return min(most, waiting + in_use + self.avoiding)
 
     def avoided(self, now: int) -> tuple[bytes, ...]:
         """Return the peers that every queued task avoids, where a slot would be useless."""

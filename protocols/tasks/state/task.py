@@ -90,6 +90,7 @@ class Attempt:
         "ended_wall",
         "has_advanced",
         "is_heard",
+        "is_held_up",
         "is_over",
         "is_parked",
         "is_resent",
@@ -129,6 +130,8 @@ class Attempt:
         self.ticket = 0
         """The outbox's ticket for the step that sent it, if that waited for a commit."""
         self.is_heard = False
+        self.is_held_up = False
+        """It was reclaimed because it had waited too long, so its task avoids that peer next."""
         self.is_over = False
         """Its worker has reported that it ended or never began, so it is not running anywhere."""
         self.token = 0

@@ -91,6 +91,11 @@ class HeldJob:
         self.progress: Progress | None = None
         """What its handler has reported last, which is repeated for a new leader."""
 
+    @property
+    def may_go_back(self) -> bool:
+        """Whether the job has not started, so that it can be returned to its leader."""
+        return self.state in (QUEUED, HANDED) and not self.is_begun and not self.is_stopped
+
 
 class Hosted:
     """One skill that this peer hosts, and its jobs."""

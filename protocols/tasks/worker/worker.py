@@ -375,11 +375,11 @@ class Worker:
         handed: list[tuple[bytes, str, int]] = []
         for key in message.jobs:
             job = held.get((key.task, key.attempt))
-            if job is None or job.is_stopped:
+            if job is None or not job.may_go_back:
                 continue
             if job.state == QUEUED:
                 queued.append(job)
-            elif job.state == HANDED and not job.is_begun:
+            else:
                 handed.append((job.origin, *job.key))
         self._give_back(queued, RETURNED)
         self._touched.update((job.hosted, None) for job in queued)
@@ -655,9 +655,12 @@ def beat_of(boot: int, jobs: Iterable[HeldJob]) -> Beat:
     """Build the heartbeat that lists all jobs held for one leader."""
     running: list[JobKey] = []
     parked: list[JobKey] = []
+    waiting: list[JobKey] = []
     for job in jobs:
         (parked if job.state == PARKED else running).append(key_of(job))
-    return Beat(boot, tuple(running), tuple(parked))
+        if job.may_go_back and not job.is_direct and len(waiting) < BATCH_LIMIT:
+            waiting.append(key_of(job))
+    return Beat(boot, tuple(running), tuple(parked), tuple(waiting))
 
 
 class Spending:

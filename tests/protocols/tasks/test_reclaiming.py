@@ -1,5 +1,8 @@
 """What was bound ahead to a slot that turns out slow is run where another is free."""
 
+import random
+
+import msgspec
 import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
@@ -146,3 +149,105 @@ def test_a_worker_gives_back_only_what_has_not_begun() -> None:
     given = [key.task for _, _, m in made.sent if isinstance(m, Rejected) for key in m.jobs]
     assert given == ["y", "z"]
     assert [job.task for job in b.started] == ["x"]
+
+
+# Attempts that wait where the leader's count of slots does not show it.
+
+PLACES = 4
+HOUR_MS = 3_600_000
+
+
+def in_four_places(peer, job):
+    """Agents that run four jobs at once. A job's input is how many milliseconds it takes."""
+    now = peer.mesh.now
+    key = (job.custodian, job.task, job.attempt)
+    lasts = msgspec.msgpack.decode(job.input) * MILLISECOND_NS
+    ends = sorted(peer.ends[other] for other in peer.running if other != key)
+    begins = max(now, ends[-PLACES]) if len(ends) >= PLACES else now
+    peer.begins[key], peer.ends[key] = begins, begins + lasts
+    return begins + lasts - now, messages.Outcome(job.task, job.attempt, "ok", job.input, 1)
+
+
+def workers_that_seem_fast(*workers, seed=1):
+    """Two leaders, `a` and `z`, have seen only tasks that take no time, so they send ahead."""
+    made = Mesh("a", "z", *workers, delay_ns=200_000, seed=seed)
+    for name in "az":
+        made.start(name)
+    for name in workers:
+        made.start(name, (skill(), PLACES), run=in_four_places)
+    made.run(10 * MILLISECOND_NS)
+    for name in "azaz":
+        made[name].submit(*[spec(value=0) for _ in range(60)])
+        made.settle()
+        made.run(SECOND_NS)
+    return made
+
+
+def at_work(made):
+    """The tasks whose handlers are running, once for each handler."""
+    return sorted(
+        key[1] for peer in made.up() for key in peer.running if peer.begins[key] <= made.now
+    )
+
+
+def assert_no_more_auctions(made):
+    before = made.lot_counter
+    made.run(30 * SECOND_NS)
+    assert made.lot_counter == before
+
+
+@pytest.mark.parametrize("leaders", ["a", "az"])
+@pytest.mark.parametrize("seed", range(12))
+def test_long_tasks_all_start_if_the_mesh_has_places_for_them(leaders, seed):
+    rng = random.Random(seed)
+    made = workers_that_seem_fast("b", "c", "d", seed=seed)
+    tasks = []
+    for _ in range(rng.randint(5, 3 * PLACES)):
+        tasks += made[rng.choice(leaders)].submit(spec(value=HOUR_MS))
+        made.run(rng.choice((0, 1, 3, 20, 500)) * MILLISECOND_NS)
+    made.run(20 * SECOND_NS)
+    assert at_work(made) == sorted(tasks)
+    assert_no_more_auctions(made)
+
+
+def test_an_inherited_attempt_that_waits_at_its_worker_moves_to_a_free_peer():
+    made = workers_that_seem_fast("b")
+    tasks = made["a"].submit(*[spec(value=HOUR_MS) for _ in range(PLACES + 2)])
+    made.run(100 * MILLISECOND_NS)
+    assert {made["a"].view(task).state for task in tasks} == {"running"}
+    made.crash("a")
+    made.start("a")
+    made.start("z", (skill(), PLACES), run=in_four_places)
+    made.run(5 * SECOND_NS)
+    assert at_work(made) == sorted(tasks)
+    assert {made["a"].view(task).attempts for task in tasks} == {1}
+
+
+def test_no_slots_are_won_for_inherited_attempts_that_are_running():
+    made = workers_that_seem_fast("b", "c")
+    made["a"].submit(*[spec(value=HOUR_MS) for _ in range(3)])
+    made.run(5 * SECOND_NS)
+    made.crash("a")
+    made.start("a")
+    assert_no_more_auctions(made)
+
+
+def test_a_task_stays_in_the_queue_of_the_only_host():
+    made = workers_that_seem_fast("b")
+    made["a"].submit(*[spec(value=HOUR_MS) for _ in range(PLACES + 2)])
+    made.run(60 * SECOND_NS)
+    assert not came_back(made)
+
+
+def test_a_task_that_waits_at_every_host_is_moved_less_and_less_often():
+    made = workers_that_seem_fast("b", "c")
+    for name in "bc":
+        # The auction does not know of these, so it still gives out the slots.
+        to = made[name].id
+        made["z"].submit(*[spec(value=300_000, strategy="direct", to=to) for _ in range(PLACES)])
+    made.run(SECOND_NS)
+    made.sent.clear()
+    (task,) = made["a"].submit(spec(value=0))
+    made.settle()
+    assert 2 <= came_back(made).count(task) <= 9
+    assert (made["a"].view(task).state, made["a"].view(task).attempts) == ("done", 1)

@@ -1,0 +1,81 @@
+"""Takes back attempts that wait at a worker, so that they can run elsewhere.
+
+There are two ways to find them. The leader's own count of slots shows within milliseconds which
+attempts it has sent ahead to a slot that turns out slow. That count can be wrong, because a worker
+has one queue for all lots and leaders, and a new leader does not know the slots of the attempts
+that it inherits. So heartbeats also say which attempts have not started.
+
+A worker returns only attempts that have not started, so a wrong guess costs just a message.
+"""
+
+from collections.abc import Iterable
+from itertools import takewhile
+
+from protocols.machine import MICROSECOND_NS, Now
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.messages import BATCH_LIMIT, RETURNED, Beat, JobKey, ReclaimJobs
+from protocols.tasks.placement.scheduler import RECLAIMED_NS, Pool
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import REFUSED, Attempt, Task
+
+DOUBLINGS_MOST = 12
+"""How often the wait before a reclaim is doubled at most, which makes it about an hour."""
+
+
+class Reclaiming:
+    """Asks workers to return attempts. `Attempts.rejected` handles their answers."""
+
+    def __init__(self, store: TaskStore, catalogue: Catalogue, outbox: CustodianOutbox) -> None:
+        self._store = store
+        self._catalogue = catalogue
+        self._outbox = outbox
+
+    def sent_ahead(self, pool: Pool, now: Now) -> None:
+        """Reclaim attempts that were sent ahead to a slow slot, if other slots are free."""
+        for slots, tasks in pool.behind(now.monotonic_ns):
+            self._ask(slots.peer, tasks, now.monotonic_ns)
+
+    def beat(self, link: bytes, message: Beat, now: Now) -> None:
+        """Reclaim the attempts that a heartbeat lists as waiting, if they have waited too long."""
+        held_up: list[Task] = []
+        for key in message.waiting:
+            task = self._store.tasks.get(key.task)
+            attempt = task.current if task is not None else None
+            if task is None or attempt is None:
+                continue
+            is_current = attempt.number == key.attempt and attempt.peer == link
+            if is_current and self._is_held_up(task, attempt, now.monotonic_ns):
+                attempt.is_held_up = True
+                held_up.append(task)
+        self._ask(link, held_up, now.monotonic_ns)
+
+    def _is_held_up(self, task: Task, attempt: Attempt, now: int) -> bool:
+        """Return whether a waiting attempt should be offered to other peers.
+
+        They may all be busy too. So the wait doubles each time that a task is returned, and a task
+        that has nowhere better to go keeps its place in a worker's queue in the end.
+        """
+        pool = task.pool
+        if pool.has_no_lots or len(pool.queue):
+            return False
+        earlier = reversed(task.history[-1 - DOUBLINGS_MOST : -1])
+        returns = sum(1 for _ in takewhile(_was_returned, earlier))
+        pace = pool.paces.get(attempt.peer)
+        expected_ns = pace.expected_us(task.weight_us) * MICROSECOND_NS if pace is not None else 0
+        if now - attempt.started < max(RECLAIMED_NS << returns, 2 * expected_ns):
+            return False
+        return len(self._catalogue.able(pool.skill, pool.version, pool.requires)) > 1
+
+    def _ask(self, peer: bytes, tasks: Iterable[Task], now: int) -> None:
+        keys: list[JobKey] = []
+        for task in tasks:
+            assert task.current is not None, "one-attempt-out: nothing is out"
+            task.current.reclaimed_at = now
+            keys.append(JobKey(task.id, task.current.number))
+        for at in range(0, len(keys), BATCH_LIMIT):
+            self._outbox.send(peer, ReclaimJobs(tuple(keys[at : at + BATCH_LIMIT])))
+
+
+def _was_returned(attempt: Attempt) -> bool:
+    return attempt.status == REFUSED and attempt.message == RETURNED
