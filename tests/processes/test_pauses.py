@@ -86,8 +86,9 @@ def test_a_long_pause_is_a_death_and_waking_up_an_arrival(
 ) -> None:
     path, gate = tmp_path / "marks", tmp_path / "gate"
     with sleepers.client("peer-1") as client:
-        handles = [client.submit("hold", path=str(path), gate=str(gate)) for _ in range(12)]
-        until(lambda: path.exists() and len(path.read_text().splitlines()) == 12, "all to begin")
+        # One more than three peers have room for, so some run at peer-4.
+        handles = [client.submit("hold", path=str(path), gate=str(gate)) for _ in range(13)]
+        until(lambda: path.exists() and len(path.read_text().splitlines()) == 13, "all to begin")
         sleepers.signal("peer-4", signal.SIGSTOP)
         until(lambda: sleepers.state_of("peer-4", seen_by="peer-1") == "dead", "the verdict")
         gate.touch()
@@ -114,7 +115,9 @@ def test_work_at_a_stopped_peer_begins_elsewhere_while_it_stands_still(
         # More than two peers have room for: some run at a peer that is not the client's.
         handles = [client.submit("hold", path=str(path), gate=str(gate)) for _ in range(9)]
         until(lambda: len(begun()) == 9, "all to begin")
-        at = Counter(client.why(handle.id)["history"][0]["peer"] for handle in handles)
+        # Earlier attempts may have been returned before they started.
+        running = [client.why(handle.id)["history"][-1] for handle in handles]
+        at = Counter(attempt["peer"] for attempt in running)
         stopped = next(name for name, _ in at.most_common() if name != "peer-1")
         sleepers.signal(stopped, signal.SIGSTOP)
         # The others have room for all of them.
@@ -122,8 +125,12 @@ def test_work_at_a_stopped_peer_begins_elsewhere_while_it_stands_still(
         gate.touch()
         for handle in handles:
             handle.result(PATIENCE_S)
-        first = [client.why(handle.id)["history"][0] for handle in handles]
-    lost = [attempt["status"] for attempt in first if attempt["peer"] == stopped]
+        lost = [
+            attempt["status"]
+            for handle, was in zip(handles, running, strict=True)
+            for attempt in client.why(handle.id)["history"]
+            if was["peer"] == stopped and attempt["attempt"] == was["attempt"]
+        ]
     assert lost == ["lost"] * at[stopped]
 
 
