@@ -5,7 +5,9 @@ log. Any other peer asks f + 1 electors, each of which puts it in order, and bel
 them say alike: one of those is honest. That an action is carried out by several does no harm: a
 second acquiring finds the lease held by the same holder, which is as good; a renewal is made twice.
 
-An elector does this for `tasks/…` alone, in the asker's own name, and touches no other's lease.
+An elector does this only for `tasks/…`, and acquires only in the asker's own name. Any peer may
+renew a lease, because a partition's new leader inherits the leases of its tasks. Only the peer that
+acquired a lease may release it, or make it end before a running attempt expects.
 
 Nothing here is timed, or kept: whoever asks asks again.
 
@@ -26,12 +28,14 @@ from protocols.voting.blocks import is_reserved
 from protocols.voting.chain import Chain, Electorates
 from protocols.voting.commands import AskLease, LeaseAction, PutInOrder
 from protocols.voting.events import LeaseAnswered
-from protocols.voting.ledger import PLACE_BITS, Acquire, Result
+from protocols.voting.ledger import PLACE_BITS, Acquire, Renew, Result
 from protocols.voting.messages import LeaseAnswer, LeaseAsk
 from protocols.voting.orders import Orders, require_quorum
 
 TTL_LIMIT_MS = 60_000
 """A lease for another peer lasts no longer than this before it must be renewed."""
+INHERITED_TTL_LEAST_MS = 10_000
+"""The shortest renewal of another peer's lease. No running attempt relies on a longer time."""
 ASKED_LIMIT = 4_096
 """Questions of this peer's own under way; the oldest makes room."""
 SERVED_LIMIT = 512
@@ -193,7 +197,8 @@ class Leases:
             return ""
         held = self._chain.ledger.lease(action.name)
         if held is not None and held.token == action.token:
-            return "" if held.holder.startswith(_whose(link)) else NOT_YOURS
+            is_harmless = isinstance(action, Renew) and action.ttl_ms >= INHERITED_TTL_LEAST_MS
+            return "" if is_harmless or held.holder.startswith(_whose(link)) else NOT_YOURS
         # Tokens are heights: what was granted by now and is not held any more never will be.
         return ENDED if action.token >> PLACE_BITS <= self._chain.height else BUSY
 

@@ -7,6 +7,7 @@ import pytest
 
 from protocols.identity import text_id
 from protocols.quorum import tolerated
+from protocols.tasks.parameters import LEASE_TTL_MS, SUSPENDED_TTL_MS
 from protocols.voting.commands import AskLease, FollowElectorate, LeaseAction
 from protocols.voting.events import LeaseAnswered
 from protocols.voting.leases import ASKED_LIMIT, SERVED_PER_PEER, TTL_LIMIT_MS
@@ -264,14 +265,24 @@ def test_what_no_honest_peer_asks_is_blamed_and_not_put_in_order(
     assert mesh.same() == 0
 
 
-def test_nobody_gives_back_or_renews_the_lease_of_another() -> None:
+def test_nobody_releases_or_shortens_the_lease_of_another() -> None:
     mesh, outsider = mesh_with_an_outsider()
     member = mesh.peers[0]
     token = granted(ask(mesh, member, 1, acquire(member)))
-    answer = ask(mesh, outsider, 1, Release("tasks/k", token))
-    assert answer is not None
-    assert answer.reason == "not-yours"
+    harmful = (Release("tasks/k", token), Renew("tasks/k", token, LEASE_TTL_MS - 1))
+    for request, action in enumerate(harmful):
+        answer = ask(mesh, outsider, request, action)
+        assert answer is not None
+        assert answer.reason == "not-yours"
     assert granted(ask(mesh, member, 2, Renew("tasks/k", token, TTL_MS))) == token
+
+
+@pytest.mark.parametrize("ttl_ms", [LEASE_TTL_MS, SUSPENDED_TTL_MS])
+def test_a_new_leader_that_is_no_elector_renews_an_inherited_lease(ttl_ms):
+    mesh, outsider = mesh_with_an_outsider()
+    member = mesh.peers[0]
+    token = granted(ask(mesh, member, 1, acquire(member)))
+    assert granted(ask(mesh, outsider, 1, Renew("tasks/k", token, ttl_ms))) == token
 
 
 def test_an_elector_that_is_behind_does_not_say_that_a_lease_has_ended() -> None:
