@@ -154,7 +154,6 @@ class Attempts:
             task.move(RUNNING)
             self._exclusion.begun(task, attempt)
             has_tokens = has_tokens or attempt.token > 0
-            running[task] = None
             self._store.take_off(peer, task)
             keys.append(JobKey(task.id, number))
             job_size = task.size + JOB_BYTES + len(task.envelope.tracestate)
@@ -166,6 +165,7 @@ class Attempts:
             jobs.append(job_of(task, attempt, wall, self._term_of(task)))
             size += job_size
         pool.running += len(tasks)
+        pool.seat(slots, tasks)
         slots.peak = max(slots.peak, min(slots.count, len(running)))
         started = tuple(keys)
         if is_local:
@@ -559,15 +559,14 @@ class Attempts:
             pool.parked += 1
             pool.running -= 1
             if slots is not None:
-                del slots.running[task]
+                pool.unseat(slots, task)
                 slots.heard_at = now
-                pool.free[slots] = None
                 self.vacated[slots] = self.vacated.get(slots, 0) + 1
         else:
             pool.parked -= 1
             pool.running += 1
             if slots is not None:
-                slots.running[task] = None
+                pool.seat(slots, [task])
 
     # Losses.
 

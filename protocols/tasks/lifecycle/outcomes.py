@@ -392,8 +392,7 @@ class Outcomes:
             pool.running -= 1
             slots = attempt.slots
             if slots is not None:
-                del slots.running[task]
-                pool.free[slots] = None
+                slots.pool.unseat(slots, task)
         attempt.slots = None
         task.current = None
         self._store.land(attempt.peer, task)

@@ -13,14 +13,14 @@ from itertools import takewhile
 
 from protocols.machine import MICROSECOND_NS, Now
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.messages import BATCH_LIMIT, RETURNED, Beat, JobKey, ReclaimJobs
+from protocols.tasks.messages import BATCH_LIMIT, Beat, JobKey, ReclaimJobs
 from protocols.tasks.placement.scheduler import RECLAIMED_NS, Pool
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import REFUSED, Attempt, Task
 
-DOUBLINGS_MOST = 12
-"""How often the wait before a reclaim is doubled at most, which makes it about an hour."""
+MOVES_LIMIT = 8
+"""How many times in a row heartbeats have a task moved. The last move is after about 2 minutes."""
 
 
 class Reclaiming:
@@ -53,17 +53,17 @@ class Reclaiming:
     def _is_held_up(self, task: Task, attempt: Attempt, now: int) -> bool:
         """Return whether a waiting attempt should be offered to other peers.
 
-        They may all be busy too. So the wait doubles each time that a task is returned, and a task
-        that has nowhere better to go keeps its place in a worker's queue in the end.
+        They may all be busy too. So the wait doubles with each move, and a task that has nowhere
+        better to go keeps its place in a worker's queue in the end.
         """
         pool = task.pool
         if pool.has_no_lots or len(pool.queue):
             return False
-        earlier = reversed(task.history[-1 - DOUBLINGS_MOST : -1])
-        returns = sum(1 for _ in takewhile(_was_returned, earlier))
+        refused = takewhile(lambda each: each.status == REFUSED, reversed(task.history[:-1]))
+        moves = sum(each.is_held_up for each in refused)
         pace = pool.paces.get(attempt.peer)
-        expected_ns = pace.expected_us(task.weight_us) * MICROSECOND_NS if pace is not None else 0
-        if now - attempt.started < max(RECLAIMED_NS << returns, 2 * expected_ns):
+        mean_ns = pace.mean_us * MICROSECOND_NS if pace is not None else 0
+        if moves >= MOVES_LIMIT or now - attempt.started < max(RECLAIMED_NS << moves, 2 * mean_ns):
             return False
         return len(self._catalogue.able(pool.skill, pool.version, pool.requires)) > 1
 
@@ -72,10 +72,12 @@ class Reclaiming:
         for task in tasks:
             assert task.current is not None, "one-attempt-out: nothing is out"
             task.current.reclaimed_at = now
-            keys.append(JobKey(task.id, task.current.number))
+            if not _must_keep_key(task):
+                keys.append(JobKey(task.id, task.current.number))
         for at in range(0, len(keys), BATCH_LIMIT):
             self._outbox.send(peer, ReclaimJobs(tuple(keys[at : at + BATCH_LIMIT])))
 
 
-def _was_returned(attempt: Attempt) -> bool:
-    return attempt.status == REFUSED and attempt.message == RETURNED
+def _must_keep_key(task: Task) -> bool:
+    """Return whether a workflow has steps that rely on its exclusive key. A return releases it."""
+    return bool(task.envelope.is_workflow and task.envelope.exclusive and task.steps)

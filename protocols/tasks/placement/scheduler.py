@@ -178,15 +178,6 @@ class Slots:
         way_us = 2 * min(self.pace.round_trip_us, ROUND_TRIP_BORNE_US)
         return self.heard_at + int(self.pool.target_us + way_us) * MICROSECOND_NS
 
-    def demand(self, now: int) -> int:
-        """Return how many slots the attempts here could fill.
-
-        Those that were sent ahead count only at first. Later they have either started in a spare
-        place at their worker, or its heartbeats have them reclaimed.
-        """
-        out = len(self.running)
-        return out if now < self.heard_at + RECLAIMED_NS else min(out, self.count)
-
     def expected_us(self, weight_us: int) -> float:
         """Return a task's expected duration here: as measured, or else as bid, or else 0."""
         return self.pace.expected_us(weight_us) or float(self.claimed_us)
@@ -219,6 +210,10 @@ class Pool:
         self.total = 0
         self.running = 0
         """The outstanding attempts that are not parked, including those that hold no slot."""
+        self.seated = 0
+        """How many of them hold a slot, or were sent ahead to one."""
+        self.crowded: dict[Slots, None] = {}
+        """The slots that have more attempts than they can run at once."""
         self.parked = 0
         self.delayed = 0
         self.aside = 0
@@ -256,6 +251,7 @@ class Pool:
             if pace.samples:
                 slots.window = pace.window(self.target_us, FAR)
         slots.count += count
+        self._note_crowding(slots)
         slots.peak = slots.count
         self.total += count
         self.free[slots] = None
@@ -275,7 +271,29 @@ class Pool:
             for task in slots.running:
                 assert task.current is not None, "slots-add-up: a running task has an attempt"
                 task.current.slots = None
+            self.seated -= len(slots.running)
             slots.running.clear()
+        self._note_crowding(slots)
+
+    def seat(self, slots: Slots, tasks: list[Task]) -> None:
+        """Count the attempts at these tasks as occupying slots."""
+        slots.running.update(dict.fromkeys(tasks))
+        self.seated += len(tasks)
+        self._note_crowding(slots)
+
+    def unseat(self, slots: Slots, task: Task) -> None:
+        """Free the slot that the attempt at a task occupies."""
+        del slots.running[task]
+        self.seated -= 1
+        self.free[slots] = None
+        if len(slots.running) == slots.count:
+            del self.crowded[slots]
+
+    def _note_crowding(self, slots: Slots) -> None:
+        if len(slots.running) > slots.count:
+            self.crowded[slots] = None
+        else:
+            self.crowded.pop(slots, None)
 
     # Demand.
 
@@ -283,14 +301,17 @@ class Pool:
         """Return how many slots could be filled now, up to `most`.
 
         Attempts that have no slot do not count, because a slot that is won for one stays idle.
+        Those that were sent ahead count only at first. Later they have either started in a spare
+        place at their worker, or its heartbeats have them reclaimed.
         """
         if not len(self.queue):
             self.avoiding = 0
         waiting = self.queue.children if self.is_saturated else len(self.queue)
-        if waiting >= most:
-            return most
-        in_use = sum(slots.demand(now) for slots in self.slots.values())
-        return min(most, waiting + in_use + self.avoiding)
+        wanted = waiting + self.seated + self.avoiding
+        for slots in self.crowded:
+            if now >= slots.heard_at + RECLAIMED_NS:
+                wanted -= len(slots.running) - slots.count
+        return min(most, wanted)
 
     def avoided(self, now: int) -> tuple[bytes, ...]:
         """Return the peers that every queued task avoids, where a slot would be useless."""
@@ -521,6 +542,10 @@ class Pool:
                 assert attempt is not None, "slots-add-up: a running task has an attempt"
                 assert attempt.slots is slots, "slots-add-up: an attempt at two slots"
         assert total == self.total, "slots-add-up: the total is wrong"
+        held = self.slots.values()
+        assert self.seated == sum(len(each.running) for each in held), "slots-add-up: seated"
+        crowded = {each for each in held if len(each.running) > each.count}
+        assert self.crowded.keys() == crowded, "slots-add-up: crowded slots"
 
 
 def _gain_ns(slots: Slots, quickest_us: float) -> int:

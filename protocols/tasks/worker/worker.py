@@ -57,6 +57,7 @@ from protocols.tasks.parameters import (
     JOBS_BYTES_LIMIT,
     JOBS_PER_CUSTODIAN_LIMIT,
     NEVER,
+    RECENT_LIMIT,
     TERM,
     TaskParameters,
 )
@@ -118,6 +119,8 @@ class Worker:
         """The jobs that another leader has adopted, by the key under which the agents know them."""
         self._fences: OrderedDict[tuple[str, int], int] = OrderedDict()
         """The terms in which attempts were recently adopted. No earlier leader may start them."""
+        self._given_back: OrderedDict[tuple[bytes, str, int], None] = OrderedDict()
+        """The attempts that were given back last. A late copy of their `Assign` starts nothing."""
         self.is_draining = False
 
     def owes_nothing(self, members: Container[bytes]) -> bool:
@@ -217,6 +220,9 @@ class Worker:
             if not jobs:
                 del self._jobs[job.custodian]
             keys.setdefault(job.custodian, []).append(key_of(job))
+            self._given_back[job.custodian, *job.key] = None
+        while len(self._given_back) > RECENT_LIMIT:
+            self._given_back.popitem(last=False)
         for custodian, mine in keys.items():
             for at in range(0, len(mine), BATCH_LIMIT):
                 part = tuple(mine[at : at + BATCH_LIMIT])
@@ -265,6 +271,8 @@ class Worker:
             recent = self._delivery.recent(link, job.task, job.attempt, now.monotonic_ns)
             if recent is not None:
                 self._answers.setdefault(link, []).append(recent)
+            elif self._given_back and (link, *key) in self._given_back:
+                refused.setdefault(RETURNED, []).append(JobKey(job.task, job.attempt))
             elif fault := _fault_of(job):
                 self._answers.setdefault(link, []).append(fault)
             elif reason or hosted is None or is_full(hosted, message, jobs, job, self._bytes):

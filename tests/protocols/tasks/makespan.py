@@ -43,7 +43,7 @@ def makespan_ns(
             for task in tasks:
                 task.current = Attempt(1, slots.lot, slots.peer, slots, now, 0)
                 task.state = RUNNING
-                slots.running[task] = None
+                slots.pool.seat(slots, [task])
                 pool.running += 1
                 if len(slots.running) == 1:
                     slots.heard_at = now
@@ -70,9 +70,8 @@ def makespan_ns(
                 slots.pace.observe_weight(task.weight_us, elapsed_us)
             slots.grow(TARGET_US)
             slots.heard_at = now
-            del slots.running[task]
+            slots.pool.unseat(slots, task)
             pool.running -= 1
             task.current, task.state = None, DONE
-            pool.free[slots] = None
         fill()
     return now - SECOND_NS

@@ -8,8 +8,13 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import SlotsGranted
 from protocols.tasks import messages
-from protocols.tasks.messages import RETURNED, Rejected
-from tests.protocols.tasks.mesh import Mesh, Peer, one_by_one, skill, spec
+from protocols.tasks.lifecycle.reclaiming import MOVES_LIMIT
+from protocols.tasks.messages import AWAY, RETURNED, Assign, Rejected
+from protocols.voting.ledger import Acquire
+from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.handlers import timed
+from tests.protocols.tasks.mesh import Mesh, Peer, first, hanging, one_by_one, skill, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 
 LONG_MS = 20_000
 
@@ -239,15 +244,80 @@ def test_a_task_stays_in_the_queue_of_the_only_host():
     assert not came_back(made)
 
 
-def test_a_task_that_waits_at_every_host_is_moved_less_and_less_often():
+def test_a_task_that_waits_at_every_host_is_moved_only_a_few_times():
     made = workers_that_seem_fast("b", "c")
     for name in "bc":
         # The auction does not know of these, so it still gives out the slots.
         to = made[name].id
-        made["z"].submit(*[spec(value=300_000, strategy="direct", to=to) for _ in range(PLACES)])
+        made["z"].submit(*[spec(value=900_000, strategy="direct", to=to) for _ in range(PLACES)])
     made.run(SECOND_NS)
     made.sent.clear()
     (task,) = made["a"].submit(spec(value=0))
-    made.settle()
-    assert 2 <= came_back(made).count(task) <= 9
+    made.settle(1000 * SECOND_NS)
+    assert came_back(made).count(task) == MOVES_LIMIT
     assert (made["a"].view(task).state, made["a"].view(task).attempts) == ("done", 1)
+
+
+def test_quick_returns_do_not_lengthen_the_wait_for_a_move():
+    """With many hosts, a task is sent ahead and returned several times within milliseconds."""
+    names = [f"w{number}" for number in range(16)]
+    made = Mesh("a", "z", "late", *names, delay_ns=200_000)
+    made.start("a")
+    made.start("z")
+    made.start("late", (skill(), 1), run=one_by_one)
+    made.run(10 * MILLISECOND_NS)
+    made["z"].submit(spec(value=10_000))
+    made.run(SECOND_NS)
+    for name in names:
+        made.start(name, (skill(), 1), run=one_by_one)
+    made.run(10 * MILLISECOND_NS)
+    for _ in range(6):
+        made["a"].submit(*[spec(value=0) for _ in range(10 * len(names))])
+        made.run(50 * MILLISECOND_NS)
+    made.run(SECOND_NS)
+    tasks = made["a"].submit(*[spec(value=HOUR_MS) for _ in range(len(names) + 1)])
+    made.run(30 * SECOND_NS)
+    assert at_work(made) == sorted(tasks)
+
+
+def test_a_long_estimate_does_not_lengthen_the_wait_for_a_move():
+    made = workers_that_seem_fast("b")
+    a = warmed(made, weight_us=1)
+    to = made["b"].id
+    a.submit(*[spec(value=HOUR_MS, strategy="direct", to=to) for _ in range(PLACES)])
+    made.run(10 * MILLISECOND_NS)
+    (task,) = a.submit(spec(value=HOUR_MS, weight_us=HOUR_MS * 1000))
+    made.run(SECOND_NS)
+    assert task not in at_work(made)
+    made.start("z", (skill(), PLACES), run=in_four_places)
+    made.run(5 * SECOND_NS)
+    assert task in at_work(made)
+
+
+def test_a_late_copy_of_an_assignment_does_not_start_a_returned_attempt():
+    made = workers_that_seem_fast("b", "c")
+    a, b = made["a"], made["b"]
+    made["z"].submit(*[spec(value=8_000, strategy="direct", to=b.id) for _ in range(PLACES)])
+    made.run(10 * MILLISECOND_NS)
+    made.sent.clear()
+    made.drop = first(1, Assign)
+    (task,) = a.submit(spec(value=HOUR_MS))
+    made.run_until(lambda: task in came_back(made))
+    b.receive(a, next(message for _, _, message in made.sent if isinstance(message, Assign)))
+    made.run(10 * SECOND_NS)
+    assert at_work(made) == [task]
+
+
+def test_a_workflow_keeps_its_exclusive_key_while_it_waits_at_a_worker():
+    strict = skill("flow", input_schema=b'{"x-mesh": {"workflow": true, "strict": true}}')
+    made = founded(hanging, workers="vw", hosted=((strict, 1), (skill(), 1)))
+    (task,) = made.submit("a", spec("flow", exclusive="k"))
+    before = Attempt(made, task)
+    before.begin(timed("1", "sleep", 3000))
+    before.end(AWAY, ["1"])
+    for name in "vwvw":
+        made.submit("a", spec("flow", strategy="direct", to=made[name].id))
+    for _ in range(5000):
+        made.run(2 * MILLISECOND_NS)
+        assert not made.order(Acquire("tasks/k", "peer/1#rival", 1000)).is_done
+    assert (made.view(task).state, made.view(task).warnings) == ("running", ())

@@ -143,7 +143,7 @@ def test_a_lone_task_stays_at_home_unless_its_result_is_back_sooner_from_elsewhe
     if busy:
         task = Task("busy", ENVELOPE, pool, NIL, "", 0, b"", 0)
         task.current = Attempt(1, "home", b"h", slots, 0, 0)
-        slots.running[task] = None
+        slots.pool.seat(slots, [task])
     pool.queue.push(Task("lone", ENVELOPE, pool, NIL, "", 0, b"", 0))
     assert [slots.lot for slots, _ in pool.fill(0)] == [lot]
 
