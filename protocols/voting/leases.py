@@ -7,7 +7,7 @@ second acquiring finds the lease held by the same holder, which is as good; a re
 
 An elector does this only for `tasks/…`, and acquires only in the asker's own name. Any peer may
 renew a lease, because a partition's new leader inherits the leases of its tasks. Only the peer that
-acquired a lease may release it, or make it end before a running attempt expects.
+acquired a lease may release it, or make it end sooner.
 
 Nothing here is timed, or kept: whoever asks asks again.
 
@@ -22,6 +22,7 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.identity import text_id
+from protocols.machine import MILLISECOND_NS, Now
 from protocols.outbox import Outbox
 from protocols.quorum import tolerated
 from protocols.voting.blocks import is_reserved
@@ -35,7 +36,8 @@ from protocols.voting.orders import Orders, require_quorum
 TTL_LIMIT_MS = 60_000
 """A lease for another peer lasts no longer than this before it must be renewed."""
 INHERITED_TTL_LEAST_MS = 10_000
-"""The shortest renewal of another peer's lease. No running attempt relies on a longer time."""
+"""The shortest renewal of another peer's lease. No running attempt relies on a longer time, so
+this is safe even if the elector has not seen the latest renewal."""
 ASKED_LIMIT = 4_096
 """Questions of this peer's own under way; the oldest makes room."""
 SERVED_LIMIT = 512
@@ -102,10 +104,10 @@ class Leases:
         self._serving: dict[bytes, dict[int, int]] = {}
         """The same, by who asked: from its numbers to those of here."""
 
-    def hear(self, link: bytes, message: LeaseAsk | LeaseAnswer) -> None:
+    def hear(self, link: bytes, message: LeaseAsk | LeaseAnswer, now: Now) -> None:
         """A peer asks this elector, or an elector answers."""
         if isinstance(message, LeaseAsk):
-            self._on_ask(link, message)
+            self._on_ask(link, message, now)
         else:
             self._on_answer(link, message)
 
@@ -173,7 +175,7 @@ class Leases:
 
     # Serving.
 
-    def _on_ask(self, link: bytes, message: LeaseAsk) -> None:
+    def _on_ask(self, link: bytes, message: LeaseAsk, now: Now) -> None:
         fault = _fault_of(message.action, link)
         if fault:
             self._out.blame(link, fault)
@@ -189,18 +191,29 @@ class Leases:
         if verdict:
             self._answer(link, message.request, message.action, LeaseVerdict(verdict))
             return
-        self._serve(link, message.request, message.action)
+        self._serve(link, message.request, self._not_shorter(message.action, link, now))
+
+    def _not_shorter(self, action: LeaseAction, link: bytes, now: Now) -> LeaseAction:
+        """Lengthen a renewal that would make another peer's lease end sooner."""
+        held = self._chain.ledger.lease(action.name)
+        if not isinstance(action, Renew) or held is None or held.holder.startswith(_whose(link)):
+            return action
+        left_ms = min(held.ends_ms - now.wall_ns // MILLISECOND_NS, TTL_LIMIT_MS)
+        return Renew(action.name, action.token, max(action.ttl_ms, left_ms))
 
     def _verdict(self, action: LeaseAction, link: bytes) -> str:
         """What this elector can say by itself of another's lease; "" where the log has to."""
         if isinstance(action, Acquire):
             return ""
         held = self._chain.ledger.lease(action.name)
+        is_harmless = isinstance(action, Renew) and action.ttl_ms >= INHERITED_TTL_LEAST_MS
         if held is not None and held.token == action.token:
-            is_harmless = isinstance(action, Renew) and action.ttl_ms >= INHERITED_TTL_LEAST_MS
             return "" if is_harmless or held.holder.startswith(_whose(link)) else NOT_YOURS
         # Tokens are heights: what was granted by now and is not held any more never will be.
-        return ENDED if action.token >> PLACE_BITS <= self._chain.height else BUSY
+        if action.token >> PLACE_BITS <= self._chain.height:
+            return ENDED
+        # This elector is behind, or a recovery has lost the block. An idle log would never tell.
+        return "" if is_harmless else BUSY
 
     def _serve(self, peer: bytes, request: int, action: LeaseAction) -> None:
         if request in self._serving.get(peer, ()):

@@ -194,7 +194,7 @@ class Log:
             case messages.OrderSent() | messages.OrderResult():
                 self._orders.hear(link, message, now)
             case messages.LeaseAsk() | messages.LeaseAnswer():
-                self._leasing.hear(link, message)
+                self._leasing.hear(link, message, now)
             case messages.LogWant():
                 self._catch_up.show(link, message.height, now)
             case messages.LogBlock():

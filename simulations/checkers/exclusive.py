@@ -5,8 +5,8 @@ and when it was renewed. What attempts did is what the world saw of their handle
 
 Invariants:
     exclusive-token: every attempt has a token that the log has granted, of its own, greater than
-        those of the attempts at its task before it. Only the attempt that follows a suspension may
-        have the token of the one before.
+        those of the attempts at its task before it. Only the first attempt that runs after a
+        suspension may have the token of the one before.
     exclusive-suspended: nothing else runs under the key of a suspended workflow, unless a process
         ended meanwhile, faults or a change of leader let its lease run out, or a task below it
         needs that key.
@@ -89,6 +89,8 @@ class ExclusiveTasks:
         self._parents: dict[str, str] = {}
         self._newest: dict[str, int] = {}
         """The attempt that a custodian waits for; 0 for none."""
+        self._never_run: set[Attempt] = set()
+        """The attempts that were sent, and neither ran nor were lost. Workers refused them."""
         self._undone: dict[str, None] = {}
         self._has_stopped = False
 
@@ -109,8 +111,10 @@ class ExclusiveTasks:
             case AttemptsStarted():
                 for job in event.attempts:
                     self._awaits(job.task, job.attempt)
+                    self._never_run.add((job.task, job.attempt))
             case AttemptsFailed():
-                for task, *_ in event.attempts:
+                for task, number, *_ in event.attempts:
+                    self._never_run.discard((task, number))
                     self._awaits(task, 0)
             case LeadershipEnded():
                 self._has_stopped = True
@@ -134,6 +138,7 @@ class ExclusiveTasks:
 
     def _begun(self, world: World, peer: SimulatedPeer, event: JobHanded) -> None:
         attempt = (event.task, event.attempt)
+        self._never_run.discard(attempt)
         if not self._handed:
             self._look(world)
         beside = tuple(
@@ -227,10 +232,16 @@ class ExclusiveTasks:
             newest[task] = max((before, token), (number, handed.token))
 
     def _resumes(self, handed: _Handed, before: _Handed) -> bool:
-        """Whether an attempt is the next one after a suspension."""
+        """Whether an attempt is the next one that runs after a suspension.
+
+        `before` is the last attempt that ran with this token. Workers may have refused some since.
+        """
         task, number = before.attempt
         is_overruled = before.status in OVERRULED and task in self._undone
-        is_next = handed.attempt == (task, number + 1)
+        number += 1
+        while (task, number) in self._never_run:
+            number += 1
+        is_next = handed.attempt == (task, number)
         return is_next and (before.status == AWAY or is_overruled)
 
     def _check_suspensions(self, world: World, granted: dict[int, _Granted]) -> None:

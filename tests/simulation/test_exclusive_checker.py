@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks.events import AttemptsStarted, Settled, TasksSettled
+from protocols.tasks.events import AttemptsFailed, AttemptsStarted, Settled, TasksSettled
 from protocols.tasks.messages import JobKey
 from protocols.voting.blocks import GENESIS, Block, sign_order
 from protocols.voting.ledger import Acquire, Action, Release, Renew
@@ -187,6 +187,20 @@ def test_only_the_next_attempt_of_a_suspended_workflow_keeps_its_token(task, num
     bank.suspends(1, FIRST)
     bank.begins(2, number, FIRST, task)
     with nullcontext() if is_right else pytest.raises(Violation, match="exclusive-token: two"):
+        bank.judge()
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_workflow_keeps_its_token_over_a_refused_attempt_but_not_over_a_lost_one(is_lost):
+    bank = Bank()
+    bank.granted()
+    bank.suspends(1, FIRST)
+    worker = bank.world.peers[1].peer
+    bank.tell(0, AttemptsStarted(worker, "", "work", (JobKey("t", 2),)))
+    if is_lost:
+        bank.tell(0, AttemptsFailed(worker, (("t", 2, "lost", "its peer is gone", True),)))
+    bank.begins(2, 3, FIRST)
+    with pytest.raises(Violation, match="exclusive-token: two") if is_lost else nullcontext():
         bank.judge()
 
 

@@ -14,13 +14,14 @@ from itertools import takewhile
 from protocols.machine import MICROSECOND_NS, Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.messages import BATCH_LIMIT, Beat, JobKey, ReclaimJobs
+from protocols.tasks.placement.exclusive import relies_on_key
 from protocols.tasks.placement.scheduler import RECLAIMED_NS, Pool
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import REFUSED, Attempt, Task
 
-MOVES_LIMIT = 8
-"""How many times in a row heartbeats have a task moved. The last move is after about 2 minutes."""
+BLIND_MOVES = 8
+"""How many times in a row a task is moved without a sign that another host is idle."""
 
 
 class Reclaiming:
@@ -63,21 +64,19 @@ class Reclaiming:
         moves = sum(each.is_held_up for each in refused)
         pace = pool.paces.get(attempt.peer)
         mean_ns = pace.mean_us * MICROSECOND_NS if pace is not None else 0
-        if moves >= MOVES_LIMIT or now - attempt.started < max(RECLAIMED_NS << moves, 2 * mean_ns):
+        if now - attempt.started < max(RECLAIMED_NS << min(moves, BLIND_MOVES), 2 * mean_ns):
             return False
-        return len(self._catalogue.able(pool.skill, pool.version, pool.requires)) > 1
+        return any(
+            host != attempt.peer and (moves < BLIND_MOVES or not self._catalogue.load_of(host))
+            for host in self._catalogue.able(pool.skill, pool.version, pool.requires)
+        )
 
     def _ask(self, peer: bytes, tasks: Iterable[Task], now: int) -> None:
         keys: list[JobKey] = []
         for task in tasks:
             assert task.current is not None, "one-attempt-out: nothing is out"
             task.current.reclaimed_at = now
-            if not _must_keep_key(task):
+            if not relies_on_key(task):  # A return can cost a task its lease.
                 keys.append(JobKey(task.id, task.current.number))
         for at in range(0, len(keys), BATCH_LIMIT):
             self._outbox.send(peer, ReclaimJobs(tuple(keys[at : at + BATCH_LIMIT])))
-
-
-def _must_keep_key(task: Task) -> bool:
-    """Return whether a workflow has steps that rely on its exclusive key. A return releases it."""
-    return bool(task.envelope.is_workflow and task.envelope.exclusive and task.steps)

@@ -7,7 +7,7 @@ wait. A lease is released when its attempt is known to have ended. Otherwise it 
 A suspended workflow keeps its key and its token, as it would if it stayed in memory. Its lease is
 then renewed less often and for longer, and is renewed for the usual time before the handler runs
 again. The workflow gives up the key only for a descendant that needs it, because the two would
-otherwise deadlock.
+otherwise deadlock. It also keeps the key when a worker refuses to resume it.
 
 A lease can still expire under a workflow, when its peer or the whole mesh is away. If another task
 has had the key by the time that the workflow gets it back, its recorded steps may be out of date.
@@ -193,7 +193,8 @@ class Exclusion:
         if lease is None:
             return
         is_kept = bool(task.envelope.exclusive) and not lease.is_wanted_below
-        if attempt.status == AWAY and is_kept and lease.state == HELD:
+        never_began = attempt.status == REFUSED and attempt.is_over and relies_on_key(task)
+        if (attempt.status == AWAY or never_began) and is_kept and lease.state == HELD:
             lease.is_suspended = True
             self._suspended += 1
             return
@@ -414,7 +415,7 @@ class Exclusion:
 
     def _was_overtaken(self, task: Task, since: int) -> bool:
         """Return whether a workflow has lost its key to another task in the middle of its work."""
-        if not (task.envelope.is_workflow and task.envelope.exclusive and task.steps):
+        if not relies_on_key(task):
             return False
         last = next((each for each in reversed(task.history) if each.status != REFUSED), None)
         if last is None or last.status not in (AWAY, LOST, CRASHED) or last.token >= since:
@@ -492,6 +493,11 @@ def lease_name(task: Task) -> str:
     """Return the name of the lease that a task needs, or "" if the task is not exclusive."""
     key = task.envelope.exclusive
     return "" if key is None else LEASE_PREFIX + (key or task.id)
+
+
+def relies_on_key(task: Task) -> bool:
+    """Return whether a task is a workflow that has recorded steps under a named exclusive key."""
+    return bool(task.envelope.is_workflow and task.envelope.exclusive and task.steps)
 
 
 def is_between_steps(task: Task) -> bool:

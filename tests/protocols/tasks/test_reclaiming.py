@@ -6,9 +6,9 @@ import msgspec
 import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.signals import SlotsGranted
-from protocols.tasks import messages
-from protocols.tasks.lifecycle.reclaiming import MOVES_LIMIT
+from protocols.signals import LoadChanged, SlotsGranted
+from protocols.tasks import commands, messages
+from protocols.tasks.lifecycle.reclaiming import BLIND_MOVES
 from protocols.tasks.messages import AWAY, RETURNED, Assign, Rejected
 from protocols.voting.ledger import Acquire
 from tests.protocols.tasks.attempt import Attempt
@@ -244,17 +244,20 @@ def test_a_task_stays_in_the_queue_of_the_only_host():
     assert not came_back(made)
 
 
-def test_a_task_that_waits_at_every_host_is_moved_only_a_few_times():
+def test_a_task_that_waits_at_every_host_is_moved_a_few_times_and_then_only_to_an_idle_one():
     made = workers_that_seem_fast("b", "c")
     for name in "bc":
         # The auction does not know of these, so it still gives out the slots.
         to = made[name].id
-        made["z"].submit(*[spec(value=900_000, strategy="direct", to=to) for _ in range(PLACES)])
+        made["z"].submit(*[spec(value=HOUR_MS, strategy="direct", to=to) for _ in range(PLACES)])
+        made["a"].command(LoadChanged(to, HOUR_MS))
     made.run(SECOND_NS)
     made.sent.clear()
     (task,) = made["a"].submit(spec(value=0))
-    made.settle(1000 * SECOND_NS)
-    assert came_back(made).count(task) == MOVES_LIMIT
+    made.run(600 * SECOND_NS)
+    assert came_back(made).count(task) == BLIND_MOVES
+    made.start("z", (skill(), PLACES), run=in_four_places)
+    made.run(5 * SECOND_NS)
     assert (made["a"].view(task).state, made["a"].view(task).attempts) == ("done", 1)
 
 
@@ -308,7 +311,8 @@ def test_a_late_copy_of_an_assignment_does_not_start_a_returned_attempt():
     assert at_work(made) == [task]
 
 
-def test_a_workflow_keeps_its_exclusive_key_while_it_waits_at_a_worker():
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_a_workflow_keeps_its_exclusive_key_while_it_waits_at_a_worker(is_refused):
     strict = skill("flow", input_schema=b'{"x-mesh": {"workflow": true, "strict": true}}')
     made = founded(hanging, workers="vw", hosted=((strict, 1), (skill(), 1)))
     (task,) = made.submit("a", spec("flow", exclusive="k"))
@@ -317,7 +321,12 @@ def test_a_workflow_keeps_its_exclusive_key_while_it_waits_at_a_worker():
     before.end(AWAY, ["1"])
     for name in "vwvw":
         made.submit("a", spec("flow", strategy="direct", to=made[name].id))
-    for _ in range(5000):
+    made.run(3500 * MILLISECOND_NS)
+    waits_at = made.view(task).history[-1].peer
+    if is_refused:
+        made.by_id[waits_at].command(commands.HostSkills(((skill(), 1),)))
+    for _ in range(3000):
         made.run(2 * MILLISECOND_NS)
         assert not made.order(Acquire("tasks/k", "peer/1#rival", 1000)).is_done
     assert (made.view(task).state, made.view(task).warnings) == ("running", ())
+    assert (made.view(task).history[-1].peer != waits_at) == is_refused

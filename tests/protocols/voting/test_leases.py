@@ -288,9 +288,29 @@ def test_a_new_leader_that_is_no_elector_renews_an_inherited_lease(ttl_ms):
 def test_an_elector_that_is_behind_does_not_say_that_a_lease_has_ended() -> None:
     mesh, outsider = mesh_with_an_outsider()
     token = 1000 << 16
-    answer = ask(mesh, outsider, 1, Renew("tasks/k", token, TTL_MS))
+    answer = ask(mesh, outsider, 1, Release("tasks/k", token))
     assert answer is not None
     assert answer.reason == "busy"
+
+
+def test_the_log_decides_on_the_renewal_of_a_lease_that_the_electors_have_not_seen():
+    """A recovery may have lost the block that granted it, and an idle log never gets that high."""
+    mesh, outsider = mesh_with_an_outsider()
+    answer = ask(mesh, outsider, 1, Renew("tasks/k", 1000 << PLACE_BITS, TTL_MS))
+    assert (answer.reason, mesh.same() > 0) == ("ended", True)
+
+
+def test_a_renewal_by_another_peer_does_not_shorten_a_lease():
+    mesh, outsider = mesh_with_an_outsider()
+    member = mesh.peers[0]
+    token = granted(ask(mesh, member, 1, acquire(member)))
+    granted(ask(mesh, member, 2, Renew("tasks/k", token, SUSPENDED_TTL_MS)))
+    mesh.run(20)
+    granted(ask(mesh, outsider, 1, Renew("tasks/k", token, LEASE_TTL_MS)))
+    mesh.run(35)
+    assert ask(mesh, outsider, 2, acquire(outsider)).reason == "held"
+    mesh.run(6)
+    assert granted(ask(mesh, outsider, 3, acquire(outsider))) > token
 
 
 def test_one_peer_has_only_so_much_under_way() -> None:
