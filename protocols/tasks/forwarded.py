@@ -102,6 +102,9 @@ class Forwarded:
             found = self._partitions.locate(task, partition, must_confirm=False)
             if isinstance(found, Task):
                 self._partitions.confirm(found.partition)
+                is_misdirected = partition not in (LOCAL, self._leaders.partition_of(task))
+                if found.partition == LOCAL and is_misdirected:
+                    moved.append((index, NOT_HERE))  # This partition's commit would not hold it.
             elif found == PENDING:
                 return Redirect(message.request, PENDING)
             elif found >= 0:

@@ -122,6 +122,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("tree", 170506860),
     # A leader fails before it tells that a keyed child was stopped, and the key is named again.
     ("tree", 523522005),
+    # A peer that has just started sends a repeated call to the leader of another partition.
+    ("exclusive", 504344699),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

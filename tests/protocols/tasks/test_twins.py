@@ -9,6 +9,8 @@ from protocols.partitions.messages import RaftMessages
 from protocols.partitions.parameters import PartitionParameters
 from protocols.partitions.store import Change
 from protocols.tasks import commands, events
+from protocols.tasks.ids import keyed_id, partition_of
+from protocols.tasks.messages import NOT_HERE, SubmitAnswer, SubmitBatch
 from protocols.tasks.parameters import TaskParameters
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import timed
@@ -168,3 +170,20 @@ def test_a_deposed_leader_does_not_run_a_repeated_call_that_is_recorded():
     made.resume("a")
     made.run(SECOND_NS)
     assert (made.answers("a", request), made.starts(task)) == ([], 1)
+
+
+def test_the_leader_of_another_partition_does_not_confirm_copies_of_a_local_call():
+    """A peer that has just started takes every id for one of partition 0."""
+    made = founded(hanging, partitions=2)
+    made.auction_is_open = False
+    made.lead("a", 1)
+    keys = iter(lambda: made.drawn_key("a"), None)
+    given = next(spec(key=key) for key in keys if partition_of(keyed_id("default", key), 2) == 1)
+    (task,) = made.submit("a", given, is_awaited=True)
+    made.lead("b", 1)
+    assert made["a"].view(task).copies == 1
+    made.sent.clear()
+    made["a"].receive(made["w"], SubmitBatch(1, 0, raw([given]), False, False))
+    made.run(100 * MILLISECOND_NS)
+    answers = [message for _, _, message in made.sent if isinstance(message, SubmitAnswer)]
+    assert answers == [SubmitAnswer(1, moved=((0, NOT_HERE),))]
