@@ -6,8 +6,8 @@ them say alike: one of those is honest. That an action is carried out by several
 second acquiring finds the lease held by the same holder, which is as good; a renewal is made twice.
 
 An elector does this only for `tasks/…`, and acquires only in the asker's own name. Any peer may
-renew a lease, because a partition's new leader inherits the leases of its tasks. Only the peer that
-acquired a lease may release it, or make it end sooner.
+renew a lease, because a partition's new leader inherits the leases of its tasks. A peer that is no
+elector may release a lease, or make it end sooner, only if it has acquired that lease itself.
 
 Nothing here is timed, or kept: whoever asks asks again.
 

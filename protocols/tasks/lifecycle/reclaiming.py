@@ -5,7 +5,7 @@ attempts it has sent ahead to a slot that turns out slow. That count can be wron
 has one queue for all lots and leaders, and a new leader does not know the slots of the attempts
 that it inherits. So heartbeats also say which attempts have not started.
 
-A worker returns only attempts that have not started, so a wrong guess costs just a message.
+A worker returns only attempts that have not started, so a wrong guess never stops a handler.
 """
 
 from collections.abc import Iterable
