@@ -30,6 +30,8 @@ TRIO_CREW = str(AGENTS / "trio_crew.py")
 LANES = str(AGENTS / "lanes.py")
 PATIENCE_S = 30.0
 """How long anything may take on a busy machine before a test gives up."""
+STARTING_S = 120.0
+"""The same for peers that start, and import large packages or start servers as they do."""
 STOP_S = 4.0
 GONE_S = 5.0
 POLL_S = 0.01
@@ -88,7 +90,7 @@ class LocalMesh:
 
     def converge(self, started: Sequence[str] = ()) -> None:
         """Waits until all running peers see each other and their skills."""
-        convergence = wait_converged(self.folder, PATIENCE_S, expected=started)
+        convergence = wait_converged(self.folder, STARTING_S, expected=started)
         assert convergence.converged, f"waiting for {convergence.waiting_for}"
 
     def down(self) -> None:
