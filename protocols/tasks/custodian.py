@@ -23,7 +23,7 @@ from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.events import BreakerChanged
 from protocols.tasks.following import Following
 from protocols.tasks.forwarded import Forwarded
-from protocols.tasks.ids import Ids
+from protocols.tasks.ids import Ids, was_drawn_for_local_store
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.direct import DirectTasks
@@ -223,7 +223,8 @@ class Custodian:
         for task in tasks:
             if task.current is not None:
                 flights.setdefault(task.current.peer, []).append(task)
-            if task.state == DEAD or (task.state in UNDECIDED and not task.is_awaited):
+            is_wanted = task.state in UNDECIDED or was_drawn_for_local_store(task.id)
+            if task.state == DEAD or (is_wanted and not task.is_awaited):
                 self.promotion.want_later(task)
             elif task.state in UNDECIDED:
                 self.promotion.awaited((task.id,), now.monotonic_ns)
@@ -302,8 +303,8 @@ class Custodian:
         self.pools.wake(mono)
 
     def end_step(self, now: Now) -> bool:
-        """Close a step and commit its changes. Return whether tasks were frozen."""
-        mono, has_frozen = now.monotonic_ns, False
+        """Close a step and commit its changes. Return whether other imports are wanted now."""
+        mono, has_frozen, probed = now.monotonic_ns, False, self.promotion.to_probe
         self._settle(now)
         frozen = self.promotion.move(mono)
         while self.promotion.has_moved:
@@ -321,7 +322,7 @@ class Custodian:
         self.settlements.written()
         if self._sweep_at == NEVER:
             self._sweep_at = self.attempts.sweep_at(mono)
-        return has_frozen
+        return has_frozen or self.promotion.to_probe != probed
 
     def _settle(self, now: Now) -> None:
         """Record and report the tasks that have ended, and assign waiting tasks to slots."""

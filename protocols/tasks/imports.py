@@ -3,7 +3,8 @@
 Each partition gets one transfer at a time, with all tasks that are frozen for it. A transfer
 travels in chunks, each of which is answered with the number of bytes that the leader has. The
 last answer leaves once the import is committed. A transfer can be repeated: a task that the
-partition already has is left out, with all that is below it.
+partition already has is left out, with all that is below it. A transfer without tasks is a probe:
+its answer shows that the leader is reachable and has a majority.
 """
 
 from collections.abc import Callable
@@ -18,6 +19,7 @@ from protocols.tasks.messages import IMPORT_CHUNK_BYTES, ImportChunk, ImportProg
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
 from protocols.wire import encode
@@ -58,6 +60,7 @@ class Imports:
         leaders: Leaders,
         store: TaskStore,
         partitions: LedPartitions,
+        promotion: Promotion,
         followers: Followers,
         outbox: CustodianOutbox,
         restore: Callable[[int, list[Frozen], list[Frozen], Now], None],
@@ -66,6 +69,7 @@ class Imports:
         self._leaders = leaders
         self._store = store
         self._partitions = partitions
+        self._promotion = promotion
         self._followers = followers
         self._outbox = outbox
         self._restore = restore
@@ -85,16 +89,17 @@ class Imports:
             return
         self._due = NEVER
         self._incoming = {key: each for key, each in self._incoming.items() if now < each.ends}
-        waiting: dict[int, dict[str, Frozen]] = {}
+        waiting: dict[int, dict[str, Frozen]] = {each: {} for each in self._promotion.to_probe}
         for task, frozen in self._store.frozen.items() if self._leaders.count else ():
             waiting.setdefault(self._leaders.partition_of(task), {})[task] = frozen
         for partition, tasks in waiting.items():
             transfer = self._outgoing.get(partition)
-            if transfer is None:
+            if transfer is None or (tasks and not transfer.tasks):
                 data = encode(list(tasks.values()))
                 transfer = _Outgoing(self._outbox.next_request(), tuple(tasks), data)
                 self._outgoing[partition] = transfer
-                self._store.importing[partition] = None
+                if tasks:
+                    self._store.importing[partition] = None
             leader = self._leaders.of(partition, now)
             if leader != transfer.leader or transfer.due <= now:
                 transfer.leader = leader
@@ -124,13 +129,17 @@ class Imports:
                 transfer.offset = message.offset
                 self._send(message.partition, transfer, now)
             return
-        del self._outgoing[message.partition], self._store.importing[message.partition]
+        del self._outgoing[message.partition]
+        self._promotion.confirmed(message.partition)
+        self.look_again()
+        if not transfer.tasks:
+            return
+        del self._store.importing[message.partition]
         for task in transfer.tasks:
             del self._store.frozen[task]
         self._outbox.persist(TasksCopiedRecorded(transfer.tasks, is_certain=True))
         self._followers.moved(transfer.tasks)
         self._store.may_have_moved(now)
-        self.look_again()
 
     # Receiving.
 

@@ -107,8 +107,8 @@ class Tasks:
         self._answering = Answering(keyring, custodian)
         self._failover = Failover(me, leaders, custodian, rows)
         self._imports = Imports(
-            leaders, store, custodian.partitions, custodian.followers, custodian.outbox,
-            self._failover.imported,
+            leaders, store, custodian.partitions, custodian.promotion, custodian.followers,
+            custodian.outbox, self._failover.imported,
         )  # fmt: skip
         self._submissions = ClientSubmissions(
             me, parameters, catalogue, leaders, store, custodian.submissions, following, outbox,
@@ -290,7 +290,8 @@ class Tasks:
     @property
     def importing(self) -> int:
         """How many tasks are on their way from the local store into their partitions."""
-        return sum(1 for _ in self._custodian.promotion.in_journal())
+        promotion = self._custodian.promotion
+        return promotion.awaiting_probes + sum(1 for _ in promotion.in_journal())
 
     @property
     def occupancy(self) -> tuple[Occupancy, ...]:

@@ -17,7 +17,15 @@ from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import NOBODY, SubmitTasks, TaskSpec
 from protocols.tasks.events import SubmissionRefused, TasksAccepted
 from protocols.tasks.fingerprints import fingerprint, matches_unsorted
-from protocols.tasks.ids import LOCAL, Ids, hint_for, hint_of, keyed_id, with_hint
+from protocols.tasks.ids import (
+    LOCAL,
+    Ids,
+    hint_for,
+    hint_of,
+    keyed_id,
+    was_drawn_for_local_store,
+    with_hint,
+)
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.direct import waits_for_peer
 from protocols.tasks.lifecycle.outcomes import Outcomes
@@ -140,6 +148,8 @@ class Submissions:
         self, command: SubmitTasks, groups: list[Group], hint: str, now: Now
     ) -> None:
         """Accepts a client's submission in the local store, with ids that end with the hint."""
+        if was_drawn_for_local_store(hint):
+            self._promotion.unreachable(hint)
         for task in map(
             self._store.tasks.get, self.accept(command, groups, LOCAL, self._me, now, hint)
         ):

@@ -11,6 +11,10 @@ ids, which can be repeated, and then deleted from the journal. If this peer lead
 import is the next commit and the tasks go on meanwhile. Otherwise they stop here, and `imports.py`
 sends them to the leader. It also does so if the leadership ends before that commit is reported.
 
+A frozen task waits until its import is committed. So nothing is frozen for a partition that was
+unreachable until it has confirmed an empty import. Knowing a leader is not enough: a peer that is
+cut off needs seconds to notice that, even if it is the leader itself.
+
 Invariants:
     one-partition: tasks that steps connect are all in one partition, or all local.
 """
@@ -71,6 +75,10 @@ class Promotion:
         """Tasks that move with this step if they can."""
         self._backlog: dict[str, dict[Task, None]] = {}
         """Tasks that move when they can, by the end of their ids, which names their partition."""
+        self._unreachable: dict[str, None] = {}
+        """The ends of ids whose partition was unreachable, and has confirmed no import since."""
+        self.to_probe: tuple[int, ...] = ()
+        """Those partitions, as far as they have a leader that can be sent an empty import."""
         self._written: dict[int, dict[str, Frozen]] = {}
         """What this step writes to partitions that are led here."""
         self._uncommitted: list[_Uncommitted] = []
@@ -120,8 +128,37 @@ class Promotion:
 
     def stays_local(self, task: Task) -> bool:
         """Return whether a task is local, and cannot become part of this step's commits."""
-        may_move = bool(self._wanted) and self._leaders.partition_of(task.id) in self._leaders.terms
-        return task.partition == LOCAL and not may_move
+        return task.partition == LOCAL and not (self._wanted and self._can_move_at_once(task))
+
+    def _can_move_at_once(self, task: Task) -> bool:
+        is_led = self._leaders.partition_of(task.id) in self._leaders.terms
+        return is_led and task.id[-HINT_LENGTH:] not in self._unreachable
+
+    # Which partitions are reachable.
+
+    def unreachable(self, hint: str) -> None:
+        """Take note that work with this hint is accepted because no partition was reachable."""
+        if not self._leaders.is_standalone:
+            self._unreachable[hint[-HINT_LENGTH:]] = None
+
+    def confirmed(self, partition: int) -> None:
+        """Take note that a partition has confirmed an import."""
+        partition_of = self._leaders.partition_of
+        self._unreachable = {e: None for e in self._unreachable if partition_of(e) != partition}
+
+    def _choose_probes(self, now: int) -> None:
+        leaders = self._leaders
+        for ending in self._backlog:
+            if not leaders.of(leaders.partition_of(ending), now):
+                self._unreachable[ending] = None
+        partitions = dict.fromkeys(map(leaders.partition_of, self._unreachable))
+        self.to_probe = tuple([each for each in partitions if leaders.of(each, now)])
+
+    @property
+    def awaiting_probes(self) -> int:
+        """How many tasks move as soon as a probe of their partition is answered."""
+        endings = [e for e in self._backlog if self._leaders.partition_of(e) in self.to_probe]
+        return sum([len(self._backlog[ending]) for ending in endings])
 
     # A step.
 
@@ -132,19 +169,19 @@ class Promotion:
         while self._awaited and self._awaited[0][0] <= now:
             self._move_if_open(self._awaited.popleft()[1], now)
         self._has_more = self.has_moved = False
-        if not (self._wanted or self._backlog):
+        if not (self._wanted or self._backlog or self._unreachable or self.to_probe):
             return []
         ready: dict[int, list[Task]] = {}
         wanted, self._wanted = self._wanted, {}
         for task in wanted:
-            partition = self._leaders.partition_of(task.id)
-            if partition in self._leaders.terms and not self._outbox.is_full:
-                ready.setdefault(partition, []).append(task)
+            if self._can_move_at_once(task) and not self._outbox.is_full:
+                ready.setdefault(self._leaders.partition_of(task.id), []).append(task)
             else:
                 self._put_off(task)
+        self._choose_probes(now)
         for ending in tuple(self._backlog):
             partition = self._leaders.partition_of(ending)
-            if self._leaders.of(partition, now) and not self._is_busy(partition):
+            if ending not in self._unreachable and not self._is_busy(partition):
                 ready.setdefault(partition, []).extend(self._take_batch(ending))
         frozen: list[Task] = []
         for partition, tasks in ready.items():

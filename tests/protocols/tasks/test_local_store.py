@@ -33,6 +33,12 @@ def imported(made, task):
     return view
 
 
+def heal_and_probe(made):
+    """Heal the mesh, and wait until the answer to the empty import is on its way to `c`."""
+    made.heal()
+    made.run_until(lambda: any(isinstance(sent[2], ImportProgress) for sent in made.sent))
+
+
 def checkpoint(peer):
     return [msgspec.msgpack.encode(record) for record in peer.tasks.snapshot()]
 
@@ -247,8 +253,9 @@ def test_an_import_of_many_chunks_goes_on_after_a_lost_chunk_and_a_new_leader(mo
     made = cut_off()
     (task,) = made.submit("c", spec(value="x" * 5000))
     made.run(SECOND_NS)
+    heal_and_probe(made)
+    made.run_until(lambda: made["c"].tasks.view(task) is None)
     made.drop = first(1, ImportProgress)
-    made.heal()
     made.run_until(lambda: sum(isinstance(sent[2], ImportChunk) for sent in made.sent) > 10)
     made.lead("b")
     made.run_until(lambda: not made["c"].tasks.importing)
@@ -262,9 +269,9 @@ def with_a_slow_import():
     (task,) = made.submit("c", spec("flow"))
     Attempt(made, task).begin(ask("1"))
     (question,) = questions(made, "c").questions
+    heal_and_probe(made)
     made.drop = first(1, ImportChunk)
-    made.heal()
-    made.run_until(lambda: made["c"].tasks.importing)
+    made.run_until(lambda: made["c"].tasks.view(task) is None)
     made.run(700 * MILLISECOND_NS)
     return made, task, question
 
@@ -319,3 +326,48 @@ def test_a_task_is_not_unknown_if_its_peer_returns_during_a_lookup(delay_ms):
     made.heal()
     told = made.answer("b", request, events.TaskLookedUp)
     assert told.view is not None or told.unavailable
+
+
+@pytest.mark.parametrize("leader", "ac")
+def test_local_work_goes_on_while_its_partition_only_seems_reachable(leader):
+    made = founded(echo(8 * SECOND_NS), workers="c", founders="abc")
+    made.lead(leader)
+    made.isolate("c", is_noticed=False)
+    given = spec(key=made.drawn_key("c", is_local=True), value=3)
+    (task,) = made.submit("c", given, is_local=True)
+    made.run(10 * SECOND_NS)
+    assert made["c"].settled[task].value == raw(3)
+    made.heal()
+    made.run_until(lambda: made.is_recorded(task) and not made["c"].tasks.importing)
+    assert (made.result(task), made.starts(task)) == (("done", 3), 1)
+
+
+def test_local_work_goes_on_when_a_silent_leader_is_asked_again():
+    made = founded(echo(8 * SECOND_NS), workers="c", founders="abd")
+    made.isolate("c", is_noticed=False)
+    made.run(SECOND_NS)
+    answer = made.answer("c", made.offer("c", spec(value=3)))
+    (task,) = answer.tasks
+    made.run(10 * SECOND_NS)
+    assert (answer.copies, made["c"].settled[task].value) == (1, raw(3))
+    assert imported(made, task).copies >= 2
+
+
+def test_a_task_that_ended_before_its_peer_restarted_is_imported_with_its_result():
+    made = cut_off()
+    (task,) = made.submit("c", spec(value=3))
+    made.run(SECOND_NS)
+    made.crash("c")
+    made.start("c")
+    assert imported(made, task).value == raw(3)
+
+
+def test_tasks_that_wait_for_a_probe_keep_a_draining_peer_but_are_listed():
+    made = cut_off()
+    (task,) = made.submit("c", spec(value=3))
+    made.drop = lambda sender, to, message: isinstance(message, ImportChunk)
+    made.heal()
+    made.run(5 * SECOND_NS)
+    listed = made.listed("b")
+    assert ([view.task for view in listed.views], listed.unavailable) == ([task], ())
+    assert made["c"].tasks.importing == 1

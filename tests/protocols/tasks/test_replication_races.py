@@ -57,14 +57,17 @@ def test_the_end_of_a_local_child_does_not_overtake_its_acceptance():
 
 def test_a_task_that_is_frozen_at_the_peer_that_attaches_is_not_unknown():
     made = founded(hanging)
-    lose(made, messages.ImportChunk)
+    # The empty import that comes first is one byte long.
+    made.drop = lambda _, to, sent: isinstance(sent, messages.ImportChunk) and sent.size > 1
     (task,) = made.submit("b", spec(key=made.drawn_key("b", is_local=True)), is_local=True)
     made.crash("b")
     made.start("b")
     made.elect()
+    made.run_until(lambda: made["b"].tasks.view(task) is None)
     assert made["b"].tasks.importing
     assert not attach(made, "b", task).unknown
     lose(made)
+    made.run_until(lambda: not made["b"].tasks.importing)
     Attempt(made, task).end(value=9)
     assert made["b"].settled[task].value == raw(9)
 
