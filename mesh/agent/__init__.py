@@ -1,4 +1,4 @@
-"""What agent authors import."""
+"""The public API for writing agents."""
 
 from mesh.agent.agent import Agent, Skill
 from mesh.agent.combining import Answer, Best, Deliberate, Vote

@@ -44,19 +44,19 @@ class Bounds(TypedDict, total=False):
 
 
 class Skill:
-    """One skill of an agent: its handler, its limits, and what its signature compiles to.
+    """One skill of an agent: its handler, its limits and its compiled signature.
 
     Attributes:
-        function: the handler as it was written; of one that yields, what collects its parts.
-        is_async: whether it is a coroutine function; others run in threads.
-        timeout: the longest that one attempt may run, in seconds; None for no limit.
-        retries: attempts after the first.
-        slots: how many attempts may run at once.
-        inline: whether it runs in the peer's own loop.
-        backoff: how long a failed attempt is followed by nothing; None for the mesh's own.
-        is_workflow: whether its steps are kept.
-        is_strict: whether any difference between a workflow and its history is an error.
-        target: seconds within which a task should end; None for no such wish.
+        function: The handler. For a generator, this is a wrapper that collects its parts.
+        is_async: Whether the handler is a coroutine function. Other handlers run in threads.
+        timeout: The number of seconds that one attempt may run, or None for no limit.
+        retries: How often a failed attempt is retried.
+        slots: The number of attempts that may run at once.
+        inline: Whether the handler runs in the peer's own event loop.
+        backoff: How long to wait before a retry, or None for the mesh's default.
+        is_workflow: Whether the skill is a workflow, whose steps are recorded.
+        is_strict: Whether any difference between a workflow and its history is an error.
+        target: The latency target of a task in seconds, or None if there is none.
     """
 
     def __init__(
@@ -124,11 +124,11 @@ class Skill:
 
     @cached_property
     def signature(self) -> Signature:
-        """Compiled at first use, when every name that the hints mention is defined."""
+        """The handler's signature, compiled on first use so that forward references resolve."""
         return compile_signature(self.function, Context)
 
     def declaration(self) -> SkillDeclaration:
-        """What a peer is told about this skill."""
+        """Returns the message that declares this skill to a peer."""
         return SkillDeclaration(
             name=self.name,
             version=self.version,
@@ -163,13 +163,13 @@ class Agent:
     """A named set of skills, which one worker process runs.
 
     Args:
-        name: for people, and for calls that name an agent.
-        loop: the event loop that its coroutines expect.
-        memory: what its worker process may hold, such as ``"512MB"``; None for no limit. The
-            limits of agents in one file add up, for they share a process.
-        python: the interpreter that runs the file, such as ``"venv/bin/python"`` (relative to
-            the file); a plain text, for it is read before the file is imported.
-        labels: what a peer is fit for as long as it runs this agent, such as ``("gpu",)``.
+        name: The agent's name, which is shown to people and used by calls that name an agent.
+        loop: The event loop that the agent's coroutines need: ``"asyncio"`` or ``"trio"``.
+        memory: The memory limit of the worker process, such as ``"512MB"``, or None for no limit.
+            Agents in one file share a process, so their limits add up.
+        python: The interpreter that runs the file, such as ``"venv/bin/python"`` (relative to the
+            file). It must be a string literal, because it is read before the file is imported.
+        labels: Labels that a peer has for as long as it runs this agent, such as ``("gpu",)``.
     """
 
     def __init__(
@@ -234,27 +234,29 @@ class Agent:
         backoff: Backoff | float | None = None,
         **bounds: Unpack[Bounds],
     ) -> Any:
-        """Makes a function a skill; the function itself stays as it is.
+        """Registers a function as a skill. The function can still be called directly.
 
         Args:
-            function: the handler, where the decorator is used without parentheses.
-            version: raise it when inputs or outputs change.
-            name: the function's name by default.
-            timeout: seconds that one attempt may run.
-            retries: attempts after the first, should one fail.
-            slots: how many attempts one worker runs at once.
-            inline: run in the peer's own loop; for short trio or plain handlers you trust.
-            description: the docstring's first paragraph by default.
-            requires: labels that a peer must have to run it, such as ``"gpu"``.
-            backoff: how long to wait before another attempt, and after which errors there is one:
-                a `Backoff`, or seconds.
-            **bounds: ``rate``, how often it may begin in the whole mesh, such as ``"60/min"``;
-                ``cache``, seconds for which equal calls share a result; ``reserve``, the most that
-                an attempt costs, such as ``{"tokens": 2000}``; ``repeats``, the most equal calls
-                below it; ``target``, seconds within which a task should end.
+            function: The handler, if the decorator is used without parentheses.
+            version: The skill's version. Raise it when the inputs or outputs change.
+            name: The skill's name. The default is the function's name.
+            timeout: The number of seconds that one attempt may run.
+            retries: How often a failed attempt is retried.
+            slots: The number of attempts that one worker runs at once.
+            inline: Whether to run the handler in the peer's own event loop. Use it only for short
+                handlers that you trust: trio coroutines, or plain functions that never block.
+            description: A description for people. The default is the docstring's first paragraph.
+            requires: Labels that a peer must have to run the skill, such as ``"gpu"``.
+            backoff: How long to wait before a retry, in seconds or as a `Backoff`. A `Backoff` can
+                also restrict which errors are retried.
+            **bounds: Further limits. ``rate`` is a mesh-wide rate limit on starts, such as
+                ``"60/min"``. ``cache`` is the number of seconds for which equal calls share a
+                result. ``reserve`` is the most that an attempt may cost, such as ``{"tokens":
+                2000}``. ``repeats`` is the maximum number of equal calls below the task. ``target``
+                is a latency target in seconds.
 
         Raises:
-            ValueError: a name that is taken, or limits that make no sense.
+            ValueError: The agent already has this name and version, or a limit is invalid.
         """
         return self._declared(
             function,
@@ -306,29 +308,32 @@ class Agent:
         backoff: Backoff | float | None = None,
         **bounds: Unpack[Bounds],
     ) -> Any:
-        """Makes a coroutine function a skill whose steps are kept: a workflow.
+        """Registers an async function as a durable workflow: a skill whose steps are recorded.
 
-        Whatever ends an attempt, the next one runs the handler from its top, and all that it had
-        awaited of its context answers from record. So between two steps it may do only what comes
-        out the same each time. A task that began with a version goes on with it.
+        However an attempt ends, the next one replays the handler from the start, and the context
+        calls that it already awaited return their recorded results. The code between steps must
+        therefore be deterministic. A run stays on the version that it started with, unless
+        `Client.move` or ``ctx.go_on(version=…)`` changes it.
 
         Args:
-            function: the handler, where the decorator is used without parentheses.
-            version: raise it when the steps change, or inputs or outputs.
-            name: the function's name by default.
-            timeout: seconds that one attempt may run.
-            retries: attempts after the first, should one fail.
-            slots: how many attempts one worker runs at once; one that waits has no slot.
-            strict: any difference between the code and a run's history is an error, where it would
-                otherwise be a warning, and so is a time limit of the event loop around a step.
-            description: the docstring's first paragraph by default.
-            requires: labels that a peer must have to run it, such as ``"gpu"``.
-            backoff: as for `skill`.
-            **bounds: as for `skill`.
+            function: The handler, if the decorator is used without parentheses.
+            version: The workflow's version. Raise it when the steps, inputs or outputs change.
+            name: The workflow's name. The default is the function's name.
+            timeout: The number of seconds that one attempt may run.
+            retries: How often a failed attempt is retried.
+            slots: The number of attempts that one worker runs at once. A waiting attempt does not
+                use a slot.
+            strict: Whether every difference between the code and a run's history is an error.
+                Otherwise some are only warnings. It also makes an event loop timeout around a step
+                an error.
+            description: A description for people. The default is the docstring's first paragraph.
+            requires: Labels that a peer must have to run the workflow, such as ``"gpu"``.
+            backoff: As for `skill`.
+            **bounds: As for `skill`, except that ``reserve`` is not allowed.
 
         Raises:
-            TypeError: it is no coroutine function.
-            ValueError: as for `skill`.
+            TypeError: The handler is not an ``async def`` function.
+            ValueError: As for `skill`.
         """
         return self._declared(
             function,
@@ -386,28 +391,30 @@ class Agent:
         workflow: bool = False,
         **limits: Any,
     ) -> Any:
-        """Makes a skill of what another framework built, or of any callable.
+        """Registers any callable, or an object from another framework, as a skill.
 
-        A graph or chain with ``invoke``, a crew with ``kickoff``, a pipeline with ``run``: see
-        `adapting`. Its results become plain values.
+        Examples are a graph or chain with ``invoke``, a crew with ``kickoff``, and a pipeline with
+        ``run``; see `adapting`. The results are converted to plain data.
 
         Args:
-            thing: a function, a callable object, or one with such a method.
-            name: of the skill; what the thing is called by itself, otherwise.
-            method: the method to call, where it is another.
-            argument: the name of the skill's one input, which is handed over itself: for
-                objects that take a text and not a dict.
-            description: what the thing says of itself, otherwise.
-            workflow: whether its steps are kept; integrations say so by themselves.
-            **limits: as for `skill`: ``version``, ``timeout``, ``retries``, ``slots`` and so on,
-                and ``strict`` for a workflow.
+            thing: A function, a callable object, or an object with one of those methods.
+            name: The skill's name. The default is the object's own name.
+            method: The name of the method to call, if it is not one of the usual ones.
+            argument: The name of the skill's only input, whose value is passed to the object
+                directly. Use it for objects that take a string instead of a dict.
+            description: A description for people. The default is the object's own description.
+            workflow: Whether to register a workflow, whose steps are recorded. Integrations set
+                this automatically.
+            **limits: The options of `skill`, such as ``version``, ``timeout``, ``retries`` and
+                ``slots``. A workflow also takes ``strict``.
 
         Returns:
-            The handler, by which callers may name the skill.
+            The handler, which callers can pass instead of the skill's name.
 
         Raises:
-            TypeError: it cannot be called, has no name, or takes what no input can be.
-            ValueError: as for `skill`.
+            TypeError: The object is not callable, has no name, or has a parameter that cannot be a
+                skill's input.
+            ValueError: As for `skill`.
         """
         called = name or name_of(thing)
         if not called:
@@ -420,14 +427,14 @@ class Agent:
         return declare(name=called, description=description, **limits)(handler)
 
     def add_mcp(self, server: str | Sequence[str], /, **how: Any) -> list[Any]:
-        """Makes a skill of each tool of an MCP server; needs the extra ``mcp``.
+        """Registers each tool of an MCP server as a skill. This needs the ``mcp`` extra.
 
         Args:
-            server: the command that starts it, or its URL.
-            **how: see `mesh.integrations.mcp.tools.add_tools`.
+            server: The command that starts the server, or its URL.
+            **how: The options of `mesh.integrations.mcp.tools.add_tools`.
 
         Returns:
-            The handlers, by which callers may name the skills.
+            The handlers, which callers can pass instead of the skills' names.
         """
         # By name: integrations stand on agents, and are installed apart from them.
         tools = import_module("mesh.integrations.mcp.tools")
@@ -442,19 +449,19 @@ class Agent:
     def bid(
         self, function: Any = None, /, *, every: float = EVERY_S, timeout: float = TIMEOUT_S
     ) -> Any:
-        """Makes a function the one that prices this agent's skills: `Offer` -> `Bid` or None.
+        """Registers the function that prices this agent's skills for auctions.
 
-        It is asked in the worker, ahead of any auction, and its last answer stands in all
-        bids of the peer until the next. None, or no answer, leaves the price to what the
-        peer has measured.
+        The function takes an `Offer` and returns a `Bid` or None. The worker calls it periodically,
+        not during an auction, and the peer uses the latest answer in all its bids. If the function
+        returns None or does not answer, the peer bids from its own measurements.
 
         Args:
-            function: the handler, plain or a coroutine function.
-            every: seconds from one answer to the next asking.
-            timeout: seconds that it may take for each skill.
+            function: The handler, which may be a plain or an async function.
+            every: The number of seconds between an answer and the next call.
+            timeout: The number of seconds that the function may take for each skill.
 
         Raises:
-            ValueError: the agent has such a handler already, or a time makes no sense.
+            ValueError: The agent already has a bid handler, or a duration is invalid.
         """
 
         def declare(handler: F) -> F:
@@ -481,19 +488,19 @@ class Agent:
         every: float = EVERY_S,
         timeout: float = HEALTH_TIMEOUT_S,
     ) -> Any:
-        """Makes a function the one that says whether this agent can work.
+        """Registers a function as this agent's health check.
 
-        It returns None or True where it can; False or a reason where it cannot. An error, or no
-        answer in time, is a reason too. While an agent cannot work, its peer offers none of its
-        slots; what runs is left alone.
+        The function returns None or True if the agent is healthy, and False or a reason if it is
+        not. An exception or a timeout also fails the check. While the check fails, the peer offers
+        none of the agent's slots. Attempts that are already running continue.
 
         Args:
-            function: the handler, plain or a coroutine function, without parameters.
-            every: seconds from one answer to the next asking.
-            timeout: seconds that it may take.
+            function: The handler, a plain or an async function without parameters.
+            every: The number of seconds between an answer and the next call.
+            timeout: The number of seconds that the function may take.
 
         Raises:
-            ValueError: the agent has such a handler already, or a time makes no sense.
+            ValueError: The agent already has a health check, or a duration is invalid.
         """
 
         def declare(handler: F) -> F:

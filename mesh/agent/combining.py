@@ -48,10 +48,12 @@ class Answer(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Best(msgspec.Struct, frozen=True):
-    """The best answer, as a skill judges.
+    """Combines answers by letting a judge skill pick the best one.
 
-    `judge` is given `answers`, a list of what `Answer` has, and `question`; it returns the place
-    of the best one in that list, from 0.
+    Attributes:
+        judge: The skill that picks. Its inputs are `answers`, a list with the fields of each
+            `Answer`, and `question`. It returns the zero-based index of the best answer.
+        question: The question that was answered, which is passed to the judge.
     """
 
     judge: SkillLike
@@ -59,10 +61,12 @@ class Best(msgspec.Struct, frozen=True):
 
 
 class Vote(msgspec.Struct, frozen=True):
-    """The answer with the most votes; of equals, the one that was given first.
+    """Combines answers by taking the one with the most votes. A tie goes to the earliest answer.
 
-    `weigh` makes votes differ: by ``confidence``, or by the ``record`` of who gave them, which is
-    how often their answer had won before. The blackboard keeps it, under the name `of`.
+    Attributes:
+        weigh: How votes are weighted. By default they count equally. ``confidence`` uses each
+            answer's confidence, and ``record`` uses how often its author's answers have won before.
+        of: The name under which those track records are stored on the blackboard.
     """
 
     weigh: str = ""
@@ -70,17 +74,21 @@ class Vote(msgspec.Struct, frozen=True):
 
 
 class Deliberate(msgspec.Struct, frozen=True, kw_only=True):
-    """Agents answer again and again, each knowing what all said before and why, until they agree.
+    """Combines answers by letting agents answer in rounds until they agree.
+
+    In each round, every agent sees the previous answers and the reasons for them.
 
     Attributes:
-        agents: the skills that answer. Each is given `question` and `answers`, and returns an
-            `Answer`, a `Result`, or a plain value.
-        judge: a skill, given the same, which returns None as long as they disagree, and what they
-            agreed on once they do. Without it they agree when all say the same.
-        person: asks people after each round, and takes what they choose.
-        rounds: how many there are at most. After the last one they vote.
-        question: what it is about.
-        who: the role of the people who are asked.
+        agents: The skills that answer. Each gets the inputs `question` and `answers`, and returns
+            an `Answer`, a `Result` or a plain value.
+        judge: A skill that gets the same inputs. It returns None while the agents disagree, and the
+            agreed answer once they agree. Without a judge, all answers must be the same.
+        person: Whether to ask people after each round, and take the answer that they choose. It is
+            ignored if there is a judge.
+        rounds: The maximum number of rounds. After the last one, a vote that is weighted by
+            confidence decides.
+        question: The question to answer.
+        who: The role that is required of the people who are asked.
     """
 
     agents: Sequence[SkillLike]

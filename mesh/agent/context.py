@@ -1,9 +1,9 @@
-"""What a handler is given to know its task, and to call other skills.
+"""The context, through which a handler inspects its task and calls other skills.
 
-Coroutine handlers use `call`, `submit`, `map`, `gather` and `sleep`; plain handlers run
-in threads and use `call_sync`, `map_sync` and `sleep_sync`. `progress` and `log` are plain
-calls in both. While a handler awaits children its slot is free for others. What workflows
-have besides is in `steps`.
+Async handlers use `call`, `submit`, `map`, `gather` and `sleep`. Plain (synchronous) handlers run
+in threads and use `call_sync`, `map_sync` and `sleep_sync`. Both kinds call `progress` and `log`
+without awaiting them. While a handler waits for child tasks, its slot is free for other tasks. The
+methods that only workflows have are in `steps`.
 """
 
 import contextlib
@@ -87,7 +87,7 @@ class Port(Asking, Protocol):
 
 
 class ChildHandle:
-    """A submitted child: await it, or its `result()`."""
+    """A handle for a child task. Await the handle, or its `result()`, to get the result."""
 
     def __init__(
         self,
@@ -110,17 +110,17 @@ class ChildHandle:
         return self.result().__await__()
 
     async def result(self) -> Any:
-        """Waits for the child's value.
+        """Waits for the child task to end and returns its result.
 
         Raises:
-            TaskFailed: it ended without one.
+            TaskFailed: The child ended without a result.
         """
         return await self._result()
 
     def cancel(self) -> None:
-        """Asks for the child to be stopped.
+        """Requests the cancellation of the child task.
 
-        A workflow starts nothing new, and does not end, until the child's leader has confirmed it.
+        A workflow starts no new step, and does not end, until the child's leader has confirmed it.
         """
         if self._place and (journal := journal_of(self._context)) is not None:
             # What the loser of a race cleans up follows from the end of that race.
@@ -130,15 +130,16 @@ class ChildHandle:
 
 
 class Context(Spending):
-    """One attempt at one task, as its handler sees it.
+    """A handler's interface to the mesh during one attempt at one task.
 
     Attributes:
-        task: the task's id.
-        attempt: the number of this attempt, from 1.
-        skill: the skill's name.
-        traceparent: the W3C trace context to pass downstream: what is below it is below this run.
-        tracestate: the other header of that context, as its caller gave it, or "".
-        parent: the id of the task whose handler submitted this one, or "".
+        task: The task's id.
+        attempt: The number of this attempt, starting at 1.
+        skill: The skill's name.
+        traceparent: The W3C trace context to pass to downstream services, so that their spans
+            become children of this run.
+        tracestate: The W3C ``tracestate`` header that the caller gave, or "".
+        parent: The id of the task whose handler submitted this task, or "".
     """
 
     _port: Port
@@ -181,35 +182,36 @@ class Context(Spending):
 
     @property
     def labels(self) -> tuple[str, ...]:
-        """What that peer is fit for, by its own word and that of the agents beside this one."""
+        """The labels of the peer, including those that the agents in this worker declare."""
         return self._port.labels
 
     @property
     def fencing_token(self) -> int:
-        """Of the lease that an exclusive task runs under, greater for each attempt; else 0.
+        """The fencing token of an exclusive task's lease, or 0 if the task is not exclusive.
 
-        Pass it to what the handler changes outside, which remembers the greatest that it has seen
-        and turns away whoever comes with a lower one.
+        The token grows each time the lease is granted. Pass it to the external systems that the
+        handler changes. They should remember the highest token that they have seen, and reject
+        requests with a lower one.
         """
         return self._job.fencing_token
 
     @property
     def deadline(self) -> float | None:
-        """The `time.monotonic()` at which this attempt's time is up; None for no limit."""
+        """The `time.monotonic()` value at which this attempt times out, or None for no limit."""
         return self._ends_at
 
     @property
     def time_left(self) -> float | None:
-        """Seconds until the deadline, not below 0; None for no limit."""
+        """The seconds left until `deadline`, never negative, or None if there is no limit."""
         return None if self._ends_at is None else max(0.0, self._ends_at - self._clock())
 
     @property
     def cancelled(self) -> bool:
-        """Whether the job is to stop; plain handlers look at it and return."""
+        """Whether this attempt was told to stop. Plain handlers should check it and return."""
         return bool(self._stops)
 
     def stop(self, reason: str) -> None:
-        """For the worker: the job is to stop."""
+        """Marks this attempt as cancelled. The worker calls this; handlers do not."""
         self._stops.append(reason)
         if self._journal is not None:
             self._journal.scheduler.close(
@@ -220,22 +222,23 @@ class Context(Spending):
             )
 
     def secret(self, name: str) -> str:
-        """The value of a secret, from the environment, a file or a command of this machine.
+        """Returns a secret from an environment variable, a file or a command on this machine.
 
-        It is kept out of logs, errors, progress and results. A command may take a while.
+        The value is kept out of logs, errors, progress reports and results. The call may block for
+        a while if the secret comes from a command.
 
         Raises:
-            NoSecret: it cannot be had here.
+            NoSecret: The secret is not available on this machine.
         """
         return self._port.secret(name)
 
     # What it tells.
 
     def progress(self, fraction: float, text: str = "") -> None:
-        """Says how far the handler is: a fraction from 0 to 1, and a text for people.
+        """Reports the handler's progress as a fraction from 0 to 1, with an optional message.
 
-        It never fails; what is no number leaves the fraction as it is. A workflow that goes
-        through what it has done already says nothing.
+        This never raises. If `fraction` is not a number, the previous fraction is kept. Nothing is
+        reported while a workflow replays its history.
         """
         with contextlib.suppress(Exception):
             # NaN is neither more nor less than what stands beside it.
@@ -248,8 +251,8 @@ class Context(Spending):
     def log(self, text: str, level: str = "info", **fields: Any) -> None:
         """Writes a structured log line, which is shown with the task.
 
-        It never fails: fields that cannot travel are written as text. A workflow that goes
-        through what it has done already writes nothing.
+        This never raises: a field that cannot be serialised is written as text. Nothing is logged
+        while a workflow replays its history.
         """
         if self._is_catching_up:
             return
@@ -261,26 +264,27 @@ class Context(Spending):
     # Other skills.
 
     def options(self, **changes: Unpack[HandlerChanges]) -> "Context":
-        """A view of this context whose calls have these options.
+        """Returns a view of this context whose calls use the given options.
 
         Args:
             changes: ``timeout``, ``deadline``, ``to``, ``strategy``, ``key``, ``retries``,
                 ``weight``, ``priority``, ``version``, ``requires``, ``exclusive``, ``backoff``,
-                ``budget``, ``delay``, ``at``, ``repeats``, ``depth``,
-                ``traceparent`` and ``tracestate``, as `Client.options` has them; ``fresh``, for a
-                child that no earlier attempt made; and in a workflow ``repeatable``, see `step`,
-                and ``name``, which names a step within its run, wherever in the handler it stands.
+                ``budget``, ``delay``, ``at``, ``repeats``, ``depth``, ``traceparent`` and
+                ``tracestate`` work as in `Client.options`. ``fresh=True`` starts a new child
+                instead of reusing that of an earlier attempt. Workflows also have ``repeatable``
+                (see `step`) and ``name``, which identifies a step within its run by name instead of
+                by position.
         """
         if changes.get("principal"):
             raise TypeError("a handler names no principal: its calls are those of its own")
         return self._with_options(self._options.changed(changes))
 
     async def call(self, skill: SkillLike, /, **inputs: Any) -> Any:
-        """Calls a skill anywhere in the mesh and returns its value.
+        """Calls a skill anywhere in the mesh, as a child task, and returns its result.
 
         Raises:
-            TaskFailed: the child ended without a value.
-            Refused: it was not accepted.
+            TaskFailed: The child ended without a result.
+            Refused: The child was not accepted.
         """
         if self._journal is None:
             return _raised(await self.wait_for(await self._submit(skill, [inputs])))[0]
@@ -297,20 +301,21 @@ class Context(Spending):
         escalate: bool | Escalate = False,
         **choices: Unpack[Choices],
     ) -> Decision:
-        """Has the electors run a skill and settle what they answer: as `Client.decide`.
+        """Runs a skill on the electors and decides the result by vote, like `Client.decide`.
 
-        A workflow waits for a quorum, unless it escalates or its ``deadline`` is over.
+        A workflow waits until a quorum is available, unless it escalates or its ``deadline``
+        passes.
 
         Args:
-            skill: what each voter runs.
-            input: its keyword inputs.
-            escalate: True asks people where the electors are undecided, and their answer is the
-                outcome; an `Escalate` says when else, and whom.
-            choices: as for `Client.decide`.
+            skill: The skill that each voter runs.
+            input: The skill's keyword inputs.
+            escalate: If True, people are asked when the electors cannot decide, and their answer is
+                the outcome. An `Escalate` sets further conditions and says whom to ask.
+            choices: The other arguments of `Client.decide`.
 
         Raises:
-            Refused: it cannot be held, or came to no end.
-            Unanswered: people were asked, and nobody answered in time.
+            Refused: The ballot cannot be held, or ended without a decision.
+            Unanswered: People were asked, and nobody answered in time.
         """
         when = escalation_of(escalate)
         ballot, _ = wanted(skill, input, **choices)
@@ -331,17 +336,18 @@ class Context(Spending):
         return settled(held, answer)
 
     async def combine(self, answers: Iterable[Any], how: How = ALL) -> Any:
-        """Makes one answer of several.
+        """Combines several answers into one.
 
         Args:
-            answers: plain values, or `Answer`s, which say who gave them, how sure they are and
-                why. None is left out.
-            how: ``"all"`` for a list of them in order; `Best`, `Vote` or `Deliberate`.
+            answers: Plain values, or `Answer` objects, which add an author, a confidence and a
+                reason. None values are skipped.
+            how: ``"all"`` to get a list of the answers in order, or a `Best`, `Vote` or
+                `Deliberate`.
         """
         return await combine(self, answers, how)
 
     async def submit(self, skill: SkillLike, /, **inputs: Any) -> ChildHandle:
-        """Submits a child and goes on; await the handle for its value."""
+        """Submits a child task without waiting for it. Await the returned handle for its result."""
         if self._journal is None:
             (child,) = await self._submit(skill, [inputs])
             return ChildHandle(self, child, partial(self._result_of, child))
@@ -354,13 +360,14 @@ class Context(Spending):
         return ChildHandle(self, calls.children[0], result, calls.places[0])
 
     async def stream(self, skill: SkillLike, /, **inputs: Any) -> AsyncIterator[Any]:
-        """Calls a skill whose handler yields, and yields its parts as they come.
+        """Calls a skill whose handler is a generator, and yields its parts as they arrive.
 
-        A `Restart` among them says that those so far are void. A handler that yields it on begins
-        all its own parts again. Leaving the loop early leaves the child running.
+        A `Restart` among the parts means that the earlier ones must be discarded. If this handler
+        yields the `Restart` in turn, its own stream restarts too. Leaving the loop early leaves the
+        child running.
 
         Raises:
-            TaskFailed: the child ended without a value.
+            TaskFailed: The child ended without a result.
         """
         calls = None if self._journal is None else await self._started(skill, inputs)
         (child,) = await self._submit(skill, [inputs]) if calls is None else calls.children
@@ -395,12 +402,13 @@ class Context(Spending):
         return_exceptions: bool = False,
         fail_fast: bool = False,
     ) -> list[Any]:
-        """Calls a skill once per object of inputs; values in the order of the inputs.
+        """Calls a skill once for each dict of inputs, and returns the results in input order.
 
         With `fail_fast`, the first call that fails cancels the others, and its error is raised.
 
         Raises:
-            TaskFailed: one of them ended without a value, unless `return_exceptions`.
+            TaskFailed: A child ended without a result. With `return_exceptions`, the error is put
+                in the list instead.
         """
         if fail_fast and return_exceptions:
             raise ValueError("fail_fast raises the first error: leave return_exceptions out")
@@ -429,15 +437,15 @@ class Context(Spending):
     async def gather(
         self, *awaitables: Awaitable[Any], allow_partial: bool = False, fail_fast: bool = False
     ) -> Partial:
-        """Awaits several calls at once; values in order.
+        """Awaits several calls concurrently, and returns their results in argument order.
 
-        With `allow_partial`, a call that fails leaves None and an entry in `Partial.missing`, and
-        this task's result is marked incomplete. With `fail_fast`, the first one that fails cancels
-        the others, as `first` cancels its losers.
+        With `allow_partial`, a call that fails leaves None in the list and an entry in
+        `Partial.missing`, and this task's result is marked incomplete. With `fail_fast`, the first
+        call that fails cancels the others, in the same way as `first` does.
 
         Raises:
-            Exception: the first error in order, or with `fail_fast` in time, unless
-                `allow_partial`.
+            Exception: A call failed and `allow_partial` is false. The error is the first in
+                argument order or, with `fail_fast`, the first that occurred.
         """
         if fail_fast and allow_partial:
             _close(awaitables)
@@ -452,14 +460,15 @@ class Context(Spending):
         return Partial([values.get(index) for index in range(len(awaitables))], missing)
 
     async def first(self, *awaitables: Awaitable[Any]) -> tuple[int, Any]:
-        """Awaits several calls at once, and returns the index and value of the first that ends.
+        """Awaits several calls concurrently, and returns the index and result of the first to end.
 
-        The others are cancelled, and their children are stopped; one that `submit` or `stream`
-        started goes on. In a workflow their questions are closed, they take no message, and the
-        same one wins in every replay. The questions of a plain skill close when its attempt ends.
+        The other calls and their child tasks are cancelled, except children that `submit` or
+        `stream` started. In a workflow, the questions of the cancelled calls are closed, those
+        calls consume no message, and the same call wins in every replay. In a plain skill,
+        questions stay open until the attempt ends.
 
         Raises:
-            Exception: what the first one raised.
+            Exception: The first call to end raised this error.
         """
         if not awaitables:
             raise ValueError("ctx.first needs at least one thing to wait for")
@@ -524,11 +533,11 @@ class Context(Spending):
             await parking.regain()
 
     def call_sync(self, skill: SkillLike, /, **inputs: Any) -> Any:
-        """`call`, for plain handlers.
+        """The blocking version of `call`, for plain handlers.
 
         Raises:
-            TaskFailed: the child ended without a value.
-            Cancelled: this job was stopped meanwhile.
+            TaskFailed: The child ended without a result.
+            Cancelled: This attempt was stopped while it waited.
         """
         return self._port.run_on_loop(self._job.job, lambda: self.call(skill, **inputs))
 
@@ -540,26 +549,26 @@ class Context(Spending):
         return_exceptions: bool = False,
         fail_fast: bool = False,
     ) -> list[Any]:
-        """`map`, for plain handlers."""
+        """The blocking version of `map`, for plain handlers."""
         how = {"return_exceptions": return_exceptions, "fail_fast": fail_fast}
         return self._port.run_on_loop(self._job.job, lambda: self.map(skill, inputs, **how))
 
     def ask_sync(self, text: str, **how: Any) -> Any:
-        """`ask`, for plain handlers."""
+        """The blocking version of `ask`, for plain handlers."""
         return self._port.run_on_loop(self._job.job, lambda: self.ask(text, **how))
 
     def sleep_sync(self, seconds: float) -> None:
-        """`sleep`, for plain handlers.
+        """The blocking version of `sleep`, for plain handlers.
 
         Raises:
-            Cancelled: this job was stopped meanwhile.
+            Cancelled: This attempt was stopped while it waited.
         """
         self._port.run_on_loop(self._job.job, lambda: self.sleep(seconds))
 
     # Inside.
 
     def send_part(self, number: int, value: msgspec.Raw) -> None:
-        """For a handler that yields: passes a part on to whoever reads."""
+        """Sends a part that a generator handler yielded to the stream's readers. Internal."""
         is_replay = self._journal is not None
         if is_replay:
             self._parts.add(number, value)
@@ -692,7 +701,7 @@ class Context(Spending):
         return _raised(await self._ends_of([child], outlives_race=outlives_race))[0]
 
     async def wait_for(self, children: list["Child"]) -> list[Any]:
-        """The ends of children, values or exceptions, the slot given back meanwhile."""
+        """Frees the slot, waits for child tasks, and returns their results or errors. Internal."""
         return await self._ends_of(children, outlives_race=False)
 
     async def _ends_of(self, children: list["Child"], *, outlives_race: bool) -> list[Any]:
@@ -714,7 +723,7 @@ class Context(Spending):
         return [_value_or_error(child) for child in children]
 
     def cancel_child(self, child: "Child") -> None:
-        """Asks for a child to be stopped."""
+        """Requests the cancellation of a child task. Handlers use `ChildHandle.cancel`."""
         journal = self._journal
         if journal is None:
             self._port.children.cancel(child)

@@ -12,6 +12,9 @@ CURRENT: ContextVar["Callable[[], Context] | None"] = ContextVar("mesh_context",
 
 
 def current_context() -> "Context | None":
-    """The context of the running handler, also of one that takes none; None outside handlers."""
+    """Returns the running handler's context, or None outside a handler.
+
+    This works even if the handler has no context parameter.
+    """
     context = CURRENT.get()
     return None if context is None else context()

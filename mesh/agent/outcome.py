@@ -11,13 +11,13 @@ ASKED_PAUSE = "__mesh_asked_pause__"
 
 
 class NoRetry(MeshError):
-    """Raised by a handler when trying again, here or elsewhere, cannot help."""
+    """Raise this in a handler to fail the task without a retry, on this peer or any other."""
 
 
 class RetryAfter(MeshError):
-    """Raised by a handler or a step that is to be tried again, but not before so many seconds.
+    """Raise this in a handler or a step to be retried after at least `seconds` seconds.
 
-    As a service says it with status 429 or 503.
+    Use it, for example, when a service answers with HTTP status 429 or 503.
     """
 
     def __init__(self, seconds: float, message: str = "") -> None:
@@ -26,12 +26,12 @@ class RetryAfter(MeshError):
 
 
 class StepFailed(MeshError):
-    """A step of a workflow came to no value; each replay raises it again.
+    """A workflow step ended without a result. Every replay raises the same error again.
 
     Attributes:
-        step: what it was: a function's name, a question's first words.
-        kind: the name of the function's exception, or of the reason.
-        message: its text, and the end of its traceback.
+        step: The step's label, such as a function's name or the first words of a question.
+        kind: The name of the function's exception, or of another reason for the failure.
+        message: The error's message, with the end of its traceback.
     """
 
     def __init__(self, step: str, kind: str, message: str) -> None:
@@ -43,13 +43,18 @@ class StepFailed(MeshError):
 
 
 class Unanswered(StepFailed, TimeoutError):
-    """Nobody answered a question, or sent a message, in its time."""
+    """No answer to a question, or no message, arrived before the timeout."""
 
 
 class OutcomeUnknown(MeshError):
-    """A step that may not run twice was begun, and nobody knows how it ended.
+    """A step that must not run twice was started, and it is not known how it ended.
 
-    Look at what it changed, and go on from there. Each replay raises it again.
+    Check whether the step took effect, and continue accordingly. Every replay raises the same error
+    again.
+
+    Attributes:
+        step: The name of the step.
+        key: The step's idempotency key.
     """
 
     def __init__(self, step: str, key: str = "") -> None:
@@ -62,7 +67,7 @@ class OutcomeUnknown(MeshError):
 
 
 class WorkflowChanged(MeshError):
-    """A workflow asks for other steps than those that are on record."""
+    """A workflow's code requests steps that differ from those in the run's history."""
 
 
 class GoOn:
@@ -105,7 +110,7 @@ class Result(Generic[T]):
 
 
 class Missing:
-    """One awaited child that gave no result, in a `Partial`."""
+    """A failed call in a `Partial`, with its `index` in the list and its `error`."""
 
     __slots__ = ("error", "index")
 
@@ -128,7 +133,10 @@ class Missing:
 
 
 class Partial(list[Any]):
-    """What `Context.gather` returns: results in order, None where one is missing."""
+    """The list that `Context.gather` returns, with None in the place of each failed call.
+
+    Its `missing` attribute has a `Missing` for each of those calls.
+    """
 
     def __init__(self, values: list[Any], missing: list[Missing]) -> None:
         super().__init__(values)

@@ -16,12 +16,12 @@ REASON_LIMIT = 512
 
 
 class Bid(msgspec.Struct, frozen=True):
-    """What one task of a skill is offered for.
+    """The price that an `@agent.bid` handler offers for one task of a skill.
 
     Attributes:
-        seconds: how long it will take here; 0 leaves that to what the peer has measured.
-        cost: in the mesh's unit of account, one of which weighs as much as a second.
-        confidence: how likely the task is to succeed here, from 0 to 1.
+        seconds: The expected duration on this peer. 0 uses the peer's own measurements.
+        cost: The cost in the mesh's unit of account. One unit weighs as much as one second.
+        confidence: The probability that the task succeeds on this peer, from 0 to 1.
     """
 
     seconds: float = 0.0
@@ -41,13 +41,13 @@ class Bid(msgspec.Struct, frozen=True):
 
 
 class Offer(NamedTuple):
-    """What an `@agent.bid` handler is asked to price.
+    """The skill that an `@agent.bid` handler is asked to price, and its current load.
 
     Attributes:
-        skill: the skill's name.
-        version: its version.
-        slots: how many of its tasks this worker runs at once.
-        running: how many it runs or holds now.
+        skill: The skill's name.
+        version: The skill's version.
+        slots: The number of its tasks that this worker can run at once.
+        running: The number of its tasks that this worker is running or holding now.
     """
 
     skill: str

@@ -46,18 +46,19 @@ _short.maxlist = _short.maxdict = 20
 
 
 class ReplayReport(msgspec.Struct, frozen=True, kw_only=True):
-    """What came of replaying one history.
+    """The result of replaying one history.
 
     Attributes:
-        task: the id of the run.
-        skill: the name of the workflow.
-        recorded_version: the version that the run had.
-        version: the version of the code.
-        steps: how many steps the history has.
-        outcome: ``returned``, ``raised`` or ``continued`` (as new) if the handler came to its end,
-            and ``waiting`` if it needs more than the history has.
-        result: the plain value that it returned.
-        differences: each names what the code does and what is on record. Empty if it replays.
+        task: The id of the run.
+        skill: The name of the workflow.
+        recorded_version: The version of the recorded run.
+        version: The version of the code that was replayed.
+        steps: The number of steps in the history.
+        outcome: ``returned``, ``raised`` or ``continued`` (as new) if the handler finished, or
+            ``waiting`` if it needs a result that the history does not have.
+        result: The plain value that the handler returned.
+        differences: One description for each difference between the code and the history. It is
+            empty if the replay matches.
     """
 
     task: str

@@ -39,7 +39,7 @@ class Asking(Protocol):
 
 
 class Shared:
-    """The part of a context that is about what all share."""
+    """The members of `Context` that give access to the blackboard and to blobs."""
 
     _job: LocalJob
     _port: Asking

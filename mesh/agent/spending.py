@@ -151,32 +151,33 @@ class _Optional:
 
 
 class Spending(Steps):
-    """The part of a context that is about what work costs."""
+    """The members of `Context` for budgets and rate limits."""
 
     meter: Meter
 
     @property
     def budget(self) -> dict[str, Any]:
-        """The tightest limits that this task is under, by unit; empty where there are none."""
+        """The tightest budget limit on this task for each unit. It is empty without a budget."""
         return {} if self._job.budget is None else by_unit(self._job.budget)
 
     def reserve(self, **most: Unpack[Units]) -> Reservation:
         """Reserves the most that a block can cost: ``async with ctx.reserve(tokens=2000):``.
 
-        It waits, without a slot, while others may settle for less. What `spend` is told within is
-        what it cost; where that is nothing, or the process dies, all that was reserved is spent.
+        If the budget is held by other reservations that may yet cost less, this frees the slot and
+        waits. Report the actual cost with `spend` inside the block. If you report nothing, or the
+        process dies, the whole reservation is charged.
 
         Raises:
-            BudgetExceeded: on entering, where a budget has no room for it.
+            BudgetExceeded: On entering the block, if a budget cannot cover the reservation.
         """
         return Reservation(self, amounts_of(most))
 
     def spend(self, **amounts: Unpack[Units]) -> Awaitable[None]:
-        """Says that something was spent; it counts whether or not this is awaited.
+        """Reports an actual cost. The cost is charged whether or not you await the result.
 
         Raises:
-            BudgetExceeded: outside a reservation, where a budget is exceeded by now. A coroutine
-                learns of that by awaiting this.
+            BudgetExceeded: The call is outside a reservation, and a budget is now exceeded. An
+                async handler gets this error only if it awaits the result.
         """
         spent, within = amounts_of(amounts), _RESERVED.get()
         if within is not None and within.is_open:
@@ -196,32 +197,34 @@ class Spending(Steps):
         return _Optional()
 
     async def limit(self, name: str, rate: str, *, tokens: int | None = None) -> None:
-        """Waits, without a slot, for a turn under a rate limit that the whole mesh shares.
+        """Waits until a mesh-wide rate limit allows the handler to continue.
+
+        The handler's slot is free while it waits.
 
         Args:
-            name: of the limit, such as the service that has it.
-            rate: ``"60/min"``, ``"90000 tokens/min"``.
-            tokens: how many this turn is for, under a rate of tokens; by default those of the
-                reservation that this is in.
+            name: The name of the limit, such as that of the service that imposes it.
+            rate: The rate, such as ``"60/min"`` or ``"90000 tokens/min"``.
+            tokens: The number of tokens to take, if the rate is in tokens. The default is the
+                number in the enclosing reservation.
 
         Raises:
-            Refused: ``TooLarge``: so many never fit.
+            Refused: The rate can never allow this many tokens (``TooLarge``).
         """
         await self.on_loop(self._limiting(name, rate, tokens))
 
     def limit_sync(self, name: str, rate: str, *, tokens: int | None = None) -> None:
-        """`limit`, for plain handlers."""
+        """The blocking version of `limit`, for plain handlers."""
         self.from_thread(self._limiting(name, rate, tokens), "await ctx.limit(…)")
 
     # For reservations.
 
     def reserving(self, reservation: Reservation) -> Waiting:
-        """What waits for a reservation."""
+        """Returns the async function that waits for a reservation to be granted. Internal."""
         is_replayed = self._journal is not None and not STEP.get() and self._port.is_on_loop
         return partial(self._reserve_as_step if is_replayed else self._reserve, reservation)
 
     def settle(self, spent: Amounts | None, reservation: int = 0) -> None:
-        """Tells the custodian, and waits for nothing."""
+        """Reports a cost to the task's leader without waiting for a reply. Internal."""
         job, report = self._job, self.meter.report(spent, closed=reservation)
         self._port.send(
             Keep(
@@ -231,7 +234,7 @@ class Spending(Steps):
         )  # fmt: skip
 
     async def on_loop(self, wait: Waiting) -> None:
-        """Waits on the worker's loop, also from one that a plain handler runs in its thread."""
+        """Runs `wait` on the worker's event loop, even if called from another loop. Internal."""
         if self._port.is_on_loop:
             await wait()
             return
@@ -240,7 +243,7 @@ class Spending(Steps):
         await run_sync(self._port.run_on_loop, self._job.job, wait)
 
     def from_thread(self, wait: Waiting, instead: str) -> None:
-        """The same from a thread."""
+        """Runs `wait` on the worker's event loop, and blocks this thread meanwhile. Internal."""
         if self._port.is_on_loop:
             raise TypeError(f"this would stop the loop that it waits for: write `{instead}`")
         self._port.run_on_loop(self._job.job, wait)

@@ -71,7 +71,7 @@ NOT_STARTED: Any = object()
 
 
 class Steps(Shared):
-    """The part of a context whose values a workflow keeps."""
+    """The methods of `Context` whose results a workflow records in its history."""
 
     task: str
     _job: LocalJob
@@ -103,16 +103,20 @@ class Steps(Shared):
         ) -> T: ...
 
     async def step(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-        """Runs a function here, and keeps its value; a plain one runs in a thread.
+        """Runs a function in this worker as a workflow step, and records and returns its result.
 
-        In each later attempt the value comes from record. It is what the function's return
-        annotation says, or else a plain value, the first time as well. Options: ``retries`` (2),
-        ``backoff``, ``timeout`` for each attempt, and ``repeatable=False`` for what may not run
-        again where nobody knows how it ended.
+        A plain function runs in a thread. Later attempts return the recorded result instead of
+        running the function again. The result is converted to the function's return type, or to
+        plain data if it has no annotation, on the first run as well as in replays.
+
+        Set the retry policy with `options`: ``retries`` (2 by default), ``backoff``, and a
+        ``timeout`` for each try. Use ``repeatable=False`` for a function that must not run again if
+        the outcome of an earlier try is unknown.
 
         Raises:
-            StepFailed: it raised as often as it may; each replay raises this again.
-            OutcomeUnknown: it is not repeatable, and an earlier attempt was lost with it.
+            StepFailed: The function failed and has no retries left. Every replay raises this again.
+            OutcomeUnknown: The step is not repeatable, and an earlier attempt was lost while
+                running it.
         """
         journal = self._workflow("step")
         write, read = returned_by(function)
@@ -159,11 +163,11 @@ class Steps(Shared):
         raise journal.blame(StepFailed(name, step.error_kind, step.error_message), step.place)
 
     def compensate(self, function: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
-        """Registers an undo step, which runs if this run is cancelled or fails for good.
+        """Registers an undo step, which runs if this run is cancelled or fails permanently.
 
-        Undo steps run as `step` runs a function, with the options of this context, in the reverse
-        order of their registration. They never run because of a suspension, a crash or an attempt's
-        timeout. `go_on` forgets them, with the history. To undo by a call or a message, give that
+        Undo steps run like `step`, with the options of this context, in the reverse order of their
+        registration. A suspension, a crash or an attempt's timeout never triggers them. `go_on`
+        discards them together with the history. To undo work with a call or a message, pass that
         method as the function: ``ctx.compensate(ctx.call, "unbook", seat=seat)``.
         """
         self._workflow("compensate")
@@ -201,15 +205,16 @@ class Steps(Shared):
         ) -> Any: ...
 
     async def receive(self, name: str, *, timeout: Duration | None = None, type: Any = None) -> Any:
-        """The oldest message of a name that was sent to this task, and that no other step took.
+        """Waits for a message with this name, and returns the oldest one not yet received.
 
         Args:
-            name: as in `Client.send`.
-            timeout: seconds to wait for one; 0 takes only what is there, None waits for ever.
-            type: what its value is converted to.
+            name: The name that the sender passed to `Client.send` or `send`.
+            timeout: The number of seconds to wait. 0 takes only a message that has already arrived,
+                and None waits indefinitely.
+            type: The type to convert the message's value to.
 
         Raises:
-            Unanswered: none came in time.
+            Unanswered: No message arrived in time.
         """
         self._workflow("receive")
         self._check_timeout("receive", timeout)
@@ -217,13 +222,14 @@ class Steps(Shared):
         return self._value_of(await self._kept(RECEIVE, _message_name(name), body), type)
 
     async def send(self, task: str, name: str, value: Any = None) -> None:
-        """Sends a message to a workflow, which has it by `receive`. It is delivered once.
+        """Sends a message to a workflow, which reads it with `receive`. It is delivered once.
 
-        It waits out an outage, unless the option ``timeout`` or ``deadline`` sets a limit.
+        During an outage this keeps waiting, unless the option ``timeout`` or ``deadline`` sets a
+        limit.
 
         Raises:
-            Refused: there is no such task, or it has ended. With `outcome_unknown`, no leader has
-                confirmed the message, and it may have arrived.
+            Refused: The task does not exist or has ended. If `outcome_unknown` is set, no leader
+                has confirmed the message, but it may have arrived.
         """
         self._workflow("send")
         message = {"task": typed("task", task, str), "name": _message_name(name)}
@@ -238,14 +244,15 @@ class Steps(Shared):
         await self._recorded("send", [task, name, value], deliver, retry, f"{task}, {name}")
 
     def go_on(self, state: Any = None, *, version: str = "") -> Any:
-        """What to return to begin again without a history: ``return ctx.go_on(state)``.
+        """Restarts the workflow with an empty history (continue-as-new).
 
-        This is continue-as-new. The handler runs from its top with the same inputs, and finds the
-        state in `state`.
+        Return its value from the handler: ``return ctx.go_on(state)``. The handler then runs again
+        from the start with the same inputs, and reads the value from `state`.
 
         Args:
-            state: a plain value.
-            version: of this workflow, to go on as; ``"latest"`` for the highest that is hosted.
+            state: A plain value to pass to the next run.
+            version: The version of this workflow to continue with, or ``"latest"`` for the highest
+                one that is hosted.
         """
         journal = self._workflow("go_on")
         if version := typed("version", version, str):
@@ -261,7 +268,7 @@ class Steps(Shared):
 
     @property
     def state(self) -> Any:
-        """What the workflow went on with; None at its first beginning."""
+        """The value that the previous `go_on` passed, or None in the workflow's first run."""
         return _gone_on(self._job)[1]
 
     # What plain skills have as well.
@@ -307,20 +314,22 @@ class Steps(Shared):
         timeout: Duration | None = None,
         default: Any = NOTHING,
     ) -> Any:
-        """Asks people, or whoever answers: `mesh questions` shows it at every peer.
+        """Asks people a question, and waits for and returns the answer.
+
+        ``mesh questions`` lists the question at every peer. A program may answer it too.
 
         Args:
-            text: the question.
-            options: the answers to choose from.
-            type: what the answer is: ``bool``, a dataclass, and so on.
-            schema: the same as JSON Schema.
-            about: a plain value that is shown with it.
-            who: the role that a peer must have to answer.
-            timeout: seconds to wait for an answer; None for as long as it takes.
-            default: the answer where none came in time: one of the type, or None.
+            text: The question.
+            options: The answers to choose from.
+            type: The type of the answer, such as ``bool`` or a dataclass.
+            schema: The type of the answer as a JSON Schema.
+            about: A plain value that is shown with the question.
+            who: The role that a peer must have to answer.
+            timeout: The number of seconds to wait for an answer. None waits indefinitely.
+            default: The value to return on a timeout. It must be a valid answer, or None.
 
         Raises:
-            Unanswered: none came in time, and there is no default.
+            Unanswered: Nobody answered in time, and there is no default.
         """
         question = question_of(text, options, schema, type, about, who, timeout, default)
         check_default(question, type)
@@ -334,10 +343,11 @@ class Steps(Shared):
         return self._value_of(step, None if is_none else type)
 
     async def sleep(self, seconds: Duration) -> None:
-        """Waits so long, under any loop; virtual time in a simulated mesh.
+        """Waits for a number of seconds or a `timedelta`, under any event loop.
 
-        In a workflow a long wait holds no slot and no memory; in a plain skill it holds its slot.
-        A time that has passed already is no wait.
+        A workflow is suspended during a long wait, which frees its slot and its memory. A plain
+        skill keeps its slot. A negative duration returns at once. Under `LocalMesh`, the time is
+        virtual.
         """
         if self._journal is None or STEP.get():
             await self._pause(math.inf if seconds == math.inf else seconds_left("seconds", seconds))
@@ -349,7 +359,7 @@ class Steps(Shared):
         await self._kept(SLEEP, "sleep", encode_value(milliseconds(left)), patience, length, left)
 
     async def now(self) -> float:
-        """The time, in seconds since 1970; in a workflow the same in each replay."""
+        """Returns the time in seconds since 1970. A workflow gets the same value in each replay."""
         if self._journal is None or STEP.get():
             return self._wall()
 
@@ -360,9 +370,10 @@ class Steps(Shared):
 
     @property
     def random(self) -> Random:
-        """Random numbers; in a workflow the same ones in each replay, for each branch its own.
+        """A random number generator that gives a workflow the same numbers in every replay.
 
-        They follow from the task's id: no secrets.
+        Each branch of a workflow has its own generator. The seed is derived from the task's id, so
+        do not use the numbers for secrets.
         """
         if self._journal is None or STEP.get():
             if self._own_random is None:
@@ -377,9 +388,10 @@ class Steps(Shared):
 
     @property
     def idempotency_key(self) -> str:
-        """The same for every attempt at this task: pass it to services that take one.
+        """A key that is the same for every attempt, for external services that accept one.
 
-        In a function that is a step it names the step, in a framework's tool or node that call.
+        In a handler it identifies the task. Inside a step's function it identifies the step, and
+        inside a framework's tool or node it identifies that call.
         """
         place = STEP.get()
         if not place and self._journal is not None and LANE.get() is not None:
@@ -450,15 +462,15 @@ class Steps(Shared):
         in_thread: InThread | None = None,
         strict: bool = False,
     ) -> Any:
-        """Runs the handler of a workflow: what is on record answers, and the rest is kept.
+        """Runs a workflow's handler, replaying recorded steps and recording new ones. Internal.
 
         Args:
-            function: the handler.
-            inputs: its inputs.
-            leave: cancels the handler, to put it away; its attempt then ends as `end_away` says.
-            after: calls a function after so many seconds.
-            in_thread: runs plain functions that are steps, in place of the worker's own threads.
-            strict: every difference between the handler and its history is an error.
+            function: The handler.
+            inputs: The handler's inputs.
+            leave: Cancels the handler to suspend it. `end_away` then says how the attempt ends.
+            after: Calls a function after a number of seconds.
+            in_thread: Runs plain step functions, instead of the worker's own threads.
+            strict: Whether every difference between the handler and its history is an error.
         """
         self._in_thread = in_thread
         run = self._begin_run(function, leave, after, strict=strict)
@@ -490,14 +502,14 @@ class Steps(Shared):
 
     @property
     def awaited(self) -> list[str]:
-        """For whoever runs a workflow: the places that it waits for, once it is suspended."""
+        """The positions of the steps that a suspended workflow is waiting for. Internal."""
         return [] if self._journal is None else self._journal.scheduler.awaited
 
     def gone_on(self, state: Any) -> msgspec.Raw:
-        """For the end of an attempt: what the next one begins with, and how often there was one.
+        """Encodes the continue-as-new count and the state for the next run. Internal.
 
         Raises:
-            TypeError, Refused: the state cannot travel.
+            TypeError, Refused: The state cannot be serialised, or is too large.
         """
         raw = encode_plain([_gone_on(self._job)[0] + 1, state], KEPT)
         size = memoryview(raw).nbytes

@@ -29,7 +29,10 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 
 
 class NoSecret(MeshError):
-    """A secret cannot be had here; says which, why, and what to try. Never says a value."""
+    """A secret is not available on this machine.
+
+    The message names the secret, the reason and what to try. It never contains a secret's value.
+    """
 
 
 class BadSecrets(MeshError):

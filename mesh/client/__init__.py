@@ -1,4 +1,4 @@
-"""What scripts import."""
+"""The public API for programs that submit tasks to a mesh."""
 
 from typing import TYPE_CHECKING, Any
 

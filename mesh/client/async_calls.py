@@ -1,7 +1,7 @@
-"""What a client does for whoever has one; for coroutines.
+"""The client's methods and task handles, for coroutines.
 
-A function that was decorated with ``@agent.skill`` says by its hints what its inputs
-are and what comes back, and type checkers hold calls to it: hence the overloads.
+The overloads let type checkers check a call's inputs and result against the type hints of a
+function that is decorated with ``@agent.skill``.
 """
 
 import contextlib
@@ -79,7 +79,7 @@ UNCONFIRMED_LIMIT = 256
 
 
 class AsyncHandle(Generic[T]):
-    """One task: submitted by this client, or found by its id."""
+    """A handle for one task, which this client submitted or looked up by its id."""
 
     def __init__(self, client: "AsyncCalls", entry: ClientTask) -> None:
         self._client = client
@@ -87,17 +87,17 @@ class AsyncHandle(Generic[T]):
 
     @property
     def id(self) -> str:
-        """The task's id, from when a peer accepted it; "" where it was refused."""
+        """The task's id, which is set once a peer accepts the task; "" if it was refused."""
         return self._entry.id
 
     @property
     def copies(self) -> int:
-        """On how many disks the task was when a peer accepted it from this client; else 0."""
+        """The number of disks that had the task when it was accepted from this client, or 0."""
         return self._entry.copies
 
     @property
     def state(self) -> str:
-        """``accepted``, or how it ended, as far as this client has heard."""
+        """The last state that this client knows: ``accepted``, or the task's final state."""
         outcome = self._entry.outcome
         if outcome is None:
             return "accepted"
@@ -107,47 +107,51 @@ class AsyncHandle(Generic[T]):
         return self.result().__await__()  # async only
 
     async def result(self, timeout: float | None = None) -> T:
-        """Waits for the value.
+        """Waits for the task to end and returns its result.
 
         Raises:
-            TaskFailed: the task ended without one.
-            Refused: it was not accepted, or no peer knows its id.
-            TimeoutError: not within `timeout` seconds; the task goes on.
+            TaskFailed: The task ended without a result.
+            Refused: The task was not accepted, or no peer knows its id.
+            TimeoutError: The task did not end within `timeout` seconds. It keeps running.
         """
         outcome = await self.outcome(timeout)
         value: T = outcome.result()
         return value
 
     async def outcome(self, timeout: float | None = None) -> Outcome:
-        """Waits for the end, whatever it is.
+        """Waits for the task to end and returns its `Outcome`, whether it succeeded or failed.
 
         Raises:
-            TimeoutError: not within `timeout` seconds; the task goes on.
+            TimeoutError: The task did not end within `timeout` seconds. It keeps running.
         """
         end = await self._client.wait_for(self._entry, timeout)
         return outcome_of(end, self._entry.order.read)
 
     async def parts(self, timeout: float | None = None) -> AsyncIterator[Any]:
-        """Yields what the task yields, from its first part on: see `stream`.
+        """Yields the parts that the task streams, starting with the first. See `Client.stream`.
 
         Raises:
-            TaskFailed: the task ended without a value.
-            TimeoutError: it has not ended within `timeout` seconds, and goes on.
+            TaskFailed: The task ended without a result.
+            TimeoutError: The task did not end within `timeout` seconds. It keeps running.
         """
         async for part in self._client.parts_of(self._entry, timeout):
             yield part
 
     async def cancel(self, reason: str = "cancelled by the caller", *, force: bool = False) -> str:
-        """Stops the task wherever it runs; returns its state, as the client's `cancel` does."""
+        """Cancels the task and returns its state, as `Client.cancel` does."""
         return await self._client.cancel(self.id, reason, force=force)
 
     def give_up(self) -> None:
-        """Nobody here waits for the task any more: it is stopped, unless others may."""
+        """Stops waiting for the task, and cancels it unless other callers may be waiting for it.
+
+        A task that was submitted with your own idempotency `key`, or looked up by its id, keeps
+        running.
+        """
         self._client.give_up(self._entry)
 
 
 class AsyncCalls:
-    """All that `AsyncClient` offers but how it is opened and closed."""
+    """The methods of `AsyncClient`, except those that open and close the connection."""
 
     _core: ClientCore
     _transport: AsyncCarrier
@@ -163,7 +167,10 @@ class AsyncCalls:
 
     @property
     def key_prefix(self) -> str:
-        """What the keys that this client draws for its maps begin with: ``mesh cancel --key``."""
+        """The prefix of the idempotency keys that this client generates.
+
+        Pass it to ``mesh cancel --key`` to cancel the tasks of this client's maps.
+        """
         return self._core.run
 
     def options(
@@ -192,41 +199,46 @@ class AsyncCalls:
         repeats: int | None = None,
         depth: int | None = None,
     ) -> Self:
-        """A view of this client, over the same connection, with options for its calls.
+        """Returns a view of this client whose calls use the given options.
 
-        None leaves an option as it is. For `timeout`, `deadline` and `patience`, 0 removes a limit
-        that an earlier call of `options` has set.
+        The view shares this client's connection. None leaves an option unchanged. For `timeout`,
+        `deadline` and `patience`, 0 removes a limit that an earlier call of `options` has set.
 
         Args:
-            timeout: seconds that one attempt may run.
-            deadline: seconds that a task may take from its submission.
-            to: the name or id of the peer that is to run it.
-            strategy: ``auction``, ``board``, ``direct`` or ``least_loaded``.
-            key: idempotency key: the same key is the same task (``key/0``, … for a map),
-                or the same message for `send`.
-            retries: attempts after the first.
-            weight: an estimate in seconds, so that long tasks start first.
-            priority: higher goes first.
-            version: of the skill; else what the call names, or the highest that is hosted.
-            requires: labels that the peer that runs it must have, such as ``"gpu"``.
-            exclusive: a key of which no two tasks run under a valid lease at a time, and whose
-                handlers have a ``ctx.fencing_token``; True for a key of the task's own.
-            traceparent: the W3C trace context that the work belongs to; else a new one.
-            tracestate: what came with that ``traceparent``.
-            patience: seconds that peers may have no room for a task, or its partition no leader,
-                before it is `Refused` as ``Busy`` or ``Unavailable``; without it, its deadline
-                says so.
-            backoff: how long to wait between its attempts: a `Backoff`, or seconds.
-            awaited: whether this program awaits the ends: it has the inputs, and submits again what
-                is lost with a peer, so that no second disk is waited for. Else `call` and `map`
-                without a `key` do, and `submit` does not.
-            budget: the most ``tokens``, ``usd``, ``calls`` and ``seconds`` that a task may spend,
-                with all below it; with ``"ask": True`` people are asked at its end.
-            principal: whose work it is: all its runs, at all peers, share that `budget`.
-            delay: seconds before a task may begin.
-            at: when it may begin: a datetime, ISO text, or seconds since 1970.
-            repeats: the most calls of one skill with equal inputs below a task.
-            depth: the most levels of calls below a task.
+            timeout: The number of seconds that one attempt may run.
+            deadline: The number of seconds that a task may take, counted from its submission.
+            to: The name or id of the peer that must run the task.
+            strategy: How a peer is chosen: ``auction``, ``board``, ``direct`` or ``least_loaded``.
+            key: An idempotency key. Calls with the same key refer to the same task, or to the same
+                message for `send`. The tasks of a map get ``key/0``, ``key/1`` and so on.
+            retries: How often a failed attempt is retried.
+            weight: The estimated duration in seconds. Long tasks start first.
+            priority: Tasks with a higher priority start first.
+            version: The skill's version. The default is the version that the call names, or else
+                the highest one that is hosted.
+            requires: Labels that a peer must have to run the task, such as ``"gpu"``.
+            exclusive: A mutual exclusion key. At most one task with this key runs under a valid
+                lease at any time, and its handler gets a ``ctx.fencing_token``. True gives the task
+                its own key.
+            traceparent: The W3C trace context that the work belongs to. By default a new trace is
+                started.
+            tracestate: The W3C ``tracestate`` header that came with `traceparent`.
+            patience: A timeout in seconds for getting the task accepted. If the peers are full or
+                the task's partition has no leader for this long, the task is `Refused` as ``Busy``
+                or ``Unavailable``. By default the client waits until the task's deadline.
+            backoff: How long to wait before a retry, as a `Backoff` or in seconds.
+            awaited: Whether this program waits for the results. If so, it keeps the inputs and
+                resubmits tasks that are lost with a peer, so it does not wait for replication to a
+                second disk. The default is true for `call` and `map` without a `key`, and false for
+                `submit`.
+            budget: The most ``tokens``, ``usd``, ``calls`` and ``seconds`` that a task and its
+                descendants may spend. With ``"ask": True``, people are asked when it runs out.
+            principal: The name that the work is charged to. All runs of a principal, on all peers,
+                share the `budget`.
+            delay: The number of seconds to wait before a task may start.
+            at: The earliest start time, as a datetime, ISO 8601 text or seconds since 1970.
+            repeats: The maximum number of calls of one skill with equal inputs below a task.
+            depth: The maximum depth of nested calls below a task.
         """
         changes = {name: value for name, value in locals().items() if name != "self"}
         options, home = self._options.changed(changes), self._transport.welcome
@@ -304,19 +316,20 @@ class AsyncCalls:
         async def call(self, skill: str, /, **inputs: Any) -> Any: ...
 
     async def call(self, skill: SkillLike, /, *args: Any, **inputs: Any) -> Any:
-        """Runs a skill anywhere in the mesh and returns its value.
+        """Runs a skill anywhere in the mesh and returns its result.
 
         Args:
-            skill: its name, ``name@version``, or the decorated function; given that, the value is
-                what its return annotation says.
-            args: refused; every input has a name.
-            inputs: what the skill takes, by name.
+            skill: The skill's name, ``name@version``, or the decorated function. If you pass the
+                function, the result is converted to its return type.
+            args: Not supported. Pass every input by keyword.
+            inputs: The skill's inputs.
 
         Raises:
-            TaskFailed: the task ended without a value.
-            Refused: it was not accepted: no such skill, the inputs do not fit it, or its partition
-                was ``Unavailable``. Only with ``OutcomeUnknown`` may it have been accepted.
-            NoPeer: no peer of the mesh can be reached any more.
+            TaskFailed: The task ended without a result.
+            Refused: The task was not accepted, for example because the skill is unknown, the inputs
+                are invalid, or the partition is ``Unavailable``. Only if the kind is
+                ``OutcomeUnknown`` may the task have been accepted anyway.
+            NoPeer: No peer of the mesh can be reached any more.
         """
         _refuse_unnamed(args)
         carrier = self._transport.usable()
@@ -388,17 +401,18 @@ class AsyncCalls:
         async def submit(self, skill: str, /, **inputs: Any) -> AsyncHandle[Any]: ...
 
     async def submit(self, skill: SkillLike, /, *args: Any, **inputs: Any) -> AsyncHandle[Any]:
-        """Has a skill run; returns a handle when a peer has accepted the task.
+        """Submits a task and returns a handle as soon as a peer has accepted it.
 
         Args:
-            skill: its name, ``name@version``, or the decorated function.
-            args: refused; every input has a name.
-            inputs: what the skill takes, by name.
+            skill: The skill's name, ``name@version``, or the decorated function.
+            args: Not supported. Pass every input by keyword.
+            inputs: The skill's inputs.
 
         Raises:
-            Refused: it was not accepted: no such skill, the inputs do not fit it, or its partition
-                was ``Unavailable``. Only with ``OutcomeUnknown`` may it have been accepted.
-            NoPeer: no peer of the mesh can be reached any more.
+            Refused: The task was not accepted, for example because the skill is unknown, the inputs
+                are invalid, or the partition is ``Unavailable``. Only if the kind is
+                ``OutcomeUnknown`` may the task have been accepted anyway.
+            NoPeer: No peer of the mesh can be reached any more.
         """
         _refuse_unnamed(args)
         carrier = self._transport.usable()
@@ -458,14 +472,14 @@ class AsyncCalls:
         return_exceptions: bool = False,
         window: int = WINDOW,
     ) -> AsyncIterator[Any]:
-        """Runs a skill once per object of keyword inputs; yields values in order.
+        """Runs a skill once for each dict of inputs, and yields the results in input order.
 
-        Inputs are taken as they are needed: at most `window` wait for their results
-        to be taken. Leaving the loop early leaves the submitted tasks running.
+        `inputs` is read lazily, at most `window` items ahead of the results that you have consumed.
+        Leaving the loop early leaves the submitted tasks running.
 
         Raises:
-            TaskFailed, Refused: one of them ended without a value, in its place; with
-                `return_exceptions` they are yielded instead.
+            TaskFailed, Refused: A task ended without a result or was not accepted. The error is
+                raised at that task's position, or yielded there if `return_exceptions` is true.
         """
         order = self._core.order(skill, self._options, collect=False, awaited=True)
         span = MapWindow(order, inputs, window)
@@ -478,19 +492,19 @@ class AsyncCalls:
         *,
         window: int = WINDOW,
     ) -> AsyncIterator[tuple[int, Outcome]]:
-        """Runs a skill once per object of keyword inputs; yields (index, outcome) as they end."""
+        """Like `map`, but yields an ``(index, Outcome)`` pair as soon as each task ends."""
         order = self._core.order(skill, self._options, collect=True, awaited=True)
         return as_they_end(self._transport, order, MapWindow(order, inputs, window))
 
     async def stream(self, skill: SkillLike, /, **inputs: Any) -> AsyncIterator[Any]:
-        """Runs a skill whose handler yields, and yields its parts as they come.
+        """Runs a skill whose handler is a generator, and yields its parts as they arrive.
 
-        A `Restart` among them says that those so far are void: an attempt was lost, and it begins
-        again. Leaving the loop early cancels the task, unless it has a `key`.
+        If an attempt is lost and the stream starts again, a `Restart` is yielded: discard the parts
+        that came before it. Leaving the loop early cancels the task, unless it has a `key`.
 
         Raises:
-            TaskFailed: the task ended without a value.
-            Refused: it was not accepted.
+            TaskFailed: The task ended without a result.
+            Refused: The task was not accepted.
         """
         handle = await self.submit(skill, **inputs)
         try:
@@ -524,20 +538,20 @@ class AsyncCalls:
     async def cancel(
         self, task: str, reason: str = "cancelled by the caller", *, force: bool = False
     ) -> str:
-        """Stops a task wherever it runs.
+        """Cancels a task, wherever it runs.
 
         Args:
-            task: its id.
-            reason: what its error says.
-            force: end a workflow at once, without running its remaining undo steps.
+            task: The task's id.
+            reason: The message of the cancelled task's error.
+            force: Whether to end a workflow at once, without running its remaining undo steps.
 
         Returns:
-            ``cancelled``, the state in which it had already ended, or "" if there is no such task.
-            ``compensating`` means that it is a workflow which ends once its undo steps have run;
-            its handle's `outcome` waits for that.
+            ``cancelled``, the final state of a task that had already ended, or "" if there is no
+            such task. ``compensating`` means that the task is a workflow that will end once its
+            undo steps have run. Its handle's `outcome` waits for that.
 
         Raises:
-            Refused: ``Unavailable``: the task's partition has not answered.
+            Refused: The task's partition did not answer (``Unavailable``).
         """
         force = typed("force", force, bool)
         answer = await self._request(Cancel(request=0, task=task, reason=reason, force=force))
@@ -557,26 +571,28 @@ class AsyncCalls:
         deadline: float | None = None,
         escalate: bool | Escalate = False,
     ) -> Decision:
-        """Runs a skill on the mesh's electors, each for itself, and settles what they answer.
+        """Runs a skill independently on the mesh's electors, and decides the result by vote.
 
         Args:
-            skill: what each voter runs.
-            input: its keyword inputs.
-            voters: how many electors vote; all of them without it.
+            skill: The skill that each voter runs.
+            input: The skill's keyword inputs.
+            voters: The number of electors that vote. By default all of them do.
             rule: ``majority``, ``supermajority:2/3``, ``unanimous`` or ``median``.
-            distinct: what no two electors may share: ``peer``, or ``model`` for labels
-                ``model:…``, and so on.
-            options: the answers that count; any without them.
-            compare: ``text`` (the usual: case and blanks do not matter) or ``exact``.
-            close: seconds that voters may take; a minute without it.
-            deadline: seconds after which it is given up.
-            escalate: True asks people where the electors are undecided, and their answer is the
-                outcome; an `Escalate` says when else, and whom. This call waits for it.
+            distinct: What must differ between any two voters: ``peer``, or a label prefix, such as
+                ``model`` for the labels ``model:…``.
+            options: The valid answers. By default any answer is valid.
+            compare: How answers are compared: ``text`` (the default, which ignores case and
+                whitespace) or ``exact``.
+            close: The number of seconds that voters have to answer. The default is one minute.
+            deadline: The number of seconds after which the ballot is abandoned.
+            escalate: If True, people are asked when the electors cannot decide, and their answer is
+                the outcome. An `Escalate` sets further conditions and says whom to ask. This call
+                waits for the answer.
 
         Raises:
-            Refused: it cannot be held, or came to no end.
-            TaskFailed: people were asked, and nobody answered in time.
-            TimeoutError: the peer gave no answer.
+            Refused: The ballot cannot be held, or ended without a decision.
+            TaskFailed: People were asked, and nobody answered in time.
+            TimeoutError: The peer did not answer.
         """
         when = escalation_of(escalate)
         arguments, patience = wanted(
@@ -608,26 +624,27 @@ class AsyncCalls:
         missed: str = "once",
         overlap: str = "allow",
     ) -> dict[str, Any]:
-        """Has the mesh submit a task, with this client's options, at each time of `cron`.
+        """Creates a cron schedule that submits tasks with this client's options.
 
         Args:
-            cron: such as ``"0 8 * * 1-5"``; a sixth field in front is the second.
-            skill: what runs: its highest version at each time, unless ``name@version`` or the
-                option `version` pins one.
-            input: its keyword inputs.
-            name: by which it is removed; the skill's by default.
-            zone: of the times, such as ``"Europe/Berlin"``.
-            missed: what is made up of times at which it could not fire: ``once`` for all of them,
-                ``all`` one by one, or ``skip``.
-            overlap: what happens at a time when the previous run has not ended: ``allow`` starts
-                another, ``skip`` leaves the time out, and ``queue`` starts it after that run.
+            cron: A cron expression, such as ``"0 8 * * 1-5"``. If it has six fields, the first one
+                is the second of the minute.
+            skill: The skill to run. Each run uses the highest version at that time, unless
+                ``name@version`` or the option `version` pins one.
+            input: The skill's keyword inputs.
+            name: The schedule's name, which `unschedule` takes. The default is the skill's name.
+            zone: The time zone of the cron expression, such as ``"Europe/Berlin"``.
+            missed: How to catch up on times at which the schedule could not fire: ``once`` runs one
+                task for all of them, ``all`` runs one for each, and ``skip`` runs none.
+            overlap: What to do if the previous run has not ended: ``allow`` starts another run,
+                ``skip`` skips this one, and ``queue`` starts it after the previous run.
 
         Returns:
-            The schedule, as `schedules` has it.
+            The schedule, as `schedules` lists it.
 
         Raises:
-            ValueError: no cron expression, or no zone.
-            Refused: ``NameTaken``, ``NoQuorum``, ``Unreachable``, or as for `submit`.
+            ValueError: The cron expression or the time zone is invalid.
+            Refused: The kind is ``NameTaken``, ``NoQuorum``, ``Unreachable``, or as for `submit`.
         """
         said = schedule_input(cron, skill, input or {}, self._options, name, zone, missed, overlap)
         name = said["name"]
@@ -651,12 +668,15 @@ class AsyncCalls:
         return schedule_row(task)
 
     async def schedules(self) -> list[dict[str, Any]]:
-        """All schedules: ``name``, ``next`` (seconds since 1970), ``fired``, and more."""
+        """Returns all schedules, sorted by name.
+
+        The keys of each include ``name``, ``next`` (in seconds since 1970) and ``fired``.
+        """
         rows = [schedule_row(task) for task in await self._listed(LISTED, True) if task["schedule"]]
         return sorted(rows, key=lambda row: row["name"])
 
     async def unschedule(self, name: str) -> None:
-        """Removes a schedule; tasks that it has submitted go on.
+        """Removes a schedule. Tasks that it has already submitted keep running.
 
         Raises:
             Refused: ``UnknownSchedule``, or ``Unreachable``.
@@ -669,30 +689,30 @@ class AsyncCalls:
             await self.ask("schedule.owner", {"name": name, "release": tasks})
 
     async def pause_schedule(self, name: str) -> dict[str, Any]:
-        """Stops a schedule from firing until it is resumed; tasks that it has submitted go on.
+        """Pauses a schedule. Tasks that it has already submitted keep running.
 
         Returns:
-            The schedule, as `schedules` has it.
+            The schedule, as `schedules` lists it.
 
         Raises:
-            Refused: ``UnknownSchedule``, or ``Unreachable``.
+            Refused: The kind is ``UnknownSchedule`` or ``Unreachable``.
         """
         return await self._control(name, "pause")
 
     async def resume_schedule(self, name: str) -> dict[str, Any]:
-        """Lets a paused schedule fire again. Times that passed meanwhile are not made up.
+        """Resumes a paused schedule, without catching up on the runs that it missed.
 
-        Returns and raises as `pause_schedule` does.
+        The return value and the errors are those of `pause_schedule`.
         """
         return await self._control(name, "resume")
 
     async def trigger_schedule(self, name: str) -> dict[str, Any]:
         """Fires a schedule once now, even if it is paused, subject to its overlap policy.
 
-        With ``options(key=…)``, repeating the call fires nothing more.
+        With ``options(key=…)``, repeating the call does not fire the schedule again.
 
         Returns:
-            The schedule, as `schedules` has it; ``last_task`` is the task that it submitted last.
+            The schedule, as `schedules` lists it. ``last_task`` is the task that it submitted last.
 
         Raises:
             Refused: ``Overlap`` if the policy is ``skip`` and the previous run has not ended,
@@ -711,17 +731,18 @@ class AsyncCalls:
         missed: str | None = None,
         overlap: str | None = None,
     ) -> dict[str, Any]:
-        """Changes what is given, as `schedule` takes it, and the options set on this client.
+        """Updates a schedule with the given arguments and with the options set on this client.
 
-        The rest stays as it is, including whether the schedule is paused. `input` replaces all
-        inputs. A new `cron` or `zone` applies from now on.
+        The arguments are those of `schedule`. Everything else stays unchanged, including whether
+        the schedule is paused. `input` replaces all inputs. A new `cron` or `zone` applies from now
+        on.
 
         Returns:
-            The schedule, as `schedules` has it.
+            The schedule, as `schedules` lists it.
 
         Raises:
-            ValueError: nothing is to be changed, or as for `schedule`.
-            Refused: as for `pause_schedule` and `submit`; nothing has changed.
+            ValueError: No change was given, or a value is invalid as for `schedule`.
+            Refused: As for `pause_schedule` and `submit`. The schedule has not changed.
         """
         changes = schedule_changes(
             skill, input, self._options, cron=cron, zone=zone, missed=missed, overlap=overlap
@@ -764,7 +785,9 @@ class AsyncCalls:
     # Questions.
 
     async def budget(self, principal: str, *, reset: bool = False) -> dict[str, Any]:
-        """What a principal has ``spent`` and ``reserved``; with `reset` it begins again at nothing.
+        """Returns what a principal has ``spent`` and ``reserved``.
+
+        With `reset`, the principal's spending starts again from zero.
 
         Raises:
             Refused: ``NoQuorum``, or ``OutcomeUnknown`` if a reset got no answer.
@@ -772,24 +795,26 @@ class AsyncCalls:
         return dict(await self.ask("budget", {"principal": principal, "reset": reset}))
 
     async def task(self, task: str) -> dict[str, Any]:
-        """What is known of a task, by its id.
+        """Returns the details of the task with this id.
 
         Raises:
-            Refused: ``UnknownTask``, or ``Unavailable`` if nobody can say whether it exists.
+            Refused: ``UnknownTask``, or ``Unavailable`` if the task's partition did not answer, so
+                that it is not known whether the task exists.
         """
         return dict(await self.ask("task", {"task": task}))
 
     async def tasks(
         self, *states: str, limit: int = 100, everywhere: bool = True
     ) -> list[dict[str, Any]]:
-        """The tasks of the mesh, newest first, whoever leads them: in these states, or all.
+        """Lists the tasks of the mesh, newest first, whichever peer leads them.
 
-        `everywhere` has no effect: the list always covers the whole mesh.
+        If `states` are given, only tasks in those states are listed. `everywhere` has no effect:
+        the list always covers the whole mesh.
         """
         return await self._listed({"states": states, "limit": limit}, everywhere)
 
     async def why(self, task: str) -> dict[str, Any]:
-        """A task's story: its attempts, and the auctions that they were won in."""
+        """Returns a task's history: its attempts, and the auctions that assigned them to peers."""
         return dict(await self.ask("why", {"task": task}))
 
     async def redrive(
@@ -804,21 +829,21 @@ class AsyncCalls:
         """Runs dead letters and failed workflows again, whichever peer leads them.
 
         Args:
-            tasks: the ids of dead letters, of workflows that ended ``failed``, or of workflows
+            tasks: The ids of dead letters, of workflows that ended ``failed``, or of workflows
                 whose undo steps failed or were skipped.
-            skill: instead of ids, all dead letters of this skill.
-            all: instead of ids, all dead letters.
-            everywhere: has no effect: it always covers the whole mesh.
-            failed: with `skill` or `all`, also the workflows that ended ``failed``.
-            raise_budget: each task may spend its original budget once more.
+            skill: Redrives all dead letters of this skill, instead of `tasks`.
+            all: Redrives all dead letters, instead of `tasks`.
+            everywhere: Has no effect. A redrive always covers the whole mesh.
+            failed: With `skill` or `all`, also redrives the workflows that ended ``failed``.
+            raise_budget: Lets each task spend its original budget once more.
 
         Returns:
-            ``redriven``, the ids of those that go on, ``refused``, why others do not and whether
-            their outcome is unknown, ``silent``, the names of peers that did not answer, and
-            ``unavailable``, the partitions for which no leader did.
+            A dict. ``redriven`` has the ids of the tasks that run again. ``refused`` says why the
+            others do not, and whether their outcome is unknown. ``silent`` has the names of peers
+            that did not answer, and ``unavailable`` the partitions for which no leader answered.
 
         Raises:
-            Refused: not exactly one of `tasks`, `skill` and `all` was given.
+            Refused: Not exactly one of `tasks`, `skill` and `all` was given.
         """
         wanted = {"tasks": tasks, "skill": skill, "all": all, "everywhere": everywhere}
         wanted |= {"failed": failed, "raise_budget": raise_budget}
@@ -827,7 +852,7 @@ class AsyncCalls:
     async def workflows(
         self, *states: str, limit: int = 100, everywhere: bool = True
     ) -> list[dict[str, Any]]:
-        """The workflows of the mesh, newest first, whoever keeps them: as `tasks`."""
+        """Like `tasks`, but lists only workflows."""
         wanted = {"workflows": True, "states": states, "limit": limit}
         return await self._listed(wanted, everywhere)
 
@@ -866,20 +891,23 @@ class AsyncCalls:
         replays without any difference, and its history has not grown since.
 
         Args:
-            workflow: its name; or ``name@version`` or its function, for the runs of that version.
-            version: the version to move them to. The home peer must host it.
-            tasks: the ids of the runs; by default all that have not ended.
-            dry_run: check everything, but move nothing.
-            progress: is called after each run, with how many are checked and how many there are.
+            workflow: The workflow's name. Pass ``name@version`` or the function to move only the
+                runs of that version.
+            version: The version to move the runs to. The home peer must host it.
+            tasks: The ids of the runs. The default is all runs that have not ended.
+            dry_run: Whether to check everything without moving anything.
+            progress: A function that is called after each run, with the number of runs checked so
+                far and the total.
 
         Returns:
-            ``moved``, the ids of the runs that are on the new version now (or would be);
-            ``refused``, the ``task``, ``kind`` and ``reason`` of each that stays; ``silent``, the
-            names of peers that did not list their runs; ``unavailable``, the partitions whose runs
-            nobody listed; and ``dry_run``.
+            A dict. ``moved`` has the ids of the runs that are on the new version now, or would be
+            in a dry run. ``refused`` has the ``task``, ``kind`` and ``reason`` of each run that was
+            not moved. ``silent`` has the names of peers that did not list their runs, and
+            ``unavailable`` the partitions whose runs no peer listed. ``dry_run`` repeats the
+            argument.
 
         Raises:
-            Refused: ``NotHosted``: the home peer does not host that version.
+            Refused: The home peer does not host that version (``NotHosted``).
         """
 
         async def request(verb: str, arguments: dict[str, Any]) -> Any:
@@ -900,26 +928,28 @@ class AsyncCalls:
         return list(told["tasks"] if isinstance(told, dict) else told)
 
     async def questions(self, id: str = "") -> list[dict[str, Any]]:
-        """What tasks of the whole mesh ask people, the oldest first, at most 1000.
+        """Lists the questions that tasks in the mesh are asking people: the oldest 1000, in order.
 
         Args:
-            id: of one question, which is told whole, and also where it was answered.
+            id: Returns only this question, in full, even if it has already been answered.
 
         Raises:
-            Refused: ``UnknownQuestion``, or ``Unavailable`` if a partition has not answered.
+            Refused: ``UnknownQuestion``, or ``Unavailable`` if a partition did not answer.
         """
         return list((await self.ask("questions", {"id": id}))["questions"])
 
     async def answer(self, id: str, value: Any) -> dict[str, Any]:
-        """Answers a question, at whatever peer it is kept; the first answer that fits it counts.
+        """Answers a question, whichever peer stores it. The first valid answer is accepted.
 
         Returns:
-            The ``id``, the ``answer``, and ``by``: who gave it, as ``user@peer``.
+            A dict with the ``id``, the ``answer``, and ``by``, which names who answered as
+            ``user@peer``.
 
         Raises:
-            Refused: ``AnsweredAlready``, ``QuestionEnded``, ``UnknownQuestion``,
-                ``InvalidAnswer`` or ``NotAllowed``; or ``Unreachable`` with `outcome_unknown`,
-                after which the answer may count, and giving it again is safe.
+            Refused: The kind is ``AnsweredAlready``, ``QuestionEnded``, ``UnknownQuestion``,
+                ``InvalidAnswer`` or ``NotAllowed``. It can also be ``Unreachable`` with
+                `outcome_unknown` set. Then the answer may have been accepted, and giving it again
+                is safe.
         """
         # Sent again by way of another peer it is the same answer.
         given = {"id": id, "value": value, "key": os.urandom(8).hex()}
@@ -931,22 +961,22 @@ class AsyncCalls:
             raise
 
     async def send(self, id: str, name: str, value: Any = None) -> None:
-        """Sends a message to a workflow, which has it by ``ctx.receive(name)``.
+        """Sends a message to a workflow, which reads it with ``ctx.receive(name)``.
 
-        With ``options(key=…)``, the message is delivered once for each key and task, however
-        often and through whichever peer it is sent.
+        With ``options(key=…)``, the message is delivered once for each key and task, however often
+        and through whichever peer it is sent.
 
         Args:
-            id: the workflow's task.
-            name: what it receives it by.
-            value: what it receives.
+            id: The workflow's task id.
+            name: The message's name, which the workflow passes to ``ctx.receive``.
+            value: The message's payload.
 
         Raises:
             Refused: ``UnknownTask``, ``Ended``, or ``KeyConflict`` if the key was used for a
-                message with another name or value. With `outcome_unknown`, usually as
-                ``Unreachable``, the message may still arrive. This client then uses the same key
-                when it next sends an equal message, so that it arrives once; for other clients,
-                the error names the key.
+                message with another name or value. If `outcome_unknown` is set, usually with the
+                kind ``Unreachable``, the message may still arrive. This client then reuses the key
+                when it next sends an equal message, so that it arrives once. Other clients need the
+                key that the error names.
         """
         await self._deliver(id, name, value)
 
@@ -982,15 +1012,16 @@ class AsyncCalls:
         raise with_unknown_outcome(last, text)
 
     async def peers(self) -> list[dict[str, Any]]:
-        """The peers of the mesh, as the home peer sees them."""
+        """Lists the peers of the mesh, as the home peer sees them."""
         return list(await self.ask("peers"))
 
     async def ask(self, verb: str, arguments: Any = None) -> Any:
-        """Asks the home peer any question of the local protocol.
+        """Sends any command of the local protocol to the home peer, and returns the reply.
 
         Raises:
-            Refused: it does not know the verb, or has no answer.
-            TimeoutError: a `Client` had no answer for half a minute.
+            Refused: The peer does not know the command `verb`, or cannot answer it.
+            TimeoutError: The peer did not reply within 30 seconds. Only the synchronous `Client`
+                has this timeout.
         """
         return await self._request(Ask(request=0, verb=verb, arguments=encode_arguments(arguments)))
 
@@ -999,10 +1030,10 @@ class AsyncCalls:
     async def wait_for(
         self, entry: ClientTask, timeout: float | None = None
     ) -> SettledTask | Refused:
-        """Waits until a task has ended, and how; for `Handle`.
+        """Waits for a task to end and returns its final record or its refusal. Used by `Handle`.
 
         Raises:
-            TimeoutError: not within the timeout.
+            TimeoutError: The task did not end within `timeout` seconds.
         """
         carrier = self._transport.usable()
         if carrier is not self._transport and entry.outcome is None:
@@ -1016,7 +1047,7 @@ class AsyncCalls:
         return entry.outcome
 
     async def parts_of(self, entry: ClientTask, timeout: float | None) -> AsyncIterator[Any]:
-        """Yields the parts of a task as they come, and the rest from its result; for `Handle`."""
+        """Yields a task's parts as they arrive, then the rest from its result. Used by `Handle`."""
         reader, clock = StreamReader(entry.id, entry.order.read), self._core.clock
         until = None if timeout is None else clock() + timeout
         while entry.outcome is None and (until is None or clock() < until):
@@ -1034,7 +1065,7 @@ class AsyncCalls:
             yield part
 
     def give_up(self, entry: ClientTask) -> None:
-        """Nobody waits for a task any more; for `Handle`."""
+        """Stops waiting for a task. This implements `Handle.give_up`."""
         with contextlib.suppress(ConnectionLost, NoPeer):  # then there is nobody to tell
             self._transport.do(partial(self._core.give_up, entry))
 
@@ -1056,7 +1087,7 @@ class AsyncCalls:
 
     @property
     def blobs(self) -> "local.AsyncBlobs":
-        """Large values by their content, to 64 MiB: put here, and got at any peer."""
+        """The content-addressed store for values of up to 64 MiB, which any peer can read."""
         return local.AsyncBlobs(self._ask_board)
 
     async def _ask_board(self, asked: "BoardAsked") -> Any:

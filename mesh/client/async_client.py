@@ -14,14 +14,15 @@ from mesh.local.options import Options
 
 
 class AsyncClient(AsyncCalls):
-    """Calls skills of a mesh; use it as ``async with AsyncClient() as client``.
+    """An asynchronous client for asyncio or trio: ``async with AsyncClient() as client``.
 
-    It belongs to the event loop that it was opened in, and to no task: any may close it. A
-    `call` that is cancelled stops its task; `submit` it where it shall go on.
+    The client belongs to the event loop in which it was connected, and any task of that loop may
+    close it. Cancelling a `call` also cancels its task in the mesh. Use `submit` if the task should
+    keep running.
 
     Args:
-        dir: the mesh folder, as for `Client`.
-        address: local sockets instead of a folder, as for `Client`.
+        dir: The mesh folder, as for `Client`.
+        address: Local sockets to use instead of a folder, as for `Client`.
     """
 
     _patience = None  # coroutines have timeouts of their own
@@ -47,15 +48,18 @@ class AsyncClient(AsyncCalls):
         await self.aclose()
 
     async def connect(self) -> Self:
-        """Connects, for where no `async with` fits, as in notebooks; `aclose` is the end then.
+        """Connects without ``async with``, for example in a notebook. Call `aclose` when done.
 
         Raises:
-            NoPeer: no peer answers.
-            RuntimeError: it is connected already.
+            NoPeer: No peer answers.
+            RuntimeError: The client is already connected.
         """
         await self._transport.connect()
         return self
 
     async def aclose(self) -> None:
-        """Disconnects; tasks that were accepted go on. Any task of the event loop may do it."""
+        """Closes the connection. Tasks that were already accepted keep running.
+
+        Any task of the client's event loop may call this.
+        """
         await self._transport.close()

@@ -1,4 +1,4 @@
-"""The client of a mesh, for scripts that wait."""
+"""The synchronous client of a mesh."""
 
 import os
 from collections.abc import Sequence
@@ -14,16 +14,18 @@ from mesh.local.slots import while_waiting
 
 
 class Client(Calls):
-    """Calls skills of a mesh from a script. Threads may share one.
+    """A synchronous client that calls the skills of a mesh. Threads may share one client.
+
+    The peer that a client is connected to is called its home peer.
 
     Args:
-        dir: the mesh folder; by default ``$MESH_DIR``, the nearest ``.mesh``, or the
-            user's only running mesh.
-        address: the local socket of a peer, or of several in the order of preference,
-            instead of a folder.
+        dir: The mesh folder. The default is ``$MESH_DIR``, the nearest ``.mesh``, or the user's
+            only running mesh.
+        address: The local socket of a peer, or several sockets in order of preference. Use it
+            instead of `dir`.
 
     Raises:
-        NoPeer: no peer can be reached, or no mesh was found.
+        NoPeer: No peer can be reached, or no mesh was found.
     """
 
     _patience = 30.0
@@ -51,5 +53,5 @@ class Client(Calls):
         self.close()
 
     def close(self) -> None:
-        """Disconnects; tasks that were accepted go on."""
+        """Closes the connection. Tasks that were already accepted keep running."""
         self._transport.close()

@@ -13,18 +13,18 @@ MILLION = 1_000_000
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
-    """The end of one task.
+    """How a task ended: its final state, and its result or error.
 
     Attributes:
-        task: its id; "" where it was refused.
-        state: done, failed, cancelled, expired, dead, or refused.
-        value: the result of a task that is done, else None.
-        error: what went wrong, else None.
-        attempts: how many were made.
-        incomplete: whether the result lacks parts.
-        producer: the name of the peer that ran it.
-        confidence: the handler's own, from 0 to 1; None where it stated none.
-        elapsed: seconds from acceptance to the end.
+        task: The task's id, or "" if it was refused.
+        state: ``done``, ``failed``, ``cancelled``, ``expired``, ``dead`` or ``refused``.
+        value: The result if the task is done, otherwise None.
+        error: The error, or None if there was none.
+        attempts: The number of attempts that were made.
+        incomplete: Whether parts of the result are missing.
+        producer: The name of the peer that ran the task.
+        confidence: The confidence that the handler reported, from 0 to 1, or None.
+        elapsed: The number of seconds from the task's acceptance to its end.
     """
 
     task: str
@@ -38,11 +38,11 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     elapsed: float = 0.0
 
     def result(self) -> Any:
-        """The value.
+        """Returns the task's result, or raises its error.
 
         Raises:
-            TaskFailed: it ended without one.
-            Refused: it was never accepted.
+            TaskFailed: The task ended without a result.
+            Refused: The task was not accepted.
         """
         if self.error is not None:
             raise self.error

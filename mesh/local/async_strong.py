@@ -32,11 +32,14 @@ class AsyncStrongBoard:
         self._ask = ask
 
     async def get(self, key: str, default: Any = None) -> Any:
-        """The value at a key, with all that was settled before: a linearisable read."""
+        """Returns a key's value. The read is linearisable: it sees all earlier committed writes."""
         return await self._ask(value_asked(key, default))
 
     async def compare_and_set(self, key: str, expected: Any, value: Any) -> bool:
-        """Writes a value if the key holds the expected one: None for absent, or to delete."""
+        """Sets a key if it has the expected value, and returns whether it did.
+
+        An `expected` of None means that the key must be absent. A `value` of None deletes the key.
+        """
         return bool(await self._ask(swap_asked(key, expected, value)))
 
     async def transaction(
@@ -47,13 +50,13 @@ class AsyncStrongBoard:
         reads: Iterable[str] = (),
         held: Iterable[Grant] = (),
     ) -> Transaction:
-        """All of it or nothing.
+        """Checks, reads and writes several keys atomically.
 
         Args:
-            checks: what keys must hold for it to be carried out; None for absent.
-            writes: what they hold afterwards; None deletes.
-            reads: keys whose values are wanted, as they are before the writes.
-            held: leases that must not have ended.
+            checks: The values that keys must have for the transaction to apply. None means absent.
+            writes: The values to write. None deletes a key.
+            reads: The keys whose values to return, as they were before the writes.
+            held: The leases that must still be valid for the transaction to apply.
         """
         done: Transaction = await self._ask(
             transaction_asked(checks or {}, writes or {}, reads, held)
@@ -61,23 +64,23 @@ class AsyncStrongBoard:
         return done
 
     async def lease(self, name: str, *, ttl: float = TTL_S, holder: str = "") -> Grant | None:
-        """A lease, if nobody holds it; None where somebody does: `held` tells who.
+        """Acquires a lease, or returns None if it is already held. `held` says by whom.
 
-        It ends by itself after `ttl` seconds. `holder` is for people.
+        The lease expires after `ttl` seconds. `holder` is a label that is shown to people.
         """
         grant: Grant | None = await self._ask(lease_asked(name, ttl, holder))
         return grant
 
     async def held(self, name: str) -> Holding | None:
-        """Who has a lease, and for how long; None where nobody does."""
+        """Returns who holds a lease and for how much longer, or None if nobody holds it."""
         holding: Holding | None = await self._ask(holding_asked(name))
         return holding
 
     async def renew(self, grant: Grant, *, ttl: float = TTL_S) -> Grant | None:
-        """The same lease for longer; None where it has ended."""
+        """Extends a lease and returns the new grant, or None if the lease has already ended."""
         renewed: Grant | None = await self._ask(renewal_asked(grant, ttl))
         return renewed
 
     async def release(self, grant: Grant) -> bool:
-        """Gives a lease back; False where it had ended."""
+        """Releases a lease. Returns False if it had already ended."""
         return bool(await self._ask(release_asked(grant)))

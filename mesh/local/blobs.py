@@ -38,25 +38,27 @@ class Blobs:
         self._ask = ask
 
     def put(self, content: Content) -> BlobRef:
-        """Puts bytes, or the file at a path (a `str` is a path). They are on the disk on return.
+        """Stores bytes or a file as a blob, and returns its reference once it is on disk.
+
+        A `str` is treated as the path of a file.
 
         Raises:
-            Refused: TooLarge (over 64 MiB), QuotaExceeded, DiskFault.
-            OSError: the file cannot be read.
+            Refused: The kind is ``TooLarge`` (over 64 MiB), ``QuotaExceeded`` or ``DiskFault``.
+            OSError: The file cannot be read.
         """
         ref: BlobRef = self._follow(put_steps(content))
         return ref
 
     def get(self, ref: RefLike, *, wait: float = PATIENCE_S) -> bytes:
-        """The bytes of a blob, wherever it lies.
+        """Returns the bytes of a blob, fetching them from another peer if necessary.
 
         Args:
-            ref: what `put` gave, or a dict of it, or the blob's name.
-            wait: seconds; what came until then stays, and the next call goes on from it.
+            ref: The `BlobRef` that `put` returned, the same as a dict, or the blob's name.
+            wait: The timeout in seconds. A partial download is kept, and the next call resumes it.
 
         Raises:
-            Refused: NoHolder (no peer that is there has it), QuotaExceeded, DiskFault.
-            TimeoutError: it has not come in time, such as while the peer that has it is away.
+            Refused: ``NoHolder`` if no live peer has the blob, ``QuotaExceeded`` or ``DiskFault``.
+            TimeoutError: The blob did not arrive in time, for example because its peer is down.
         """
         whole = bytearray()
         self._follow(get_steps(ref, whole.extend, wait, None))
@@ -70,11 +72,13 @@ class Blobs:
         wait: float = PATIENCE_S,
         progress: Progress | None = None,
     ) -> int:
-        """Writes a blob to a file, which is there only when it is whole; its size in bytes.
+        """Writes a blob to a file, and returns its size in bytes.
+
+        The file appears only when it is complete.
 
         Raises:
-            Refused, TimeoutError: as `get`.
-            OSError: the file cannot be written.
+            Refused, TimeoutError: As for `get`.
+            OSError: The file cannot be written.
         """
         target = Path(path)
         part = target.with_name(f"{target.name}.part")
@@ -87,12 +91,12 @@ class Blobs:
         return size
 
     def ls(self) -> BlobUse:
-        """What the peer that is asked holds."""
+        """Lists the blobs that the connected peer stores."""
         use: BlobUse = self._ask(ls_asked())
         return use
 
     def rm(self, ref: RefLike) -> bool:
-        """Removes a blob where it was put; copies at other peers go by themselves.
+        """Removes a blob from the peer where it was put. Other copies are removed automatically.
 
         Raises:
             Refused: UnknownBlob.

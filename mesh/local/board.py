@@ -1,11 +1,11 @@
 # Made of async_board.py by `make unasync`: change that one.
-"""The blackboard, for callers that wait.
+"""The blackboard API, for callers that wait.
 
-It knows nothing of how requests travel. Every peer holds all of the blackboard, so reading
-asks no other peer.
+This module is independent of how requests are transported. Every peer has a full replica of the
+blackboard, so a read contacts no other peer.
 
-Keys are ``space/name``; one without a slash is of the space ``default``. Values are what
-JSON can say, and what becomes that: dataclasses, structs, dates and the like.
+Keys have the form ``space/name``, and a key without a slash is in the space ``default``. Values are
+JSON data, or anything that can be converted to it, such as dataclasses, structs and dates.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -48,36 +48,35 @@ T = TypeVar("T")
 class Board:
     """The blackboard, for callers that wait.
 
-    Every change is on the peer's disk when the call returns, and on that of another peer
-    where one is alive.
+    When a write returns, it is on the peer's disk, and also on another peer's if one is alive.
     """
 
     def __init__(self, ask: Callable[[BoardAsked], Any]) -> None:
-        """Takes what sends a request and has its answer."""
+        """Takes the function that sends a request and returns its reply."""
         self._ask = ask
 
     @property
     def strong(self) -> StrongBoard:
-        """A few keys and leases on which a quorum agrees before a call returns."""
+        """The strongly consistent keys and leases. A quorum commits each call before it returns."""
         return StrongBoard(self._ask)
 
     # Reading.
 
     def get(self, key: str, default: Any = None) -> Any:
-        """The plain value at a key; `default` where it is absent."""
+        """Returns the plain value of a key, or `default` if the key is absent."""
         entry: Entry | None = self._ask(entry_asked(key))
         return default if entry is None else entry.value
 
     def entry(self, key: str) -> Entry | None:
-        """The value at a key with its type, writer and conflicts; None where it is absent."""
+        """Returns a key's value with its type, writer and conflicts, or None if it is absent."""
         found: Entry | None = self._ask(entry_asked(key))
         return found
 
     def ls(self, prefix: str = "", *, limit: int | None = None) -> Iterator[Entry]:
-        """The entries whose keys begin with a prefix, in the order of their keys.
+        """Yields the entries whose keys start with `prefix`, in key order.
 
-        As with keys, a prefix without a slash is of the space ``default``; "" is all.
-        They are read piece by piece, so what changes meanwhile may be seen or not.
+        As with keys, a prefix without a slash is in the space ``default``. "" matches all keys.
+        Entries are read page by page, so concurrent changes may or may not be seen.
         """
         after, left = "", limit
         while left is None or left > 0:
@@ -90,7 +89,7 @@ class Board:
             left = None if left is None else left - len(page)
 
     def export(self, prefix: str = "") -> Iterator[Entry]:
-        """The entries under a prefix, whole: with their embeddings. `restore` writes them again."""
+        """Yields the entries under a prefix with their embeddings, for use with `restore`."""
         after, is_more = "", True
         while is_more:
             page, is_more = self._ask(page_asked(prefix, after, PAGE, embeddings=True))
@@ -99,22 +98,22 @@ class Board:
                 yield entry
 
     def sense(self, key: str) -> float:
-        """What is left at a key of all deposits; 0.0 where nothing is.
+        """Returns what is left of all deposits to a pheromone, or 0.0 if the key is absent.
 
         Raises:
-            Refused: WrongType, where something else than marks is there.
+            Refused: The key is not a pheromone (``WrongType``).
         """
         return float(self._ask(mark_asked(key)))
 
     def watch(self, prefix: str = "", *, since: str | None = None) -> Iterator[Change]:
-        """Changes of keys that begin with a prefix, as they come, for ever.
+        """Yields changes to the keys that start with `prefix` as they happen, indefinitely.
 
-        A key that changed several times between two looks is told once, as it is now.
+        A key that changed several times between two polls is reported once, with its latest value.
 
         Args:
-            prefix: "" for all.
-            since: the cursor of a change that was seen, also at another peer; "" tells all
-                that is there first; without it, only what changes from now on.
+            prefix: The key prefix, or "" for all keys.
+            since: The cursor of an earlier change to resume after, which may come from any peer. ""
+                yields all existing entries first. By default only new changes are yielded.
         """
         while True:
             answer = self._ask(changes_asked(prefix, since))
@@ -130,19 +129,20 @@ class Board:
         seconds: float = SECONDS,
         everywhere: bool = False,
     ) -> Answer:
-        """Asks in SQL of the views entries, tasks, attempts, awards and events.
+        """Runs a SQL query on the views entries, tasks, attempts, awards and events.
 
         Args:
-            sql: one statement that reads.
-            params: values for its ``?``, or by name for ``:name``, so that nothing needs
-                quotes. Lists and objects are JSON text there, for ``json_each``.
-            limit: rows of the answer; at most 100,000.
-            seconds: how long it may take, waiting for others included; at most 20.
-            everywhere: `tasks` and `attempts` are those that all peers keep, each with its
-                ``custodian``: the newest 10,000. Else they are what the home peer did.
+            sql: One read-only statement.
+            params: The values for ``?`` placeholders, or a dict for ``:name`` placeholders, so that
+                nothing needs quoting. Lists and objects are bound as JSON text, for ``json_each``.
+            limit: The maximum number of rows to return, up to 100,000.
+            seconds: The timeout, up to 20 seconds. It includes the time spent waiting for others.
+            everywhere: If true, the views `tasks` and `attempts` cover the newest 10,000 tasks of
+                all peers, and name each task's leader in ``custodian``. Otherwise they cover only
+                the home peer's work.
 
         Raises:
-            Refused: InvalidSql, TimedOut, TooLarge, Busy.
+            Refused: The kind is ``InvalidSql``, ``TimedOut``, ``TooLarge`` or ``Busy``.
         """
         answer: Answer = self._ask(sql_asked(sql, params, limit, seconds, everywhere))
         return answer
@@ -155,16 +155,16 @@ class Board:
         *,
         embed: Embedder | None = None,
     ) -> list[Found]:
-        """The entries whose embeddings are nearest by cosine, nearest first.
+        """Returns the entries whose embeddings have the highest cosine similarity, best first.
 
         Args:
-            wanted: a vector, or text that the embedder makes one of.
-            k: how many; at most 200.
-            prefix: of their keys.
-            embed: from text to a vector; without it, what ``MESH_EMBEDDER`` names.
+            wanted: A query vector, or text that the embedder turns into one.
+            k: The number of entries to return, up to 200.
+            prefix: Restricts the search to keys with this prefix.
+            embed: A function from text to a vector. The default is named by ``MESH_EMBEDDER``.
 
         Raises:
-            Refused: NoEmbedder, BadVector, or NotInstalled where the peer has no numpy.
+            Refused: ``NoEmbedder``, ``BadVector``, or ``NotInstalled`` if the peer lacks numpy.
         """
         vector = vector_of(wanted, embed)
         found: list[Found] = self._ask(search_asked(vector, k, prefix))
@@ -177,18 +177,18 @@ class Board:
         since: str | None = None,
         follow: bool = True,
     ) -> Iterator[dict[str, Any]]:
-        """What the home peer tells of its work, in its order; each event has its `cursor`.
+        """Yields the events in the home peer's event log, in order. Each has a `cursor`.
 
         Args:
-            *kinds: names of events or groups, such as ``tasks``; all without them.
-            task: only what names this task.
-            since: the cursor of an event that was seen; "" tells all that is kept; without
-                it, only what comes from now on.
-            follow: go on for ever with what comes.
+            *kinds: The names of events or of groups, such as ``tasks``. The default is all events.
+            task: Yields only the events that name this task.
+            since: The cursor of an earlier event to resume after. "" starts at the oldest retained
+                event. By default only new events are yielded.
+            follow: Whether to keep waiting for new events indefinitely.
 
         Yields:
-            Events as docs/reference/events.md describes them. ``log.gap`` says that what
-            followed the cursor is not kept any more.
+            Events as docs/reference/events.md describes them. ``log.gap`` means that the events
+            after the cursor are no longer retained.
         """
         while True:
             wait_ms = EVENTS_WAIT_MS if follow else 0
@@ -201,9 +201,9 @@ class Board:
     # Writing.
 
     def write(self, edits: Edits, *, durable: bool = False) -> Written:
-        """Makes several changes together, or none: ``board.write(Edits().put(…).add(…))``.
+        """Applies several edits atomically: ``board.write(Edits().put(…).add(…))``.
 
-        With `durable` each of the two disks has synced them, and a power cut loses none.
+        With `durable`, both disks sync the edits before this returns, so they survive a power cut.
         """
         written: Written = self._ask(edits.asked(durable))
         return written
@@ -218,43 +218,44 @@ class Board:
         embedding: Vector | None = None,
         durable: bool = False,
     ) -> Written:
-        """Sets a register. The last writer wins; with ``type="multivalue"`` conflicts show.
+        """Sets a register. The last writer wins, unless ``type="multivalue"`` keeps conflicts.
 
         Args:
-            key: where.
-            value: what JSON can say, at most 48 KiB of it.
-            type: "" keeps the key's, or makes a register.
-            ttl: seconds after which it reads as absent.
-            embedding: what `search` compares.
-            durable: survives a power cut too.
+            key: The key to set.
+            value: A value that can be converted to JSON, of at most 48 KiB.
+            type: The key's type. "" keeps the existing type, or creates a register.
+            ttl: The number of seconds after which the key expires and reads as absent.
+            embedding: The vector that `search` compares.
+            durable: Whether the write must also survive a power cut.
 
         Raises:
-            Refused: WrongType, TooLarge, OverQuota, NotAllowed, SchemaMismatch, BadKey.
+            Refused: The kind is ``WrongType``, ``TooLarge``, ``OverQuota``, ``NotAllowed``,
+                ``SchemaMismatch`` or ``BadKey``.
         """
         edits = Edits().put(key, value, type=type, ttl=ttl, embedding=embedding)
         return self.write(edits, durable=durable)
 
     def put_many(self, values: Mapping[str, Any], *, ttl: float | None = None) -> Written:
-        """Sets several registers, together or not at all; at most 4,096."""
+        """Sets up to 4,096 registers atomically."""
         edits = Edits()
         for key, value in values.items():
             edits.put(key, value, ttl=ttl)
         return self.write(edits)
 
     def delete(self, key: str) -> Written:
-        """Removes what is at a key, of whatever type; what others write meanwhile stays."""
+        """Deletes a key of any type. Concurrent writes by others survive the deletion."""
         return self.write(Edits().delete(key))
 
     def increment(self, key: str, by: int = 1) -> Written:
-        """Counts a counter up, or down."""
+        """Adds `by`, which may be negative, to a counter."""
         return self.write(Edits().increment(key, by))
 
     def add(self, key: str, element: Any) -> Written:
-        """Puts an element into a set."""
+        """Adds an element to a set."""
         return self.write(Edits().add(key, element))
 
     def remove(self, key: str, element: Any) -> Written:
-        """Takes an element out of a set; one that another adds meanwhile stays."""
+        """Removes an element from a set. A concurrent add of the same element wins."""
         return self.write(Edits().remove(key, element))
 
     def set(self, key: str, field: str, value: Any) -> Written:
@@ -270,17 +271,17 @@ class Board:
         return self.write(Edits().append(key, item, ttl=ttl))
 
     def deposit(self, key: str, amount: float = 1.0, *, half_life: float | None = None) -> Written:
-        """Leaves a mark that evaporates: half of it is gone after `half_life` seconds.
+        """Adds to a pheromone, which is an amount that halves every `half_life` seconds.
 
-        Without a half-life it takes that of the key's last deposit, or ten minutes.
+        The default half-life is that of the key's last deposit, or else ten minutes.
         """
         return self.write(Edits().deposit(key, amount, half_life=half_life))
 
     def restore(self, entries: Iterable[Entry]) -> int:
-        """Writes entries that `export` or `entry` gave, here or at another mesh; how many.
+        """Writes entries from `export` or `entry`, and returns how many it wrote.
 
-        Each key is then what its entry says: see `Edits.restore`. Many are written by several
-        requests, one after the other.
+        The entries may come from another mesh. Each key is replaced by its entry; see
+        `Edits.restore`. A large batch is split into several consecutive requests.
         """
         written = 0
         for edits, count in restoring(entries):
@@ -289,10 +290,10 @@ class Board:
         return written
 
     def copy(self, key: str, to: str) -> Written:
-        """Makes a key what another one is now, with its type, embedding and end.
+        """Copies the entry at `key` to the key `to`, with its type, embedding and expiry time.
 
         Raises:
-            Refused: Absent, where nothing is at the first.
+            Refused: There is no entry at `key` (``Absent``).
         """
         entry = self.entry(key)
         if entry is None:
@@ -300,12 +301,12 @@ class Board:
         return self.write(Edits().restore(entry, to))
 
     def prefix(self, prefix: str, schema: type[T] | None = None) -> "BoardPrefix[T]":
-        """The entries below a prefix, their values of a type: ``board.prefix("runs", Run)``."""
+        """Returns a typed view of the entries below a prefix: ``board.prefix("runs", Run)``."""
         return BoardPrefix(self, prefix, schema)
 
 
 class BoardPrefix(Generic[T]):
-    """Entries below one prefix, with values of one type."""
+    """A view of the entries below one prefix, whose values all have the same type."""
 
     def __init__(self, board: Board, prefix: str, schema: type[T] | None) -> None:
         self._board = board
@@ -313,18 +314,18 @@ class BoardPrefix(Generic[T]):
         self._schema = schema
 
     def put(self, name: str, value: T, *, ttl: float | None = None) -> Written:
-        """Sets an entry.
+        """Sets the entry with this name.
 
         Raises:
-            TypeError: the value is not of the type.
+            TypeError: The value does not match the view's type.
         """
         return self._board.put(self._prefix + name, checked(value, self._schema), ttl=ttl)
 
     def get(self, name: str) -> T | None:
-        """An entry's value; None where it is absent.
+        """Returns the value of the entry with this name, or None if it is absent.
 
         Raises:
-            msgspec.ValidationError: somebody wrote what is not of the type.
+            msgspec.ValidationError: The stored value does not match the view's type.
         """
         entry = self._board.entry(self._prefix + name)
         return None if entry is None else typed(entry, self._schema)
@@ -334,6 +335,6 @@ class BoardPrefix(Generic[T]):
         return self._board.delete(self._prefix + name)
 
     def ls(self) -> Iterator[tuple[str, T]]:
-        """All entries, by name."""
+        """Yields a ``(name, value)`` pair for each entry, in order of name."""
         for entry in self._board.ls(self._prefix):
             yield entry.key[len(self._prefix) :], typed(entry, self._schema)

@@ -317,7 +317,7 @@ def events_of(answer: Any) -> Iterator[dict[str, Any]]:
 
 
 class Edits:
-    """Edits that are made together or not at all; see `Board.write`."""
+    """A batch of blackboard edits that `Board.write` applies atomically."""
 
     def __init__(self) -> None:
         self.edits: list[dict[str, Any]] = []
@@ -337,23 +337,23 @@ class Edits:
         ttl: float | None = None,
         embedding: Vector | None = None,
     ) -> "Edits":
-        """Sets a register, or with ``type="multivalue"`` one that shows conflicts."""
+        """Sets a register. With ``type="multivalue"``, it keeps conflicting values."""
         return self._add(_put(key, value, type, ttl, embedding))
 
     def delete(self, key: str) -> "Edits":
-        """Removes what is at a key, of whatever type."""
+        """Deletes a key of any type."""
         return self._add(_edit(key, "delete"))
 
     def increment(self, key: str, by: int = 1) -> "Edits":
-        """Counts up, or down."""
+        """Adds `by`, which may be negative, to a counter."""
         return self._add(_edit(key, "increment", by), is_repeatable=False)
 
     def add(self, key: str, element: Any) -> "Edits":
-        """Puts an element into a set."""
+        """Adds an element to a set."""
         return self._add(_edit(key, "add", element))
 
     def remove(self, key: str, element: Any) -> "Edits":
-        """Takes an element out of a set."""
+        """Removes an element from a set."""
         return self._add(_edit(key, "remove", element))
 
     def set(self, key: str, field: str, value: Any) -> "Edits":
@@ -370,20 +370,20 @@ class Edits:
         return self._add(edit, is_repeatable=False)
 
     def deposit(self, key: str, amount: float = 1.0, *, half_life: float | None = None) -> "Edits":
-        """Leaves a mark that evaporates: half of it is gone after `half_life` seconds."""
+        """Adds to a pheromone, which is an amount that halves every `half_life` seconds."""
         if not 0.5 < amount * MICRO <= DEPOSIT_MOST * MICRO:
             raise ValueError(f"a deposit is from 0.000001 to {DEPOSIT_MOST}, not {amount:g}")
         edit = _edit(key, "deposit", round(amount * MICRO), half_life_ms=_ms(half_life))
         return self._add(edit, is_repeatable=False)
 
     def restore(self, entry: Entry, key: str = "") -> "Edits":
-        """Makes a key what an entry says: of its type, with its embedding, end and half-life.
+        """Replaces a key with an entry, including its type, embedding, expiry time and half-life.
 
-        What was there is replaced. Of several values that were put at once the newest is taken.
+        If a multivalue entry has several concurrent values, only the newest is restored.
 
         Args:
-            entry: as `entry` or `export` gave it, also at another mesh.
-            key: where; "" for the entry's own.
+            entry: An entry from `Board.entry` or `Board.export`, possibly from another mesh.
+            key: The key to write. The default is the entry's own key.
         """
         key = key or entry.key
         is_repeatable, first = self.is_repeatable, len(self.edits)
@@ -416,7 +416,7 @@ class Edits:
         return self
 
     def asked(self, durable: bool) -> BoardAsked:
-        """The request."""
+        """Returns the write request for these edits. Used by `Board.write`."""
         return _write(*self.edits, durable=durable, is_repeatable=self.is_repeatable)
 
 

@@ -99,7 +99,7 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_certified(self) -> bool:
-        """Whether liars cannot have bent it."""
+        """Whether the outcome is certified, so that dishonest voters cannot have changed it."""
         return self.status == "certified"
 
     def save(self, path: str | os.PathLike[str]) -> Path:

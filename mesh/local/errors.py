@@ -1,27 +1,28 @@
-"""What goes wrong for people who call skills, whether from a script or from a handler."""
+"""The errors that callers of skills can get, in a script or in a handler."""
 
 from collections.abc import Iterable
 from typing import Any
 
 
 class MeshError(Exception):
-    """The root of every error that the mesh raises to its users on purpose.
+    """The base class of the errors that the mesh raises to its users.
 
-    They can be pickled and copied, as process pools do, and are equal where they say the same.
+    These errors can be pickled and copied, as process pools require. Two errors are equal if they
+    have the same class, arguments and attributes.
     """
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """By what it holds: what its class is made from may be something else."""
+        """Pickles the error's state, because its constructor's arguments may differ from `args`."""
         return _again, (type(self), self.args), vars(self)
 
     def __eq__(self, other: object) -> bool:
-        """Whether it is of the same class and says the same."""
+        """Returns whether the other error has the same class, arguments and attributes."""
         if type(other) is not type(self):
             return NotImplemented
         return self.args == other.args and vars(self) == vars(other)
 
     def __hash__(self) -> int:
-        """By its text."""
+        """Returns the hash of the error's message."""
         return hash(str(self))
 
 
@@ -66,7 +67,7 @@ def nobody_answers(problems: Iterable[tuple[str, str]]) -> str:
 
 
 class ConnectionLost(MeshError):
-    """The peer closed the connection, or does not speak this protocol."""
+    """The client's connection is closed, for example because the client itself was closed."""
 
 
 OUTCOME_UNKNOWN = ("OutcomeUnknown", "Unknown", "Stopped", "Superseded")
@@ -74,16 +75,17 @@ OUTCOME_UNKNOWN = ("OutcomeUnknown", "Unknown", "Stopped", "Superseded")
 
 
 class Refused(MeshError):
-    """A request was refused, and nothing has changed, unless `outcome_unknown` is true.
+    """A request was refused. Nothing has changed, unless `outcome_unknown` is true.
 
     Attributes:
-        kind: a stable CamelCase word that scripts may match on, such as ``UnknownSkill``.
-        message: what failed, why, and what to try.
-        index: the offending input of a batch, or -1.
-        retry_after: seconds until trying again makes sense; None where it never does.
-        outcome_unknown: the request may have had its effect, so repeat it only under the same key.
-            That is so for the kinds in `OUTCOME_UNKNOWN`, and for a message or an answer that no
-            leader has confirmed, whose kind is ``Unreachable`` or that of a refused retry.
+        kind: A stable CamelCase error code that scripts may match on, such as ``UnknownSkill``.
+        message: What failed, why, and what to try.
+        index: The index of the offending input in a batch, or -1.
+        retry_after: The number of seconds to wait before a retry, or None if a retry cannot help.
+        outcome_unknown: Whether the request may have taken effect. If so, retry it only with the
+            same idempotency key. It is true for the kinds in `OUTCOME_UNKNOWN`, and for a message
+            or an answer that no leader has confirmed. In that case the kind is ``Unreachable``, or
+            the kind with which a retry was refused.
     """
 
     def __init__(
@@ -124,14 +126,14 @@ def with_unknown_outcome(refused: Refused, message: str = "") -> Refused:
 
 
 class BudgetExceeded(Refused):
-    """A budget has no room for what a handler wants; the message names it."""
+    """A budget cannot cover what a handler reserves or spends. The message names the budget."""
 
     def __init__(self, message: str) -> None:
         super().__init__("BudgetExceeded", message)
 
 
 class PeerFull(OSError):
-    """A peer takes no more connections for now; `retry_after` is in seconds."""
+    """A peer accepts no more connections for now. Retry after `retry_after` seconds."""
 
     def __init__(self, message: str, retry_after: float) -> None:
         super().__init__(message)
@@ -141,7 +143,7 @@ class PeerFull(OSError):
 
 
 class PeerLeft(OSError):
-    """A peer answers, and is no member of the mesh any more."""
+    """A peer still answers, but is no longer a member of the mesh."""
 
 
 def counted(count: int, what: str) -> str:
@@ -150,14 +152,15 @@ def counted(count: int, what: str) -> str:
 
 
 class TaskFailed(MeshError):
-    """A task came to an end without a result.
+    """A task ended without a result.
 
     Attributes:
-        task: its id.
-        state: ``failed``, ``cancelled``, ``expired`` or ``dead``.
-        kind: the name of the handler's exception, or of the reason.
-        message: its text, and the end of its traceback.
-        attempts: how many attempts were made.
+        task: The task's id.
+        state: ``failed``, ``cancelled``, ``expired`` or ``dead``. It is ``done`` if the task
+            succeeded but its result could not be read.
+        kind: The name of the handler's exception, or another reason, such as ``Timeout``.
+        message: The error's message, with the end of its traceback.
+        attempts: The number of attempts that were made.
     """
 
     def __init__(self, task: str, state: str, kind: str, message: str, attempts: int) -> None:

@@ -22,15 +22,15 @@ _KINDS = {bool: "boolean", int: "number", float: "number", str: "string"}
 
 
 class Escalate(msgspec.Struct, frozen=True, kw_only=True):
-    """When people are asked after a ballot, and whom. An undecided one always comes to them.
+    """Says when a ballot is escalated to people, and to whom. An undecided ballot always is.
 
     Attributes:
-        below: also where those that won are less sure than this, from 0 to 1, on average. One
-            that stated no confidence counts as sure.
-        disagreeing: also where anybody answered something else than what won.
-        question: what is asked; without it, the skill and why people are asked.
-        who: the role that a peer must have to answer.
-        timeout: seconds to wait for an answer; None for as long as it takes.
+        below: Also escalate if the winning voters' average confidence is below this value, from 0
+            to 1. A voter that reported no confidence counts as fully confident.
+        disagreeing: Also escalate if any voter's answer differs from the winning one.
+        question: The question to ask. The default names the skill and the reason for asking.
+        who: The role that a peer must have to answer.
+        timeout: The number of seconds to wait for an answer. None waits indefinitely.
     """
 
     below: float = 0.0

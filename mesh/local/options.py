@@ -62,14 +62,16 @@ class HandlerChanges(Changes, total=False):
 
 
 class Backoff(msgspec.Struct, frozen=True):
-    """How long to wait before another attempt.
+    """An exponential backoff policy: how long to wait before a retry, and which errors to retry.
 
     Attributes:
-        first: seconds before the second one; the mesh adds or takes up to half of each wait.
-        growth: how many times longer each wait is than the one before.
-        most: seconds that a wait never exceeds.
-        errors: the exceptions that are worth another attempt, others end the task; empty for all.
-            For skills, workflows and `Context.step`: who calls a skill does not know its errors.
+        first: The number of seconds before the first retry. The mesh adds jitter of up to half of
+            each wait, in either direction.
+        growth: The factor by which each wait is longer than the previous one.
+        most: The maximum wait in seconds.
+        errors: The exception types to retry. Any other error ends the task. If this is empty, all
+            errors are retried. It applies to skills, workflows and `Context.step`, but not to
+            calls, because a caller does not know a skill's exception types.
     """
 
     first: float = 1
@@ -78,15 +80,15 @@ class Backoff(msgspec.Struct, frozen=True):
     errors: tuple[type[BaseException], ...] = ()
 
     def numbers(self) -> list[int]:
-        """As it travels: first delay in ms, growth in thousandths, most in ms."""
+        """Returns the wire format: `first` in ms, `growth` in thousandths, and `most` in ms."""
         return [milliseconds(self.first), round(self.growth * 1000), milliseconds(self.most)]
 
     def pause(self, failures: int) -> float:
-        """Seconds to wait after so many failed attempts."""
+        """Returns the number of seconds to wait after this many failed attempts."""
         return min(self.most, self.first * self.growth ** min(failures - 1, GROWN_MOST))
 
     def is_worth(self, error: BaseException) -> bool:
-        """Whether another attempt may help after this error."""
+        """Returns whether this policy retries the error."""
         return not self.errors or isinstance(error, self.errors)
 
 

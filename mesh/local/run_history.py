@@ -85,19 +85,20 @@ class RecordedStep(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
 
 
 class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """All that is needed to replay one run of a workflow.
+    """Everything that is needed to replay one run of a workflow.
 
     Attributes:
-        task: the id of the run.
-        skill: the name of the workflow.
-        version: its version when the history was exported.
-        revision: changes whenever the history does.
-        state: of the task; while its undo steps run, the state in which it will end.
-        is_raised: it ended because its handler raised the error of `error_kind`.
-        attempts: how many attempts it has had.
-        go_on_state: nil, or how often it has continued as new and with which state.
-        steps: those that ended, in that order, and then the open ones.
-        blobs: the blobs that it may have read, by name.
+        task: The id of the run.
+        skill: The name of the workflow.
+        version: The run's version when the history was exported.
+        revision: A value that changes whenever the history does.
+        state: The task's state. While its undo steps run, this is the state in which it will end.
+        is_raised: Whether the run ended because its handler raised the error in `error_kind`.
+        attempts: The number of attempts so far.
+        go_on_state: How often the run has continued as new and with which state, or nil if it never
+            has.
+        steps: The finished steps in the order in which they ended, followed by the open ones.
+        blobs: The blobs that the run may have read, by name.
     """
 
     task: Name
@@ -149,7 +150,7 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
             Path(draft).unlink(missing_ok=True)
 
     def to_json(self) -> bytes:
-        """The contents of its file."""
+        """Returns the JSON that `save` writes to a file."""
         encoded = msgspec.json.encode(_File(FORMAT, FORMAT_VERSION, self), enc_hook=_written)
         return msgspec.json.format(encoded, indent=1) + b"\n"
 

@@ -1,4 +1,4 @@
-"""What goes wrong with a model."""
+"""The errors that language models raise."""
 
 from importlib.util import find_spec
 
@@ -12,15 +12,15 @@ EXTRAS = {
 
 
 class NoModel(MeshError):
-    """A model cannot be found, loaded or used on this host. It may be on another."""
+    """A model cannot be found, loaded or used on this host. It may work on another host."""
 
 
 class ModelFailed(MeshError):
-    """A model gave no answer, or none of the type asked for. Another try may succeed."""
+    """A model gave no answer, or none of the requested type. A retry may succeed."""
 
 
 class ModelRefused(NoRetry):
-    """A request cannot succeed as it is: a wrong key, an unknown name, too long a prompt."""
+    """A retry cannot help, as with a wrong API key, an unknown model or too long a prompt."""
 
 
 def need(extra: str) -> None:

@@ -43,7 +43,7 @@ class Usage(msgspec.Struct, frozen=True):
 
     @property
     def tokens(self) -> int:
-        """In and out."""
+        """The total number of input and output tokens."""
         return self.input_tokens + self.output_tokens
 
 

@@ -51,22 +51,23 @@ _EXTRAS = ("extra_body", *HTTP_SETTINGS)
 
 
 class Model:
-    """A language model. Making one costs nothing: it is looked for at the first request.
+    """A language model, either behind an OpenAI-compatible endpoint or run on this host.
 
-    In a handler each request reserves and spends budget, and in a workflow it is a step.
+    Creating a `Model` is cheap, because the model is not looked up until the first request. In a
+    handler, each request reserves and spends budget. In a workflow, each request is a step.
 
     Args:
-        name: with `url`, what the endpoint calls it. Without, a model to run on this host:
-            ``owner/name[:quantisation]`` on the Hugging Face hub, a GGUF file, or a folder.
-        url: of an OpenAI-compatible endpoint, such as ``https://api.openai.com/v1``.
-        secret: the name of the secret that holds its key.
-        prices: dollars for a million tokens, in and out.
-        rate: limits across the mesh, such as ``"60/min"`` or ``["60/min", "90000 tokens/min"]``.
-        retries: tries after the first, where the endpoint is busy or its answer does not fit.
-        timeout: seconds that the endpoint may be silent.
-        settings: for every request: ``system``, and fields of the request such as
-            ``max_tokens`` or ``temperature``. ``extra_body``, ``extra_headers`` and
-            ``extra_query`` work as in the `openai` package.
+        name: With `url`, the model's name at that endpoint. Without it, a model to run on this
+            host: ``owner/name[:quantisation]`` on the Hugging Face hub, a GGUF file, or a folder.
+        url: The URL of an OpenAI-compatible endpoint, such as ``https://api.openai.com/v1``.
+        secret: The name of the secret that holds the API key.
+        prices: The prices in dollars per million input tokens and per million output tokens.
+        rate: Mesh-wide rate limits, such as ``"60/min"`` or ``["60/min", "90000 tokens/min"]``.
+        retries: How often a request is retried if the endpoint is busy or its answer is invalid.
+        timeout: The number of seconds to wait while the endpoint sends nothing.
+        settings: Defaults for every request: ``system``, and request fields such as ``max_tokens``
+            or ``temperature``. ``extra_body``, ``extra_headers`` and ``extra_query`` work as in the
+            `openai` package.
     """
 
     def __init__(
@@ -107,22 +108,24 @@ class Model:
     @overload
     async def ask(self, prompt: Prompt, *, type: object, **settings: Any) -> Any: ...
     async def ask(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Any:
-        """The model's answer.
+        """Sends a prompt to the model and returns its answer.
 
         Args:
-            prompt: a text, or messages with ``role`` and ``content``.
-            type: what the answer is, if not text: ``bool``, a dataclass, a pydantic model, ….
-            settings: as of the model, for this request.
+            prompt: A string, or a list of messages with ``role`` and ``content``.
+            type: The type of the answer, such as ``bool``, a dataclass or a pydantic model. By
+                default the answer is text.
+            settings: Overrides of the model's `settings` for this request.
 
         Raises:
-            NoModel, ModelFailed, ModelRefused: see there. A workflow gets a `StepFailed`.
-            RetryAfter: the endpoint stays busy.
-            BudgetExceeded: the most that the request may cost is more than is left.
+            NoModel, ModelFailed, ModelRefused: See those classes. A workflow gets a `StepFailed`
+                instead.
+            RetryAfter: The endpoint is still busy after the retries.
+            BudgetExceeded: The request's maximum cost exceeds the remaining budget.
         """
         return (await self.reply(prompt, type=type, **settings)).value
 
     async def reply(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Reply[Any]:
-        """As `ask`, with what the answer cost and why it ended."""
+        """Like `ask`, but returns a `Reply`, which adds the usage and the finish reason."""
         structure = _structure_of(type)
         request = self._request(prompt, structure, settings)
         # Headers may hold credentials, so they are not among the step's arguments.
@@ -141,7 +144,10 @@ class Model:
         return _read(await model(request), structure)
 
     async def stream(self, prompt: Prompt, **settings: Any) -> AsyncGenerator[str]:
-        """The text as it is written. In a workflow it is one step, and comes as one part."""
+        """Yields the answer's text as it is generated.
+
+        In a workflow, the request is one step, and the whole text is yielded as a single part.
+        """
         request = self._request(prompt, None, settings) | _STREAMED
         if _is_between_steps():
             yield await self.ask(prompt, **settings)
@@ -158,11 +164,11 @@ class Model:
     @overload
     def ask_sync(self, prompt: Prompt, *, type: object, **settings: Any) -> Any: ...
     def ask_sync(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Any:
-        """`ask`, for plain handlers and scripts."""
+        """The blocking version of `ask`, for plain handlers and scripts."""
         return self.reply_sync(prompt, type=type, **settings).value
 
     def reply_sync(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Reply[Any]:
-        """`reply`, for plain handlers and scripts."""
+        """The blocking version of `reply`, for plain handlers and scripts."""
         structure = _structure_of(type)
         request = self._request(prompt, structure, settings)
         exchange = self._exchange(request, structure, current_context())
@@ -172,15 +178,15 @@ class Model:
         return _read(exchange.reply, structure)
 
     def stream_sync(self, prompt: Prompt, **settings: Any) -> Generator[str]:
-        """`stream`, for plain handlers and scripts."""
+        """The blocking version of `stream`, for plain handlers and scripts."""
         request = self._request(prompt, None, settings) | _STREAMED
         return self._run_sync(self._exchange(request, None, current_context()))
 
     def endpoint(self) -> Endpoint:
-        """URL, name and key, for another framework. Blocks until a local model is served.
+        """Returns the model's URL, name and API key, for use with another framework.
 
-        Its server then stays for as long as this process lives, and is started again at the
-        same URL if it dies.
+        For a local model, this blocks until its server is ready. The server then runs for as long
+        as this process does, and is restarted at the same URL if it dies.
         """
         server, context = self._server(), current_context()
         if server:

@@ -1,4 +1,4 @@
-"""A mesh in memory for people who test their agents: real handlers, faults, virtual time."""
+"""An in-memory mesh for testing agents, with real handlers, injected faults and virtual time."""
 
 from mesh.agent.replay import ReplayReport
 from mesh.local.run_history import BadHistory, RunHistory

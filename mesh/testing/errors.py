@@ -1,4 +1,4 @@
-"""What a simulated mesh says to the author of a test. No handler can hide it by catching it."""
+"""The errors that a simulated mesh raises in a test, even if a handler catches them."""
 
 from mesh.local.errors import MeshError
 from simulations.world import Violation as Violation
@@ -14,15 +14,15 @@ WAYS_OUT = (
 
 
 class ForeignAwait(MeshError):
-    """A handler awaited something that is not its context's, and whose outcome is not recorded."""
+    """A handler awaited something other than its context, and the result is not being recorded."""
 
 
 class NotRecorded(MeshError):
-    """A skill is replayed from a file that has no answer to this call."""
+    """A skill is being replayed from a recording that has no result for this call."""
 
 
 class BadRecording(MeshError):
-    """A file is no recording, or what was to be recorded cannot be."""
+    """A file is not a valid recording, or a result cannot be recorded."""
 
 
 def foreign_await(skill: str, what: str) -> ForeignAwait:

@@ -42,7 +42,7 @@ class Deaths:
 
 
 class Faults:
-    """Kills, pauses, cuts and slows down."""
+    """The methods of `LocalMesh` that inject process and network faults."""
 
     def __init__(self, world: World, deaths: Deaths) -> None:
         """Takes the world whose peers suffer, and who hears of their deaths there."""
@@ -56,26 +56,26 @@ class Faults:
     # Processes.
 
     def kill(self, peer: str) -> None:
-        """Kill -9, now: what was not on its disk is lost. It stays down until `restart`."""
+        """Kills a peer like ``kill -9``, losing what is not on disk. It is down until `restart`."""
         victim = self._strike(peer)
         self._deaths.is_killing = True
         victim.stop()
         self._deaths.is_killing = False
 
     def restart(self, peer: str) -> None:
-        """Starts a peer that is down, from its disk."""
+        """Restarts a peer that is down, with the state on its disk."""
         fallen = self._strike(peer)
         if fallen.core is None:
             fallen.start()
 
     def pause(self, peer: str, seconds: float) -> None:
-        """Stops a process as SIGSTOP does, its handlers with it; it goes on by itself."""
+        """Pauses a peer and its handlers like SIGSTOP. It resumes by itself after `seconds`."""
         victim = self._strike(peer)
         until = self._world.now + round(seconds * SECOND_NS)
         victim.paused_until = max(victim.paused_until, until)
 
     def slow(self, peer: str, factor: float) -> None:
-        """From now on handlers at a peer take so many times as long as they would (`takes`)."""
+        """Makes handlers at a peer take `factor` times their usual duration (see `takes`)."""
         if factor <= 0:
             raise ValueError("a factor is above zero")
         self._strike(peer).speed = 1 / factor
@@ -83,7 +83,10 @@ class Faults:
     # The network.
 
     def partition(self, *groups: Sequence[str]) -> None:
-        """Peers of different groups hear nothing of each other; those in none hear all."""
+        """Partitions the network so that peers in different groups cannot reach each other.
+
+        A peer that is in no group can still reach all peers.
+        """
         members = [[self._strike(name).name for name in group] for group in groups]
         pairs = [
             (one, other)
@@ -95,28 +98,31 @@ class Faults:
         self._sever(pairs, both=True)
 
     def cut(self, sender: str, receiver: str) -> None:
-        """The receiver hears nothing of the sender any more; the other way round, as before."""
+        """Drops all traffic from `sender` to `receiver`. The other direction is not affected."""
         self._sever([(self._strike(sender).name, self._strike(receiver).name)], both=False)
 
     def heal(self) -> None:
-        """Every partition and cut ends, and all that was said about the network."""
+        """Ends all network faults: partitions, cuts, loss, duplication, reordering and delay."""
         self._world.network.heal()
         self._conditions, self._imposed = CALM, 0
 
     def loss(self, share: float) -> None:
-        """From now on frames are lost, each with this probability."""
+        """Drops each network frame with probability `share` from now on."""
         self._impose(loss=_probability(share))
 
     def duplication(self, share: float) -> None:
-        """From now on frames arrive twice, each with this probability."""
+        """Delivers each network frame twice with probability `share` from now on."""
         self._impose(duplication=_probability(share))
 
     def reorder(self, share: float) -> None:
-        """From now on frames may overtake others, each with this probability."""
+        """Lets each network frame overtake others with probability `share` from now on."""
         self._impose(reorder=_probability(share))
 
     def delay(self, least: float, most: float | None = None) -> None:
-        """From now on frames take between so many seconds; by default 0.1 to 0.4 ms."""
+        """Sets the network latency to between `least` and `most` seconds from now on.
+
+        Without `most`, the latency is exactly `least`. A mesh starts with 0.1 to 0.4 ms.
+        """
         self._impose(
             delay_least_ns=round(least * SECOND_NS),
             delay_most_ns=round((least if most is None else most) * SECOND_NS),
@@ -125,14 +131,14 @@ class Faults:
     # Schedules.
 
     def play(self, schedule: "Sequence[Fault] | str | Path") -> None:
-        """Has a schedule of faults strike, beginning now.
+        """Injects a schedule of faults, starting now.
 
         Args:
-            schedule: faults (`simulations.schedule`), the name of a scenario of ``mesh sim
-                list``, or the path of a scenario in TOML.
+            schedule: A list of faults (see `simulations.schedule`), the name of a scenario from
+                ``mesh sim list``, or the path of a TOML scenario file.
 
         Raises:
-            PlanError: there is no such scenario, or a fault names a peer that is not here.
+            PlanError: There is no such scenario, or a fault names a peer that is not in this mesh.
         """
         faults = faults_of(schedule, self._world.seed, len(self._world.peers))
         lasts_ms = max(map(end_ms, faults), default=0.0)

@@ -38,26 +38,27 @@ PathLike = str | os.PathLike[str]
 
 
 class LocalMesh(Faults):
-    """Peers in memory, in virtual time, which run real handlers under faults.
+    """An in-memory mesh that runs real handlers in virtual time, with injected faults.
 
-    The peers are the simulator's: production's core with a modelled network, disk
-    and clock. A ``with`` block starts them; leaving it heals every fault, lets
-    what was accepted end, and checks the mesh's invariants.
+    The peers come from the simulator: they run the production core on a simulated network, disk and
+    clock. Entering a ``with`` block starts them. Leaving it heals every fault, lets accepted tasks
+    end, and checks the mesh's invariants.
 
     Args:
-        peers: how many; they are named ``peer-1``, ``peer-2``, …
-        agents: an agent or several, which every peer runs; or those of each peer by name.
-        seed: chooses the order of everything. By default ``$MESH_SEED``, else a new one;
-            a failing test shows it.
-        takes: how many virtual seconds handlers take, by skill or for all; a pair is the
-            least and the most. By default none, or as recorded.
-        record: a file to keep the answers of skills in that wait for the outside.
-        replay: a file to take them from.
-        recorded: the skills to record; by default those coroutine handlers that wait for
-            anything but their context.
-        patience: the virtual seconds that waiting without a timeout lasts at most; days in which
+        peers: The number of peers, which are named ``peer-1``, ``peer-2`` and so on.
+        agents: One agent or several, which every peer runs, or a dict from peer names to agents.
+        seed: The random seed, which determines the order of all events. The default is
+            ``$MESH_SEED``, or else a new seed. A failing test prints it.
+        takes: How many virtual seconds handlers take, as one value for all or as a dict by skill. A
+            pair gives the minimum and the maximum. By default they take no time, or as long as was
+            recorded.
+        record: A file in which to record the results of skills that call external services.
+        replay: A file from which to replay those results.
+        recorded: The skills to record. The default is the async handlers that await anything other
+            than their context.
+        patience: The longest wait, in virtual seconds, of a call without a timeout. Days in which
             workflows only wait are not counted.
-        settings: parameters of the protocols, where they are not to be production's.
+        settings: Protocol parameters to use instead of the production defaults.
     """
 
     def __init__(
@@ -146,12 +147,12 @@ class LocalMesh(Faults):
 
     @property
     def client(self) -> Client:
-        """A client, at home with peer-1 as long as that runs."""
+        """The default client, which is connected to ``peer-1`` for as long as that peer runs."""
         assert self._client is not None, "a LocalMesh is used in a with block"
         return self._client
 
     def connect(self, home: str = "") -> Client:
-        """Another client, which prefers a peer as its home."""
+        """Opens another client, which prefers to connect to the peer named `home`."""
         if home:
             self._named(home)
         core = ClientCore(f"{self._rng.getrandbits(64):016x}", lambda: self.now)
@@ -176,7 +177,7 @@ class LocalMesh(Faults):
         return tuple(self._agents.logs)
 
     def running(self, task: Handle[Any] | str | None = None) -> list[str]:
-        """The peers at which an attempt at a task runs now, or any attempt at all."""
+        """Returns the names of the peers that are running `task` now, or any task by default."""
         wanted = task.id if isinstance(task, Handle) else task
         return [
             peer.name
@@ -186,13 +187,14 @@ class LocalMesh(Faults):
         ]
 
     def assert_targets(self, run: Handle[Any] | None = None) -> None:
-        """Demands that tasks ended within their skills' ``target``, in virtual time.
+        """Asserts that tasks ended within their skills' latency ``target``, in virtual time.
 
         Args:
-            run: is waited for, and judged with all below it; without it, all that has ended is.
+            run: A task to wait for, and to check together with its descendants. By default all
+                tasks that have ended are checked.
 
         Raises:
-            AssertionError: names those that were late; or none of them has a target.
+            AssertionError: Tasks were late, which the message names, or none has a target.
         """
         if run is not None:
             self.run_until(run)
@@ -201,7 +203,7 @@ class LocalMesh(Faults):
     # People.
 
     def questions(self) -> list[dict[str, Any]]:
-        """What waits for an answer, at peers that run: as `Client.questions`, and at once."""
+        """Lists the running peers' open questions like `Client.questions`, but takes no time."""
         found: dict[str, dict[str, Any]] = {}
         servers = [
             peer.workers.server
@@ -219,10 +221,10 @@ class LocalMesh(Faults):
         return list(found.values())
 
     def answer(self, id: str, value: Any) -> dict[str, Any]:
-        """Somebody answers a question: as `Client.answer`, and again where no peer knows it yet.
+        """Answers a question like `Client.answer`, but retries if no peer knows the question yet.
 
         Raises:
-            Refused: nobody can, or it was answered already.
+            Refused: The question cannot be answered, or has already been answered.
         """
         ends = self.now + ANSWERED_S
         while True:
@@ -236,16 +238,17 @@ class LocalMesh(Faults):
     # Time.
 
     def run(self, seconds: float) -> None:
-        """Lets so much virtual time pass."""
+        """Advances virtual time by this many seconds."""
         self._advance(lambda: False, seconds)
 
     def run_until(
         self, what: Handle[Any] | Callable[[], object], timeout: float | None = None
     ) -> None:
-        """Lets time pass until a task has ended, or something holds.
+        """Advances virtual time until a task has ended or a function returns a true value.
 
         Raises:
-            TimeoutError: not within `timeout` virtual seconds, by default the mesh's patience.
+            TimeoutError: That did not happen within `timeout` virtual seconds. The default timeout
+                is the mesh's `patience`.
         """
         done = what if not isinstance(what, Handle) else lambda: what.state != "accepted"
         limit = self._patience if timeout is None else timeout
@@ -295,11 +298,11 @@ class LocalMesh(Faults):
     # The end.
 
     def finish(self) -> None:
-        """Ends all faults, restarts who is down, and checks every invariant to the last.
+        """Ends all faults, restarts the peers that are down, and checks every invariant.
 
-        Leaving the ``with`` block does the same. Tasks that have not ended go on, so
-        handlers may run again; those that still run after a minute are cancelled, which
-        runs the undo steps of workflows.
+        Leaving the ``with`` block does the same. Unfinished tasks continue, so handlers may run
+        again. Tasks that are still running after a minute are cancelled, which runs the undo steps
+        of workflows.
 
         Raises:
             Violation: an invariant of the mesh was broken.
