@@ -1,4 +1,4 @@
-"""The verbs for blobs: blob put, get, ls, rm."""
+"""The commands for blobs: blob put, get, ls, rm."""
 
 import contextlib
 import sys
@@ -24,20 +24,29 @@ KNOWN_FAULTS = {
 }
 
 RefArgument = Annotated[
-    str, typer.Argument(metavar="REF", help="A blob's name, or what `put --json` printed.")
+    str,
+    typer.Argument(metavar="REF", help="A blob's name, or the output of `mesh blob put --json`."),
 ]
 PeerOption = Annotated[
-    str, typer.Option("--peer", metavar="PEER", help="The local peer to ask; else any that runs.")
+    str,
+    typer.Option(
+        "--peer",
+        metavar="PEER",
+        help="The local peer to use. By default, put and get use any running peer, and ls and "
+        "rm use all of them.",
+    ),
 ]
 
 
 def put(
-    file: Annotated[str, typer.Argument(metavar="FILE", help="- reads stdin.")],
+    file: Annotated[
+        str, typer.Argument(metavar="FILE", help="The file to store. Pass - to read stdin.")
+    ],
     peer: PeerOption = "",
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Put a file, to 64 MiB, and print its name. It stays until it is removed."""
+    """Store a file of up to 64 MiB as a blob, and print its name. It stays until you remove it."""
     content = _content(file)
     with _client(at, peer) as client:
         try:
@@ -70,14 +79,15 @@ def _content(file: str) -> Any:
 def get(
     ref: RefArgument,
     output: Annotated[
-        Path | None, typer.Option("--output", "-o", metavar="FILE", help="Else stdout.")
+        Path | None,
+        typer.Option("--output", "-o", metavar="FILE", help="The output file. Defaults to stdout."),
     ] = None,
-    wait: Annotated[float, duration_option("--wait", "Seconds; 60 at first.")] = 60.0,
+    wait: Annotated[float, duration_option("--wait", "How long to wait for the blob.")] = 60.0,
     peer: PeerOption = "",
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Get a blob, wherever it lies. What came goes on from there when it is asked for again."""
+    """Fetch a blob from whichever peer has it. An interrupted transfer resumes on the next try."""
     wanted = _ref(ref)
     if as_json and output is None:
         raise typer.BadParameter("with --json the bytes go to a file", param_hint="--output")
@@ -101,7 +111,7 @@ def get(
 
 
 def ls(peer: PeerOption = "", at: DirOption = None, as_json: JsonOption = False) -> None:
-    """List the blobs that local peers hold, and how much room that takes."""
+    """List the blobs on the local peers, and the disk space that they use."""
     rows, uses = [], []
     for name, client in _running(at, peer):
         with client:
@@ -124,7 +134,10 @@ def ls(peer: PeerOption = "", at: DirOption = None, as_json: JsonOption = False)
 def rm(
     ref: RefArgument, peer: PeerOption = "", at: DirOption = None, as_json: JsonOption = False
 ) -> None:
-    """Remove a blob from the disks of all local peers, or of one. Status 1 where none has it."""
+    """Remove a blob from the disks of all local peers, or of the one given by --peer.
+
+    Exits with status 1 if none of them has the blob.
+    """
     from mesh.client import Refused
 
     wanted = _ref(ref)

@@ -1,4 +1,4 @@
-"""The verbs of the blackboard: board put, get, delete, ls, watch and the rest."""
+"""The commands for the blackboard: board put, get, delete, ls, watch and the rest."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -35,15 +35,22 @@ MADE_BY = {
 """Types that `put` does not make, and the verb that does."""
 
 KeyArgument = Annotated[
-    str, typer.Argument(metavar="KEY", help="space/name; a name alone is of the space default.")
+    str,
+    typer.Argument(
+        metavar="KEY",
+        help="The key, as space/name. A name without a slash is in the space `default`.",
+    ),
 ]
 ValueArgument = Annotated[
-    str, typer.Argument(metavar="VALUE", help="Text, or JSON with --parse; - reads stdin.")
+    str,
+    typer.Argument(
+        metavar="VALUE", help="The value, as text, or as JSON with --parse. Pass - to read stdin."
+    ),
 ]
-ParseOption = Annotated[bool, typer.Option("--parse", help="VALUE is JSON.")]
+ParseOption = Annotated[bool, typer.Option("--parse", help="Parse VALUE as JSON.")]
 TtlOption = Annotated[
     float | None,
-    duration_option("--ttl", "Seconds until it reads as absent.", least=0.001),
+    duration_option("--ttl", "The time to live. After this long, the value expires.", least=0.001),
 ]
 
 
@@ -52,22 +59,42 @@ def put(
     value: ValueArgument,
     parse: ParseOption = False,
     type_: Annotated[
-        str, typer.Option("--type", help="register, or multivalue, which shows conflicts.")
+        str,
+        typer.Option(
+            "--type",
+            help="The type of the entry: register, or multivalue, which shows all concurrent "
+            "writes.",
+        ),
     ] = "",
     ttl: TtlOption = None,
     embedding: Annotated[
-        str, typer.Option("--embedding", metavar="JSON", help="A list of numbers, for search.")
+        str,
+        typer.Option(
+            "--embedding",
+            metavar="JSON",
+            help="The value's embedding for `mesh board search`, as a list of numbers.",
+        ),
     ] = "",
     embed: Annotated[
-        bool, typer.Option("--embed", help="Have $MESH_EMBEDDER make the embedding of VALUE.")
+        bool,
+        typer.Option(
+            "--embed", help="Compute the embedding of VALUE with the function in $MESH_EMBEDDER."
+        ),
     ] = False,
     durable: Annotated[
-        bool, typer.Option("--durable", help="Wait for the disks: it survives a power cut.")
+        bool,
+        typer.Option(
+            "--durable",
+            help="Wait until the write is synced to disk, so that it survives a power cut.",
+        ),
     ] = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Set a key. It is on two disks when this returns, where another peer is alive."""
+    """Set the value of a key.
+
+    If another peer is alive, the command waits for the value to be stored on a second disk.
+    """
     given = value_given(value, parse)
     vector = vector_given(embedding, "--embedding") if embedding else None
     if type_ not in ("", "register", "multivalue"):
@@ -90,7 +117,10 @@ def put(
 
 
 def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Print the value of a key. Exit status 1 where it is absent."""
+    """Print the value of a key.
+
+    Exits with status 1 if the key does not exist.
+    """
     entry = _asked(at, lambda board: board.entry(key))
     if as_json:
         if entry is not None:
@@ -111,17 +141,22 @@ def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> 
 
 
 def delete(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Remove what is at a key, of whatever type."""
+    """Delete a key of any type."""
     _write(at, as_json, lambda board: board.delete(key))
 
 
 def ls(
-    prefix: Annotated[str, typer.Argument(metavar="[PREFIX]", help="Keys that begin so.")] = "",
-    limit: Annotated[int | None, typer.Option("--limit", min=1, help="At most so many.")] = None,
+    prefix: Annotated[
+        str,
+        typer.Argument(metavar="[PREFIX]", help="Include only keys that start with this prefix."),
+    ] = "",
+    limit: Annotated[
+        int | None, typer.Option("--limit", min=1, help="List at most this many entries.")
+    ] = None,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """List entries in the order of their keys."""
+    """List entries, sorted by key."""
     for entry in _asked(at, lambda board: list(board.ls(prefix, limit=limit))):
         if as_json:
             print_json(_line(entry))
@@ -130,11 +165,14 @@ def ls(
 
 
 def export(
-    prefix: Annotated[str, typer.Argument(metavar="[PREFIX]", help="Keys that begin so.")] = "",
+    prefix: Annotated[
+        str,
+        typer.Argument(metavar="[PREFIX]", help="Include only keys that start with this prefix."),
+    ] = "",
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Print entries whole, embeddings too, as JSON Lines for `mesh board import`."""
+    """Print complete entries, including embeddings, as JSON Lines for `mesh board import`."""
 
     def show(board: "Board") -> None:
         for entry in board.export(prefix):
@@ -145,15 +183,18 @@ def export(
 
 def import_entries(
     file: Annotated[
-        Path, typer.Argument(metavar="FILE", help="Of `board export`; - reads stdin.")
+        Path,
+        typer.Argument(
+            metavar="FILE", help="A file written by `mesh board export`. Pass - to read stdin."
+        ),
     ] = Path(STDIN),
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Write entries that `mesh board export` printed, here or at another mesh.
+    """Import entries that `mesh board export` printed, from this mesh or another.
 
-    Each key is then what its line says. A line needs `key` and `value`,
-    and may have `type`, `expires`, `embedding` and `half_life`.
+    Each line replaces the entry at its key. A line needs `key` and `value`, and may have `type`,
+    `expires`, `embedding` and `half_life`.
     """
     from mesh.cli.input_files import BadInput, InputFile
     from mesh.cli.tables import Columns
@@ -172,30 +213,41 @@ def import_entries(
 
 def copy(
     key: KeyArgument,
-    to: Annotated[str, typer.Argument(metavar="TO", help="The other key.")],
+    to: Annotated[str, typer.Argument(metavar="TO", help="The destination key.")],
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Make a key what another one is now, embedding and end included.
+    """Copy an entry to another key, including its embedding and expiry time.
 
-    Exit status 1 where nothing is at the first.
+    Exits with status 1 if the source key does not exist.
     """
     _write(at, as_json, lambda board: board.copy(key, to))
 
 
 def watch(
-    prefix: Annotated[str, typer.Argument(metavar="[PREFIX]", help="Keys that begin so.")] = "",
+    prefix: Annotated[
+        str,
+        typer.Argument(metavar="[PREFIX]", help="Include only keys that start with this prefix."),
+    ] = "",
     since: Annotated[
         str | None,
-        typer.Option("--since", metavar="CURSOR", help="Go on after a change; '' tells all first."),
+        typer.Option(
+            "--since",
+            metavar="CURSOR",
+            help="Resume after the change with this cursor. Pass '' to print all existing entries "
+            "first.",
+        ),
     ] = None,
-    count: Annotated[int | None, typer.Option("--count", min=1, help="End after so many.")] = None,
+    count: Annotated[
+        int | None, typer.Option("--count", min=1, help="Exit after this many changes.")
+    ] = None,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show changes as they come; Ctrl-C ends it.
+    """Print changes as they happen, until you press Ctrl-C.
 
-    With --json each has a cursor, from which any peer goes on.
+    With --json, each change includes a cursor. Pass it to --since to resume from there, on any
+    peer.
     """
     from mesh.client import Client, Refused
 
@@ -221,11 +273,13 @@ def watch(
 
 def increment(
     key: KeyArgument,
-    by: Annotated[int, typer.Argument(metavar="[BY]", help="May be negative.")] = 1,
+    by: Annotated[
+        int, typer.Argument(metavar="[BY]", help="The amount to add. It may be negative.")
+    ] = 1,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Count a counter up, or down by a negative number."""
+    """Increment a counter, or decrement it with a negative number."""
     _write(at, as_json, lambda board: board.increment(key, by))
 
 
@@ -236,7 +290,7 @@ def add(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Put an element into a set."""
+    """Add an element to a set."""
     given = value_given(value, parse)
     _write(at, as_json, lambda board: board.add(key, given))
 
@@ -248,7 +302,7 @@ def remove(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Take an element out of a set."""
+    """Remove an element from a set."""
     given = value_given(value, parse)
     _write(at, as_json, lambda board: board.remove(key, given))
 
@@ -284,7 +338,7 @@ def append(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Add an item to a log."""
+    """Append an item to a log."""
     given = value_given(value, parse)
     _write(at, as_json, lambda board: board.append(key, given, ttl=ttl))
 
@@ -296,17 +350,19 @@ def deposit(
     ] = 1.0,
     half_life: Annotated[
         float | None,
-        duration_option("--half-life", "Seconds after which half of it is gone.", least=0.001),
+        duration_option(
+            "--half-life", "The time after which half of the amount has decayed.", least=0.001
+        ),
     ] = None,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Leave a mark that evaporates."""
+    """Add to a pheromone, an amount that decays over time."""
     _write(at, as_json, lambda board: board.deposit(key, amount, half_life=half_life))
 
 
 def sense(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Print what is left of all deposits at a key; 0 where nothing is."""
+    """Print what is left of all deposits at a pheromone, or 0 if there are none."""
     left = _asked(at, lambda board: board.sense(key))
     if as_json:
         print_json({"key": _whole(key), "type": "pheromone", "value": left})
@@ -363,29 +419,37 @@ def _line(entry: "Entry") -> dict[str, Any]:
 
 
 def sql(
-    statement: Annotated[str, typer.Argument(metavar="SQL", help="One statement that reads.")],
+    statement: Annotated[
+        str, typer.Argument(metavar="SQL", help="A single read-only SQL statement.")
+    ],
     param: Annotated[
         list[str] | None,
         typer.Option(
-            "--param", metavar="NAME=TEXT", help="For :NAME; NAME:=JSON for numbers; may repeat."
+            "--param",
+            metavar="NAME=TEXT",
+            help="The value of the placeholder :NAME. Write NAME:=JSON for a number. Can be "
+            "repeated.",
         ),
     ] = None,
     limit: Annotated[
-        int, typer.Option("--limit", min=1, max=100_000, help="At most so many rows.")
+        int, typer.Option("--limit", min=1, max=100_000, help="Return at most this many rows.")
     ] = 10_000,
     seconds: Annotated[
         float,
-        duration_option("--seconds", "How long it may take.", least=0.01, most=20),
+        duration_option("--seconds", "The time limit for the query.", least=0.01, most=20),
     ] = 5.0,
     everywhere: Annotated[
-        bool, typer.Option("--everywhere", help="Of tasks and attempts, those of all peers.")
+        bool,
+        typer.Option(
+            "--everywhere", help="Include the rows of all peers in the tables tasks and attempts."
+        ),
     ] = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Ask in SQL of entries, tasks, attempts, awards and events; read-only.
+    """Run a read-only SQL query on entries, tasks, attempts, awards and events.
 
-    Exit status 2 where it is no such question, 4 where it took too long.
+    Exits with status 2 if the statement is not a valid read-only query, and 4 if it timed out.
     """
     from mesh.cli.inputs import parse_inputs
     from mesh.client import Client, Refused
@@ -414,15 +478,26 @@ def sql(
 
 
 def search(
-    wanted: Annotated[str, typer.Argument(metavar="TEXT", help="Text, or a JSON list of numbers.")],
-    count: Annotated[int, typer.Option("-k", "--count", min=1, max=200, help="How many.")] = 10,
-    prefix: Annotated[str, typer.Option("--prefix", help="Only keys that begin with this.")] = "",
+    wanted: Annotated[
+        str,
+        typer.Argument(
+            metavar="TEXT",
+            help="The text to search for, or an embedding as a JSON list of numbers.",
+        ),
+    ],
+    count: Annotated[
+        int, typer.Option("-k", "--count", min=1, max=200, help="The number of results.")
+    ] = 10,
+    prefix: Annotated[
+        str, typer.Option("--prefix", help="Search only keys that start with this prefix.")
+    ] = "",
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Find the entries whose embeddings are nearest, by cosine.
+    """Find the entries with the most similar embeddings, by cosine similarity.
 
-    $MESH_EMBEDDER, as package.module:function, names what makes a vector of text.
+    To search by text, set $MESH_EMBEDDER to a function that turns text into a vector, written as
+    package.module:function.
     """
     from mesh.client import Client, Refused
 
@@ -447,21 +522,33 @@ def search(
 def events(
     kind: Annotated[
         list[str] | None,
-        typer.Option("--kind", help="Only events of this name or group, as tasks; may repeat."),
+        typer.Option(
+            "--kind",
+            help="Show only events with this name or in this group, such as `tasks`. Can be "
+            "repeated.",
+        ),
     ] = None,
-    task: Annotated[str, typer.Option("--task", help="Only what names this task.")] = "",
+    task: Annotated[
+        str, typer.Option("--task", help="Show only events that mention this task.")
+    ] = "",
     since: Annotated[
-        str, typer.Option("--since", metavar="CURSOR", help="Go on after this; else all kept.")
+        str,
+        typer.Option(
+            "--since",
+            metavar="CURSOR",
+            help="Resume after this cursor. By default, all stored events are shown.",
+        ),
     ] = "",
     follow: Annotated[
-        bool, typer.Option("-f", "--follow", help="Go on with what comes; Ctrl-C ends it.")
+        bool,
+        typer.Option("-f", "--follow", help="Keep printing new events until you press Ctrl-C."),
     ] = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show what one peer tells of its work, in order, each event with its cursor.
+    """Print one peer's events in order, each with its cursor.
 
-    Where what followed a cursor is not kept any more, a log.gap says so.
+    If events after the given cursor are no longer stored, a log.gap event reports that.
     """
     from mesh.client import Client, Refused
 

@@ -1,4 +1,4 @@
-"""Budgets on the command line: the options that give one, and the verb for a principal's."""
+"""The options that set a budget, and the command that shows a principal's spending."""
 
 from typing import Annotated, Any
 
@@ -12,12 +12,17 @@ BudgetOption = Annotated[
     typer.Option(
         "--budget",
         metavar="UNIT=N",
-        help="The most tokens, usd, calls or seconds; `ask` asks people at its end. May repeat.",
+        help="Limit the spending of tokens, usd, calls or seconds, as in tokens=20000. Add "
+        "`--budget ask` to ask a person for more when it runs out. Can be repeated.",
     ),
 ]
 PrincipalOption = Annotated[
     str | None,
-    typer.Option("--principal", metavar="NAME", help="Whose work it is; they share the --budget."),
+    typer.Option(
+        "--principal",
+        metavar="NAME",
+        help="The user or account to charge. All tasks of one principal share the --budget.",
+    ),
 ]
 
 
@@ -43,14 +48,19 @@ def budget_given(words: list[str] | None) -> dict[str, Any] | None:
 
 
 def budget(
-    principal: Annotated[str, typer.Argument(metavar="PRINCIPAL", help="As in --principal.")],
+    principal: Annotated[
+        str, typer.Argument(metavar="PRINCIPAL", help="The name that was given to --principal.")
+    ],
     reset: Annotated[
-        bool, typer.Option("--reset", help="Begin again: nothing is spent or reserved.")
+        bool, typer.Option("--reset", help="Reset the spent and reserved amounts to zero.")
     ] = False,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show what a principal has spent of its budget; `mesh task` shows that of a run."""
+    """Show how much of its budget a principal has spent.
+
+    To see what a single run has spent, use `mesh task`.
+    """
     from mesh.client import Client
 
     with Client(dir=folder) as client:

@@ -1,7 +1,7 @@
-"""Makes typer's commands of the table of verbs, each when it is asked for.
+"""Builds typer commands from the command table, each one only when it is needed.
 
-Reading the signatures of all verbs takes longer than most verbs do, and so does importing rich:
-the help is plain text.
+Inspecting the signatures of all commands takes longer than most commands take to run. So does
+importing rich, which is why the help is plain text.
 """
 
 from collections.abc import Iterator, Mapping
@@ -123,7 +123,7 @@ def _own_options(
     version: Annotated[
         bool,
         typer.Option(
-            "--version", is_eager=True, callback=_print_version, help="Say which release."
+            "--version", is_eager=True, callback=_print_version, help="Print the version and exit."
         ),
     ] = False,
 ) -> None:

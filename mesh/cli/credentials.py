@@ -1,4 +1,4 @@
-"""The verbs for who may take part: revoke, renew, issuer and root."""
+"""The commands that manage credentials: revoke, renew, issuer and root."""
 
 import time
 from pathlib import Path
@@ -31,13 +31,24 @@ EVACUATE_S = 30.0
 def revoke(
     peer: PeerOrId = None,
     serial: Annotated[
-        int | None, typer.Option("--serial", metavar="N", min=1, help="One credential, by number.")
+        int | None,
+        typer.Option(
+            "--serial", metavar="N", min=1, help="Revoke a single credential, by its serial number."
+        ),
     ] = None,
     reason: Annotated[
-        str, typer.Option("--reason", metavar="TEXT", help="Told to everybody, the peer included.")
+        str,
+        typer.Option(
+            "--reason",
+            metavar="TEXT",
+            help="The reason, which is sent to all peers, including the revoked one.",
+        ),
     ] = "",
     root_key: Annotated[
-        Path | None, typer.Option("--root-key", metavar="FILE", help="Sign as the root.")
+        Path | None,
+        typer.Option(
+            "--root-key", metavar="FILE", help="Sign the revocation with the root key in this file."
+        ),
     ] = None,
     force: Annotated[
         bool,
@@ -46,7 +57,10 @@ def revoke(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Revoke a peer or an issuer, for ever: links end at once, and every peer hears of it."""
+    """Revoke a peer or an issuer permanently.
+
+    Its connections are closed immediately, and every peer is notified.
+    """
     from mesh.storage import authorities
     from protocols.identity import peer_of_text, text_id
 
@@ -125,15 +139,18 @@ def _tell_revoked(peer: str | None, row: dict[str, Any], electors: int) -> None:
 
 def renew(
     peers: Annotated[
-        list[str] | None, typer.Argument(metavar="[PEER]...", help="Local peers; else all.")
+        list[str] | None,
+        typer.Argument(
+            metavar="[PEER]...", help="The local peers to renew. Defaults to all that are running."
+        ),
     ] = None,
     roles: RoleOption = None,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Get running local peers a newer credential now, from any issuer that is up.
+    """Renew the credentials of running local peers now, from any issuer that is up.
 
-    With --role they get that role too, by the issuer's key that is here.
+    With --role, the peers also get that role, signed with the issuer's key in this folder.
     """
     folder = open_folder(at)
     entries = [folder.peer(name) for name in peers] if peers else running_peers(folder)
@@ -151,12 +168,14 @@ def add_issuer(
     peer: Annotated[str, typer.Argument(metavar="PEER", help="A member's name or id.")],
     root_key: Annotated[
         Path | None,
-        typer.Option("--root-key", metavar="FILE", help="Where the root's key is, if elsewhere."),
+        typer.Option(
+            "--root-key", metavar="FILE", help="The root key file, if it is not in the mesh folder."
+        ),
     ] = None,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Make a peer an issuer: it renews others, invites and revokes, with its own key."""
+    """Make a peer an issuer, so that it can renew, invite and revoke peers with its own key."""
     from mesh.storage import authorities
     from protocols.identity import peer_of_text
 
@@ -172,7 +191,7 @@ def add_issuer(
 
 
 def list_issuers(at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Show who may sign credentials, who is revoked, and the roots."""
+    """List the issuers, including revoked ones, and the root keys."""
     folder = open_folder(at)
     entry, told = some_peer(folder)
     names = {row["id"]: row["name"] for row in ask_peer(entry, "peers", None)}
@@ -227,16 +246,20 @@ def day(wall_s: int) -> str:
 def rotate(
     retire_after: Annotated[
         str,
-        typer.Option("--retire-after", metavar="TIME", help="How long the old root counts too."),
+        typer.Option(
+            "--retire-after", metavar="TIME", help="How long the old root key remains valid."
+        ),
     ] = RETIRE_AFTER,
     root_key: Annotated[
         Path | None,
-        typer.Option("--root-key", metavar="FILE", help="Where the root's key is, if elsewhere."),
+        typer.Option(
+            "--root-key", metavar="FILE", help="The root key file, if it is not in the mesh folder."
+        ),
     ] = None,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Give the mesh a new root key: the old one signs it, and retires after a while."""
+    """Replace the root key. The old key signs the new one, and expires after a grace period."""
     from mesh.storage import authorities, succession
     from protocols.errors import ConfigurationError
     from protocols.identity import text_id

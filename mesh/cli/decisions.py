@@ -1,4 +1,4 @@
-"""The verbs that decide: decide, and verify, which needs no peer and no network."""
+"""The commands for decisions: decide, and verify, which needs no peer and no network."""
 
 import shlex
 from pathlib import Path
@@ -28,11 +28,13 @@ EARLIER_RULES = {
 
 CloseOption = Annotated[
     float | None,
-    duration_option("--close", "Seconds that voters may take.", least=0.001),
+    duration_option(
+        "--close", "How long voters have to answer. Defaults to one minute.", least=0.001
+    ),
 ]
 DeadlineOption = Annotated[
     float | None,
-    duration_option("--deadline", "Seconds until it is given up.", least=0.001),
+    duration_option("--deadline", "Give up on the decision after this long.", least=0.001),
 ]
 
 
@@ -40,37 +42,58 @@ def decide(
     skill: SkillArgument,
     inputs: InputsArgument = None,
     voters: Annotated[
-        int | None, typer.Option("--voters", min=1, help="How many electors vote; all without it.")
+        int | None,
+        typer.Option("--voters", min=1, help="The number of electors that vote. Defaults to all."),
     ] = None,
     rule: Annotated[
         str,
         typer.Option(
-            "--rule", help="majority, supermajority:2/3 (add :vetoes), unanimous or median."
+            "--rule",
+            help="The voting rule: majority, supermajority:2/3, unanimous or median. Add :vetoes "
+            "to a supermajority to resist dishonest vetoes rather than fake approvals.",
         ),
     ] = "majority",
     distinct: Annotated[
         list[str] | None,
-        typer.Option("--distinct", help="What no two electors may share: model for labels model:…"),
+        typer.Option(
+            "--distinct",
+            help="Require the electors to differ in this label. For example, `model` requires "
+            "different model:… labels. Can be repeated.",
+        ),
     ] = None,
     option: Annotated[
         list[str] | None,
-        typer.Option("--option", help="An answer that counts; may repeat. Any without it."),
+        typer.Option(
+            "--option",
+            help="An allowed answer. Can be repeated. By default, any answer is allowed.",
+        ),
     ] = None,
-    parse: Annotated[bool, typer.Option("--parse", help="Options are JSON.")] = False,
+    parse: Annotated[bool, typer.Option("--parse", help="Parse each --option as JSON.")] = False,
     compare: Annotated[
-        str, typer.Option("--compare", help="When answers are the same: text or exact.")
+        str,
+        typer.Option(
+            "--compare",
+            help="How to compare answers: text (the default), which ignores differences such as "
+            "case and extra spaces, or exact.",
+        ),
     ] = "",
     close: CloseOption = None,
     deadline: DeadlineOption = None,
     certificate: Annotated[
-        Path | None, typer.Option("--certificate", metavar="FILE", help="Where to copy the proof.")
+        Path | None,
+        typer.Option(
+            "--certificate",
+            metavar="FILE",
+            help="Save a copy of the decision's certificate to this file.",
+        ),
     ] = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Have electors answer, each for itself, and settle it so that liars cannot bend it.
+    """Have the electors run a skill independently and vote, with Byzantine fault tolerance.
 
-    Exit status 1 where it is undecided or came to no end, 4 where no answer came in time.
+    Exits with status 1 if the result is undecided or the ballot ended without a decision, and 4 if
+    no answer came in time.
     """
     from mesh.client import Client, Refused
     from mesh.local.discovery import find_folder
@@ -106,15 +129,18 @@ def verify(
     mesh: Annotated[
         Path | None,
         typer.Option(
-            "--mesh", metavar="ROOT", help="The mesh's root.pub, or its folder; else as for --dir."
+            "--mesh",
+            metavar="ROOT",
+            help="The mesh's root.pub file, or its folder. Defaults to the mesh folder (see "
+            "--dir).",
         ),
     ] = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Check a decision's certificate offline, with the mesh's public root key alone.
+    """Verify a decision's certificate offline, using only the mesh's public root key.
 
-    Exit status 1 where it proves nothing; the reason says why.
+    Exits with status 1, and prints the reason, if the certificate is not valid.
     """
     from mesh.local.texts import read_at_most
     from mesh.runtime.local_server.decisions import read_decision

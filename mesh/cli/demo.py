@@ -1,4 +1,4 @@
-"""The verb `demo`: five peers audit a tree or answer a question, and one is killed half-way."""
+"""The demo command: five peers audit code or answer a question, and one is killed half-way."""
 
 import os
 import shutil
@@ -53,8 +53,8 @@ def demo(
     path: Annotated[
         Path | None,
         typer.Argument(
-            help="A folder or file to audit, or with --ask a folder of documents; "
-            "the standard library without it."
+            help="A folder or file to audit, or with --ask a folder of documents. Defaults to "
+            "Python's standard library."
         ),
     ] = None,
     chaos: Annotated[
@@ -65,38 +65,56 @@ def demo(
         bool, typer.Option("--verify", help="Recompute the findings in one process and compare.")
     ] = False,
     limit: Annotated[
-        int | None, typer.Option("--limit", min=1, help="Audit only so many files, the largest.")
+        int | None,
+        typer.Option("--limit", min=1, help="Audit only this many files, choosing the largest."),
     ] = None,
     liar: Annotated[
-        bool, typer.Option("--liar", help="Two more peers, and a juror among them that lies.")
+        bool, typer.Option("--liar", help="Add two more peers, one of them with a juror that lies.")
     ] = False,
-    out: Annotated[Path, typer.Option("--out", help="Where the report goes.")] = Path("mesh-demo"),
+    out: Annotated[Path, typer.Option("--out", help="The folder to write the report to.")] = Path(
+        "mesh-demo"
+    ),
     ask: Annotated[
         str | None,
         typer.Option(
-            "--ask", metavar="QUESTION", help="No audit: agents with a model answer this."
+            "--ask",
+            metavar="QUESTION",
+            help="Instead of the audit, have agents answer this question with a language model.",
         ),
     ] = None,
     yes: Annotated[
-        bool, typer.Option("--yes", help="With --ask: say yes where the reviewers disagree.")
+        bool,
+        typer.Option(
+            "--yes",
+            help="With --ask, keep a section without asking you when the reviewers disagree.",
+        ),
     ] = False,
     model: Annotated[
-        str, typer.Option("--model", help="With --ask: a name on the hub, a GGUF file or a folder.")
+        str,
+        typer.Option(
+            "--model",
+            help="With --ask, the model to use: a name on the Hugging Face hub, a GGUF file or a "
+            "folder.",
+        ),
     ] = "",
     url: Annotated[
         str,
         typer.Option(
-            "--url", help="An OpenAI-compatible endpoint of --model; its key in MESH_SECRET_MODEL."
+            "--url",
+            help="An OpenAI-compatible endpoint that serves --model. Put its API key in "
+            "$MESH_SECRET_MODEL.",
         ),
     ] = "",
-    ui: Annotated[bool, typer.Option("--ui", help="Show it in a browser while it runs.")] = False,
+    ui: Annotated[
+        bool, typer.Option("--ui", help="Show the demo in a browser while it runs.")
+    ] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Audit a source tree with specialist agents, lose a peer to SIGKILL, finish all the same.
+    """Run a demo in which agents audit a source tree, and finish although a peer is killed.
 
-    With --ask, agents that think with a small model write a report on a question instead.
+    With --ask, agents use a small language model to write a report on a question instead.
 
-    Exit status 1 where a task was lost or failed, or --verify found a difference.
+    Exits with status 1 if a task was lost or failed, or if --verify found a difference.
     """
     if ui:
         need_ui()

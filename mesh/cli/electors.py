@@ -1,4 +1,4 @@
-"""The verbs for who decides: electors ls, add, remove, replace, recover."""
+"""The commands that manage the electors: electors ls, add, remove, replace, recover."""
 
 import time
 from pathlib import Path
@@ -31,13 +31,17 @@ THERE = ("alive", "suspect", "paused")
 
 RootKey = Annotated[
     Path | None,
-    typer.Option("--root-key", metavar="FILE", help="Where the root's key is, if elsewhere."),
+    typer.Option(
+        "--root-key", metavar="FILE", help="The root key file, if it is not in the mesh folder."
+    ),
 ]
-Peers = Annotated[list[str], typer.Argument(metavar="PEER...", help="Names or ids.")]
+Peers = Annotated[
+    list[str], typer.Argument(metavar="PEER...", help="The names or ids of the peers.")
+]
 
 
 def list_electors(at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Show who decides: the electorate of today, and what it tolerates."""
+    """List the current electors, and show how many faulty ones they tolerate."""
     folder = open_folder(at)
     entry, _ = some_peer(folder)
     told = ask_peer(entry, "electorate", None)
@@ -70,14 +74,14 @@ def list_electors(at: DirOption = None, as_json: JsonOption = False) -> None:
 def add(
     peers: Peers, root_key: RootKey = None, at: DirOption = None, as_json: JsonOption = False
 ) -> None:
-    """Make members electors. A quorum of today's puts the new list into the log."""
+    """Make members electors. A quorum of the current electors must commit the change."""
     _change(at, root_key, as_json, added=peers)
 
 
 def remove(
     peers: Peers, root_key: RootKey = None, at: DirOption = None, as_json: JsonOption = False
 ) -> None:
-    """Take electors off the list, the lost and the revoked too. They stay members."""
+    """Remove electors, even lost or revoked ones. This does not remove them from the mesh."""
     _change(at, root_key, as_json, removed=peers)
 
 
@@ -88,14 +92,14 @@ def replace(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Put a member in the place of an elector that is lost for good."""
+    """Replace a permanently lost elector with another member."""
     _change(at, root_key, as_json, added=[new], removed=[lost])
 
 
 def recover(
     peers: Peers, root_key: RootKey = None, at: DirOption = None, as_json: JsonOption = False
 ) -> None:
-    """Have others decide where too many electors are lost for good to settle anything."""
+    """Appoint new electors when so many are permanently lost that there is no quorum."""
     folder = open_folder(at)
     row = recover_electorate(folder, root_key, peers)
     if as_json:

@@ -1,4 +1,4 @@
-"""The verbs for many hosts: init, invite, join, serve, connect."""
+"""The commands for a mesh on many hosts: init, invite, join, serve, connect."""
 
 import os
 import platform
@@ -18,11 +18,13 @@ from mesh.cli.settings import checked_secrets, checked_target, founding_settings
 
 NameOption = Annotated[
     str | None,
-    typer.Option("--name", metavar="NAME", help="The peer's name; this host's if nothing is said."),
+    typer.Option("--name", metavar="NAME", help="The peer's name. Defaults to the host name."),
 ]
 NewDirOption = Annotated[
     Path | None,
-    typer.Option("--dir", metavar="FOLDER", help="The mesh folder; else $MESH_DIR, then .mesh."),
+    typer.Option(
+        "--dir", metavar="FOLDER", help="The mesh folder. Defaults to $MESH_DIR, then ./.mesh."
+    ),
 ]
 CONNECT_S = 20.0
 
@@ -30,18 +32,20 @@ CONNECT_S = 20.0
 def init(
     name: NameOption = None,
     mesh_name: Annotated[
-        str, typer.Option("--mesh", metavar="NAME", help="What people call the mesh.")
+        str, typer.Option("--mesh", metavar="NAME", help="A display name for the mesh.")
     ] = "",
     agents: Annotated[
         list[str] | None,
-        typer.Option("--agents", metavar="FILE", help="An agent file of this peer; may repeat."),
+        typer.Option(
+            "--agents", metavar="FILE", help="An agent file for this peer to run. Can be repeated."
+        ),
     ] = None,
     partitions: PartitionsOption = None,
     replicas: ReplicasOption = None,
     at: NewDirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Found a mesh: its root key, an issuer, and this host's peer. Nothing is started."""
+    """Create a mesh with a root key, an issuer and this host's peer, without starting the peer."""
     from mesh.runtime.process.launcher import PROBE, discard, place_agents
     from mesh.storage.authority import create_mesh, enrol
     from mesh.storage.electorate import found_electorate
@@ -75,24 +79,31 @@ def init(
 
 def invite(
     valid: Annotated[
-        str, typer.Option("--valid", metavar="TIME", help="How long, such as 90s, 15m, 2h, 7d.")
+        str,
+        typer.Option(
+            "--valid",
+            metavar="TIME",
+            help="How long the token is valid, such as 90s, 15m, 2h or 7d.",
+        ),
     ] = "15m",
     doors: Annotated[
         list[str] | None,
         typer.Option(
             "--door",
             metavar="HOST:PORT",
-            help="Another address at which this peer's door can be reached; may repeat.",
+            help="Another address at which this peer's handshake port can be reached. Can be "
+            "repeated.",
         ),
     ] = None,
     roles: RoleOption = None,
     peer: Annotated[
-        str | None, typer.Option("--peer", metavar="NAME", help="Which local peer invites.")
+        str | None,
+        typer.Option("--peer", metavar="NAME", help="The local peer that issues the invitation."),
     ] = None,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Print a token that lets one newcomer join, once, for a short time."""
+    """Print a short-lived, single-use token that lets a new peer join the mesh."""
     from mesh.cli.options import parse_seconds
     from protocols.identity import peer_of_text
     from protocols.invitations.token import (
@@ -140,17 +151,26 @@ def invite(
 
 def join(
     token: Annotated[
-        str, typer.Argument(metavar="TOKEN", help="What `mesh invite` printed; - reads it.")
+        str,
+        typer.Argument(
+            metavar="TOKEN",
+            help="The token that `mesh invite` printed. Pass - to read it from stdin.",
+        ),
     ],
     name: NameOption = None,
     agents: Annotated[
         list[str] | None,
-        typer.Option("--agents", metavar="FILE", help="An agent file of this peer; may repeat."),
+        typer.Option(
+            "--agents", metavar="FILE", help="An agent file for this peer to run. Can be repeated."
+        ),
     ] = None,
     at: NewDirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Make this host's keys, and get them a credential by a token. Nothing is started."""
+    """Join a mesh with a token from `mesh invite`, without starting the peer.
+
+    This generates the keys of this host's peer, and obtains a credential for them.
+    """
     import trio
 
     from mesh.local.discovery import SeedEntry
@@ -212,30 +232,37 @@ def _tell_joined(folder: Any, path: Path, peer: str, is_readmitted: bool, as_jso
 def serve(
     config: Annotated[
         Path | None,
-        typer.Option("--config", metavar="FILE", help="A TOML file: docs/how-to/many-hosts.md."),
+        typer.Option(
+            "--config",
+            metavar="FILE",
+            help="A TOML configuration file. See docs/how-to/many-hosts.md.",
+        ),
     ] = None,
     host: Annotated[
         str | None, typer.Option("--host", metavar="HOST", help="The address to listen on.")
     ] = None,
     advertise: Annotated[
         str | None,
-        typer.Option("--advertise", metavar="HOST", help="By which others reach this host."),
+        typer.Option(
+            "--advertise", metavar="HOST", help="The address at which other peers reach this host."
+        ),
     ] = None,
     name: Annotated[
         str | None,
-        typer.Option("--name", metavar="NAME", help="Which peer of the folder, if it has several."),
+        typer.Option("--name", metavar="NAME", help="The peer to run, if the folder has several."),
     ] = None,
     known_at: Annotated[
         list[str] | None,
         typer.Option(
             "--connect",
             metavar="HOST:PORT",
-            help="The door of a member, where addresses have changed; may repeat.",
+            help="The handshake port of a member to connect to, if addresses have changed. Can be "
+            "repeated.",
         ),
     ] = None,
     at: DirOption = None,
 ) -> None:
-    """Run one peer in the foreground, for systemd, containers and terminals."""
+    """Run one peer in the foreground, under systemd, in a container or in a terminal."""
     import msgspec
 
     from mesh.local.sizes import bytes_of, worker_limit
@@ -335,12 +362,12 @@ def _ask_to_invite(folder: Any, entry: Any, wanted: dict[str, Any]) -> dict[str,
 
 def connect(
     address: Annotated[
-        str, typer.Argument(metavar="HOST:PORT", help="The door of a member that runs.")
+        str, typer.Argument(metavar="HOST:PORT", help="The handshake port of a running member.")
     ],
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Meet a member at an address that is new: one is enough to find all the others again."""
+    """Connect to a member at its new address. One member is enough to find all the others."""
     (door,) = _addresses([address], "HOST:PORT")
     entry, _ = some_peer(open_folder(at))
     row = {"by": entry.name, **ask_peer(entry, "connect", {"address": door}, CONNECT_S)}

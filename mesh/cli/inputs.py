@@ -1,4 +1,4 @@
-"""What people give a verb in its words: ``key=text``, ``key:=json``, values and vectors."""
+"""Parses command-line inputs: ``key=text``, ``key:=json``, values and vectors."""
 
 import contextlib
 import json

@@ -1,4 +1,4 @@
-"""What the verbs that serve HTTP share: their port, their token, their first line."""
+"""Shared code of the commands that serve HTTP: the port, the token and the startup message."""
 
 import os
 import re

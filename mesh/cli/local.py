@@ -1,4 +1,4 @@
-"""The verbs for peers on this machine: up, down, peers, kill, pause, resume."""
+"""The commands for peers on this machine: up, down, peers, kill, pause, resume."""
 
 import os
 import signal
@@ -45,16 +45,20 @@ ID_SHOWN = 8
 
 def up(
     count: Annotated[
-        int | None, typer.Option("-n", "--peers", min=1, help="How many peers; 3 for a new mesh.")
+        int | None,
+        typer.Option(
+            "-n", "--peers", min=1, help="The number of peers. Defaults to 3 for a new mesh."
+        ),
     ] = None,
     agents: Annotated[
         list[str] | None,
         typer.Option(
             "--agents",
             metavar="FILE[@PEER,…]",
-            help="An agent file, a module (`shop.agent`) or a folder, for all peers or the named "
-            "ones; may repeat. Without any, the built-in agent `probe` runs: echo, sleep, fail, "
-            "hang, crash.",
+            help="An agent file, a module (`shop.agent`) or a folder to run on all peers or the "
+            "named ones. Can be repeated. By default, existing peers keep their agents, and "
+            "a new mesh runs the built-in agent `probe`, with the skills echo, sleep, fail, "
+            "hang and crash.",
         ),
     ] = None,
     recording: RecordingOption = None,
@@ -68,12 +72,17 @@ def up(
     partitions: PartitionsOption = None,
     replicas: ReplicasOption = None,
     detach: Annotated[
-        bool, typer.Option("--detach", help="Return when all is up; else stay, and stop on Ctrl-C.")
+        bool,
+        typer.Option(
+            "--detach",
+            help="Return once the peers are up. Without this, the command stays in the "
+            "foreground, and Ctrl-C stops the peers.",
+        ),
     ] = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Start peers on this machine, or those of an existing folder that are missing."""
+    """Start a mesh on this machine, or start those of its peers that are not running."""
     from mesh.runtime.process import launcher
     from protocols.errors import ConfigurationError
 
@@ -240,12 +249,13 @@ def _drain(folder: Any) -> None:
 
 def down(
     peers: Annotated[
-        list[str] | None, typer.Argument(metavar="[PEER]...", help="Only these; else all.")
+        list[str] | None,
+        typer.Argument(metavar="[PEER]...", help="The peers to stop. Defaults to all."),
     ] = None,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Stop the peers of the folder: they drain, say goodbye and end; paused ones too."""
+    """Drain and stop the peers of the mesh folder, including paused ones."""
     from mesh.runtime.process import launcher
 
     folder = open_folder(at)
@@ -278,14 +288,16 @@ def peers(
         bool,
         typer.Option(
             "--suspects",
-            help="Show who signed against itself instead, by evidence that anybody can verify.",
+            help="List the peers that signed contradictory messages instead. Anyone can verify "
+            "the evidence against them.",
         ),
     ] = False,
 ) -> None:
     """Show each peer: address, process, state, partitions, skills, and failing health checks.
 
-    ALIVE is how many members it sees alive. LEADS and REPLICAS count partitions, and LAG is how
-    many committed entries its slowest replica lacks. COPIES is that of the worst partition.
+    ALIVE is the number of members that the peer sees alive. LEADS and REPLICAS count the partitions
+    that it leads and that it has a replica of. LAG is how many committed entries its slowest
+    replica lacks. COPIES is the number of copies of the least replicated partition.
     """
     from mesh.local.ask import NoAnswer, QuestionRefused, ask
     from mesh.local.replication import AWAY, ask_partitions, kept, share_of
@@ -387,17 +399,17 @@ def _for_people(row: dict[str, Any]) -> dict[str, Any]:
 
 
 def kill(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Kill a peer at once (SIGKILL), as a crash would."""
+    """Kill a peer immediately (SIGKILL), to simulate a crash."""
     _send(peer, signal.SIGKILL, "killed", at, as_json)
 
 
 def pause(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Stop a peer's process without ending it (SIGSTOP)."""
+    """Freeze a peer's process (SIGSTOP) until `mesh resume`."""
     _send(peer, signal.SIGSTOP, "paused", at, as_json)
 
 
 def resume(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Let a paused peer go on (SIGCONT)."""
+    """Resume a paused peer (SIGCONT)."""
     _send(peer, signal.SIGCONT, "resumed", at, as_json)
 
 

@@ -1,4 +1,4 @@
-"""The peers of a mesh folder on this machine, as verbs ask them."""
+"""Helpers for querying the peers of a mesh folder on this machine."""
 
 from pathlib import Path
 from typing import Any, NoReturn

@@ -1,4 +1,4 @@
-"""The verb logs: what all local peers write, merged by time, and followed."""
+"""The logs command: prints or follows the logs of all local peers, merged by time."""
 
 import os
 import shutil
@@ -20,28 +20,44 @@ COLOURS = {"warning": "\x1b[33m", "error": "\x1b[31m", "critical": "\x1b[31m", "
 
 def logs(
     follow: Annotated[
-        bool, typer.Option("-f", "--follow", help="Go on with what comes; Ctrl-C ends it.")
+        bool,
+        typer.Option("-f", "--follow", help="Keep printing new entries until you press Ctrl-C."),
     ] = False,
     peer: Annotated[
-        list[str] | None, typer.Option("--peer", help="Only of this peer; may repeat.")
+        list[str] | None,
+        typer.Option("--peer", help="Show only the entries of this peer. Can be repeated."),
     ] = None,
-    task: Annotated[str, typer.Option("--task", help="Only what names this task.")] = "",
+    task: Annotated[
+        str, typer.Option("--task", help="Show only entries that mention this task.")
+    ] = "",
     kind: Annotated[
         list[str] | None,
-        typer.Option("--kind", help="Only events of this name or group, as tasks; may repeat."),
+        typer.Option(
+            "--kind",
+            help="Show only events with this name or in this group, such as `tasks`. Can be "
+            "repeated.",
+        ),
     ] = None,
     level: Annotated[
-        str, typer.Option("--level", help="At least debug, info, warning, error or critical.")
+        str,
+        typer.Option(
+            "--level", help="The lowest level to show: debug, info, warning, error or critical."
+        ),
     ] = "debug",
     since: Annotated[
-        str, typer.Option("--since", metavar="10m", help="Only so recent: s, m, h or d.")
+        str,
+        typer.Option(
+            "--since",
+            metavar="10m",
+            help="Show only entries newer than this, such as 90s, 10m, 2h or 7d.",
+        ),
     ] = "",
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show what the local peers and their workers wrote, merged by time.
+    """Show the logs of the local peers and their workers, merged by time.
 
-    With -f and without --since it begins with what comes now.
+    With -f and without --since, only new entries are shown.
     """
     from mesh.local.discovery import find_folder, read_mesh
     from mesh.telemetry import reading

@@ -1,4 +1,4 @@
-"""The verb that offers a mesh's skills to editors and assistants: mcp."""
+"""The mcp command, which offers a mesh's skills to editors and assistants."""
 
 import os
 import signal
@@ -27,38 +27,63 @@ def mcp(
     skills: Annotated[
         list[str] | None,
         typer.Option(
-            "--skill", metavar="PATTERN", help="Offer only these, such as 'search_*'; may repeat."
+            "--skill",
+            metavar="PATTERN",
+            help="Offer only skills that match this pattern, such as 'search_*'. Can be repeated.",
         ),
     ] = None,
     long: Annotated[
         list[str] | None,
-        typer.Option("--long", metavar="PATTERN", help="Treat these as long, too; may repeat."),
+        typer.Option(
+            "--long",
+            metavar="PATTERN",
+            help="Also treat skills that match this pattern as long-running. Can be repeated.",
+        ),
     ] = None,
     wait: Annotated[
-        float, duration_option("--wait", "How long a call waits before it answers with its run.")
+        float,
+        duration_option(
+            "--wait",
+            "How long a tool call waits for the result. After that it returns the run "
+            "instead, and the task continues.",
+        ),
     ] = WAIT_S,
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
     no_answers: Annotated[
-        bool, typer.Option("--no-answers", help="Clients see questions and cannot answer them.")
+        bool, typer.Option("--no-answers", help="Let clients see questions, but not answer them.")
     ] = False,
-    http: Annotated[bool, typer.Option("--http", help="Serve streamable HTTP, not stdio.")] = False,
+    http: Annotated[
+        bool, typer.Option("--http", help="Serve streamable HTTP instead of stdio.")
+    ] = False,
     port: Annotated[
-        int | None, typer.Option("--port", min=0, max=65535, help=f"Else {PORT}; 0 picks one.")
+        int | None,
+        typer.Option(
+            "--port",
+            min=0,
+            max=65535,
+            help=f"The HTTP port. Defaults to {PORT}; 0 picks a free port.",
+        ),
     ] = None,
-    host: Annotated[str, typer.Option("--host", help=f"Else {LOOPBACK}.")] = "",
+    host: Annotated[
+        str, typer.Option("--host", help=f"The address to listen on. Defaults to {LOOPBACK}.")
+    ] = "",
     no_token: Annotated[
-        bool, typer.Option("--no-token", help="Let in whoever reaches the port.")
+        bool,
+        typer.Option(
+            "--no-token", help="Require no token, so that anyone who can reach the port has access."
+        ),
     ] = False,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Offer the mesh's skills to editors and assistants, as an MCP server.
+    """Run an MCP server that offers the mesh's skills to editors and assistants.
 
-    A short skill is a tool. A workflow, or another long skill, is started by
-    start_SKILL, and followed by status, answer and cancel. Over HTTP clients
-    need a token: $MESH_MCP_TOKEN, or else a new one, which is printed.
-    A --budget is for each call, or with --principal for all together.
+    Each short skill becomes a tool. A workflow or another long-running skill is started with the
+    tool start_SKILL, and managed with the tools status, answer and cancel.
+
+    Over HTTP, clients need a token. It is taken from $MESH_MCP_TOKEN, or else generated and
+    printed. A --budget applies to each call, or with --principal to all calls together.
     """
     import anyio
 

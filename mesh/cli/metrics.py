@@ -1,4 +1,4 @@
-"""The verbs that hand to other systems what peers wrote: metrics and spans."""
+"""The commands that export the peers' telemetry to other systems: metrics and spans."""
 
 import contextlib
 import signal
@@ -22,19 +22,22 @@ SERVED = "metrics of"
 """How the line begins by which a server says that it has its port."""
 SERVING_S = 10.0
 WithMeshOption = Annotated[
-    bool, typer.Option("--with-mesh", help="End once no peer of the folder runs any more.")
+    bool, typer.Option("--with-mesh", help="Exit once no peer of the mesh folder is running.")
 ]
 
 
 def metrics(
     port: Annotated[
-        int | None, typer.Option("--port", min=0, max=65535, help="Serve them there; 0 picks one.")
+        int | None,
+        typer.Option(
+            "--port", min=0, max=65535, help="Serve the metrics on this port. 0 picks a free port."
+        ),
     ] = None,
-    host: Annotated[str, typer.Option("--host", help="The address to serve at.")] = LOOPBACK,
+    host: Annotated[str, typer.Option("--host", help="The address to listen on.")] = LOOPBACK,
     with_mesh: WithMeshOption = False,
     at: DirOption = None,
 ) -> None:
-    """Metrics of the local peers for Prometheus: printed once, or served on a port."""
+    """Print the Prometheus metrics of the local peers once, or serve them on a port."""
     prometheus = _needed("mesh.telemetry.prometheus")
     from mesh.local.discovery import find_folder
 
@@ -61,17 +64,17 @@ def spans(
         typer.Option(
             "--endpoint",
             metavar="URL",
-            help="An OTLP collector's, such as http://localhost:4318/v1/traces; else as the "
-            "OTEL_EXPORTER_OTLP_… variables say.",
+            help="The URL of an OTLP collector, such as http://localhost:4318/v1/traces. By "
+            "default, the OTEL_EXPORTER_OTLP_… environment variables are used.",
         ),
     ] = "",
     with_mesh: WithMeshOption = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Send spans of what the local peers do to an OpenTelemetry collector, until Ctrl-C.
+    """Send the local peers' spans to an OpenTelemetry collector, until you press Ctrl-C.
 
-    With --json they are printed instead, and nothing is sent.
+    With --json, the spans are printed instead of sent.
     """
     from mesh.local.discovery import find_folder, read_mesh
     from mesh.telemetry.reading import Following

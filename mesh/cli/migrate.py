@@ -13,15 +13,17 @@ from mesh.cli.output import USAGE, fail, line_of, print_json, say
 def migrate(
     files: Annotated[
         list[Path] | None,
-        typer.Argument(metavar="[FILE]...", help="What --export wrote on the other hosts."),
+        typer.Argument(
+            metavar="[FILE]...", help="The files that --export wrote on the other hosts."
+        ),
     ] = None,
     export: Annotated[
         Path | None,
         typer.Option(
             "--export",
             metavar="FILE",
-            help="Write this host's tasks to a file for the host that founds the partitions, and "
-            "prepare its peers to join them.",
+            help="Write this host's tasks to a file for the host that creates the partitions, and "
+            "prepare this host's peers to join them.",
         ),
     ] = None,
     without: Annotated[
@@ -29,8 +31,8 @@ def migrate(
         typer.Option(
             "--without",
             metavar="HOST",
-            help="Go on without a host, or a peer by its name or id, and give up the tasks that "
-            "only it had; may repeat.",
+            help="Continue without this host, or this peer (by name or id), and give up the tasks "
+            "that only it had. Can be repeated.",
         ),
     ] = None,
     partitions: PartitionsOption = None,

@@ -1,4 +1,4 @@
-"""Options that many verbs share, and what people type there: durations above all."""
+"""Options that many commands share, and the parsing of their values, such as durations."""
 
 import re
 from pathlib import Path
@@ -15,7 +15,9 @@ _WHOLE = re.compile(f"(?:{_PART})+")
 DirOption = Annotated[
     Path | None,
     typer.Option(
-        "--dir", metavar="FOLDER", help="The mesh folder; else $MESH_DIR, then the nearest .mesh."
+        "--dir",
+        metavar="FOLDER",
+        help="The mesh folder. Defaults to $MESH_DIR, then the nearest .mesh.",
     ),
 ]
 
@@ -57,7 +59,7 @@ RoleOption = Annotated[
     typer.Option(
         "--role",
         metavar="ROLE",
-        help="A role beside that of a peer, such as policies; may repeat.",
+        help="Grant a role in addition to the peer role, such as policies. Can be repeated.",
         callback=_checked_roles,
     ),
 ]
@@ -70,13 +72,15 @@ RecordingOption = Annotated[
         "--recording",
         metavar="MIB",
         min=0,
-        help="How much disk each peer's flight recording may take; 0 records nothing.",
+        help="The disk space that each peer's flight recording may use. 0 turns recording off.",
     ),
 ]
 PartitionsOption = Annotated[
     int | None,
     typer.Option(
-        "--partitions", metavar="N", help="How many partitions a new mesh has: 1 to 256; else 16."
+        "--partitions",
+        metavar="N",
+        help="The number of partitions of a new mesh, from 1 to 256. Defaults to 16.",
     ),
 ]
 ReplicasOption = Annotated[
@@ -84,7 +88,7 @@ ReplicasOption = Annotated[
     typer.Option(
         "--replicas",
         metavar="N",
-        help="How many replicas each partition of a new mesh has: 3 or 5.",
+        help="The number of replicas of each partition of a new mesh: 3 (the default) or 5.",
     ),
 ]
 MemoryOption = Annotated[
@@ -92,8 +96,8 @@ MemoryOption = Annotated[
     typer.Option(
         "--memory",
         metavar="AMOUNT",
-        help="What each worker process may hold whose agents do not say, such as 512MB; 0 for no "
-        "limit.",
+        help="The memory limit of each worker process, such as 512MB, unless its agents set "
+        "their own. 0 means no limit.",
     ),
 ]
 BlobsOption = Annotated[
@@ -101,7 +105,8 @@ BlobsOption = Annotated[
     typer.Option(
         "--blobs",
         metavar="AMOUNT",
-        help="How much disk each peer's blobs may take, such as 4GiB, from its next start on.",
+        help="The disk space that each peer's blobs may use, such as 4GiB. Takes effect at "
+        "the peer's next start.",
     ),
 ]
 PythonOption = Annotated[
@@ -109,8 +114,8 @@ PythonOption = Annotated[
     typer.Option(
         "--python",
         metavar="PATH",
-        help="The interpreter that runs the agent files, of another virtual environment; '' for "
-        "the peer's own.",
+        help="Run the agent files with this Python interpreter, such as that of another "
+        "virtual environment. Pass '' to use the peer's own.",
     ),
 ]
 LabelsOption = Annotated[
@@ -118,8 +123,8 @@ LabelsOption = Annotated[
     typer.Option(
         "--labels",
         metavar="LABEL,…[@PEER,…]",
-        help="What work may ask for, such as gpu,region:eu, of all peers or the named ones; may "
-        "repeat. A peer keeps its labels; '' takes them away.",
+        help="Labels that tasks can require, such as gpu,region:eu, for all peers or the "
+        "named ones. Can be repeated. Labels are saved; pass '' to clear them.",
     ),
 ]
 SecretsOption = Annotated[
@@ -137,8 +142,8 @@ NotifyOption = Annotated[
     typer.Option(
         "--notify",
         metavar="COMMAND|URL",
-        help="Who is told of each question that agents ask people: a command, which has it on "
-        "stdin, or a URL, in a POST; as JSON. '' for nobody.",
+        help="Send each question that an agent asks a person to this command (on stdin) or "
+        "URL (in a POST), as JSON. Pass '' to turn this off.",
     ),
 ]
 MetricsOption = Annotated[

@@ -1,4 +1,4 @@
-"""The verb partitions: who leads each partition, and how far its replicas are."""
+"""The partitions command: each partition's leader, and how far its replicas lag."""
 
 from pathlib import Path
 from typing import Any

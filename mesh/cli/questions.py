@@ -1,4 +1,4 @@
-"""The verbs for people whom agents ask: questions, answer."""
+"""The commands for questions that agents ask people: questions, answer."""
 
 import time
 from typing import Annotated, Any
@@ -28,12 +28,15 @@ MISTAKES = ("InvalidAnswer", "InvalidInput", "TooLarge")
 
 def questions(
     question: Annotated[
-        str, typer.Argument(metavar="[ID]", help="One question, whole, also when it is answered.")
+        str,
+        typer.Argument(
+            metavar="[ID]", help="Show this question in full, even if it has been answered."
+        ),
     ] = "",
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show what agents ask people, anywhere in the mesh, the oldest question first."""
+    """List the open questions that agents have asked people, in the whole mesh, oldest first."""
     from mesh.client import Client, Refused
     from mesh.local.replication import unheard
 
@@ -93,15 +96,17 @@ def _show(row: dict[str, Any]) -> None:
 def answer(
     question: Annotated[str, typer.Argument(metavar="ID", help="The question's id.")],
     value: Annotated[
-        str, typer.Argument(metavar="VALUE", help="The answer, as text; - reads it from stdin.")
+        str,
+        typer.Argument(metavar="VALUE", help="The answer, as text. Pass - to read it from stdin."),
     ],
-    parse: Annotated[bool, typer.Option("--parse", help="The answer is JSON.")] = False,
+    parse: Annotated[bool, typer.Option("--parse", help="Parse the answer as JSON.")] = False,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Answer what an agent asks, at whatever peer it runs. The first answer counts.
+    """Answer an agent's question, whichever peer the agent runs on.
 
-    Exit status 1 where somebody has answered it, or it has ended; says who, and what.
+    Only the first answer is accepted. Exits with status 1 if the question has ended or was already
+    answered. In the latter case it prints who answered, and what.
     """
     from mesh.client import Client, Refused
 

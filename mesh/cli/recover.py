@@ -1,4 +1,4 @@
-"""The verb that brings partitions back after they have lost their majority for good."""
+"""The command that restarts partitions that have permanently lost their majority."""
 
 from typing import Annotated, Any
 
@@ -13,7 +13,7 @@ ANSWER_S = 60.0
 
 def recover(
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Say what may be lost, and change nothing.")
+        bool, typer.Option("--dry-run", help="Show what may be lost, without changing anything.")
     ] = False,
     allow_empty: Annotated[
         bool,
@@ -22,9 +22,9 @@ def recover(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Restart partitions that have lost their majority for good, from the best surviving replicas.
+    """Restart partitions that have permanently lost their majority, from the best replicas left.
 
-    Start every peer that still has its disk first. What only the missing peers had is lost.
+    First start every peer that still has its disk. Data that only the missing peers had is lost.
     """
     entry, _ = some_peer(open_folder(at))
     wanted = {"dry_run": dry_run, "allow_empty": allow_empty}

@@ -1,4 +1,4 @@
-"""The verb that replaces agents while their peers run."""
+"""The command that reloads agents while their peers run."""
 
 import contextlib
 import time
@@ -20,24 +20,30 @@ LOOK_S = 0.5
 
 def reload(
     peer: Annotated[
-        str | None, typer.Argument(metavar="[PEER]", help="The peer whose agents are replaced.")
+        str | None, typer.Argument(metavar="[PEER]", help="The peer whose agents to reload.")
     ] = None,
     everywhere: Annotated[
-        bool, typer.Option("--all", help="All running peers of the folder, one after the other.")
+        bool,
+        typer.Option(
+            "--all", help="Reload all running peers of the mesh folder, one after the other."
+        ),
     ] = False,
     file: Annotated[
         Path | None,
-        typer.Option("--agents", metavar="FILE", help="This agent file alone; else all of them."),
+        typer.Option(
+            "--agents", metavar="FILE", help="Reload only this agent file. Defaults to all of them."
+        ),
     ] = None,
     watch: Annotated[
-        bool, typer.Option("--watch", help="Stay, and replace whenever a file changes.")
+        bool, typer.Option("--watch", help="Keep running, and reload whenever a file changes.")
     ] = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Replace agents by what their files say now; what runs is finished by the old ones.
+    """Reload agents from their files. Tasks that are already running finish on the old code.
 
-    A file that cannot be used leaves its old agent as it is, and ends the round.
+    If a file cannot be loaded, its old agent keeps running, and the remaining peers are not
+    reloaded.
     """
     from mesh.local.discovery import find_folder
     from mesh.runtime.process import launcher

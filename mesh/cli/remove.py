@@ -1,4 +1,4 @@
-"""The verbs by which a peer leaves: drain, from its mesh, and remove, from its folder for good."""
+"""The commands that make a peer leave: drain (the mesh) and remove (also the mesh folder)."""
 
 import time
 from pathlib import Path
@@ -20,29 +20,36 @@ LOOK_S = 0.2
 
 
 def remove(
-    peers: Annotated[list[str], typer.Argument(metavar="PEER...", help="Local peers' names.")],
+    peers: Annotated[
+        list[str], typer.Argument(metavar="PEER...", help="The names of the local peers to remove.")
+    ],
     root_key: Annotated[
         Path | None,
-        typer.Option("--root-key", metavar="FILE", help="The root's key, for electors."),
+        typer.Option(
+            "--root-key",
+            metavar="FILE",
+            help="The root key file, if it is not in the mesh folder. Needed to remove an elector.",
+        ),
     ] = None,
     timeout: Annotated[
         float,
-        duration_option("--timeout", "How long each may take to finish its work."),
+        duration_option("--timeout", "How long each peer may take to finish its work."),
     ] = DRAIN_S,
     force: Annotated[
         bool,
         typer.Option(
             "--force",
-            help="Also one that does not run, alone keeps dead letters or blobs, or cannot hand "
-            "over its replicas: they stay in its folder.",
+            help="Remove a peer even if it is not running, has the only copy of dead letters, "
+            "holds blobs, or cannot hand over its replicas. That data stays in the peer's "
+            "folder.",
         ),
     ] = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Take peers out of the folder for good: they finish their work, leave, and stop.
+    """Drain and stop peers, and remove them from the mesh folder.
 
-    Their own folders stay, and a greater `mesh up -n` takes them back.
+    Their own folders stay on disk, and `mesh up -n` with a higher number adds the peers back.
     """
     from mesh.runtime.process import launcher
 
@@ -155,15 +162,20 @@ def _leave_electorate(folder: Any, entry: Any, root_key: Path | None, others: li
 
 def drain(
     peer: Annotated[str, typer.Argument(metavar="PEER", help="A local peer's name.")],
-    wait: Annotated[bool, typer.Option("--wait", help="Return when it has left.")] = False,
+    wait: Annotated[
+        bool, typer.Option("--wait", help="Wait until the peer has left the mesh.")
+    ] = False,
     timeout: Annotated[
         float,
-        duration_option("--timeout", "How long to wait."),
+        duration_option("--timeout", "With --wait, give up after this long."),
     ] = DRAIN_S,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Let a peer finish its work, hand over its replicas and leave; then `mesh down` it."""
+    """Have a peer finish its work, hand over its replicas and leave the mesh.
+
+    Afterwards, stop it with `mesh down PEER`.
+    """
     entry = open_folder(at).peer(peer)
     with on_interrupt(lambda: f"{peer} goes on draining, and leaves when nothing is left to do"):
         told = drained(entry, timeout if wait else 0.0, quiet=as_json)

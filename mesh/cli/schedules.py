@@ -1,4 +1,4 @@
-"""The verbs for work that comes again: schedule add, ls, pause, resume, trigger, edit, rm."""
+"""The commands for cron schedules: schedule add, ls, pause, resume, trigger, edit, rm."""
 
 from typing import Annotated, Any
 
@@ -22,19 +22,28 @@ from mesh.cli.work import (
 )
 
 NameArgument = Annotated[
-    str, typer.Argument(metavar="NAME", help="As `mesh schedule ls` shows it.")
+    str, typer.Argument(metavar="NAME", help="The schedule's name, as shown by `mesh schedule ls`.")
 ]
-MISSED_HELP = "Of times that it missed, make up: once, all or skip."
-OVERLAP_HELP = "If the previous run has not ended: allow, skip or queue."
+MISSED_HELP = (
+    "How to catch up on missed times: once (one task for all of them), all (one task "
+    "for each) or skip."
+)
+OVERLAP_HELP = "What to do if the previous run has not ended: allow, skip or queue."
 COLUMNS = ["name", "cron", "zone", "skill", "missed", "overlap", "fired", "next", "waits_for"]
 
 
 def add(
-    cron: Annotated[str, typer.Argument(metavar="CRON", help='When, such as "0 8 * * 1-5".')],
+    cron: Annotated[
+        str, typer.Argument(metavar="CRON", help='A cron expression, such as "0 8 * * 1-5".')
+    ],
     skill: SkillArgument,
     inputs: InputsArgument = None,
-    zone: Annotated[str, typer.Option("--zone", help="Such as Europe/Berlin.")] = "UTC",
-    name: Annotated[str, typer.Option("--name", help="The skill's, if nothing is said.")] = "",
+    zone: Annotated[
+        str, typer.Option("--zone", help="The time zone, such as Europe/Berlin.")
+    ] = "UTC",
+    name: Annotated[
+        str, typer.Option("--name", help="The schedule's name. Defaults to the skill's name.")
+    ] = "",
     missed: Annotated[str, typer.Option("--missed", help=MISSED_HELP)] = "once",
     overlap: Annotated[str, typer.Option("--overlap", help=OVERLAP_HELP)] = "allow",
     timeout: TimeoutOption = None,
@@ -47,7 +56,7 @@ def add(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Submit a task at each time that a cron expression names."""
+    """Add a schedule that submits a task at the times given by a cron expression."""
     from mesh.client import Client
 
     values, limits = parse_inputs(inputs or []), budget_given(budget)
@@ -69,7 +78,7 @@ def add(
 
 
 def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
-    """List the schedules of the mesh, whichever peer keeps them."""
+    """List the schedules of the whole mesh."""
     from mesh.local.schedules import LISTED, schedule_row
 
     rows = [schedule_row(task) for task in tasks_of_all(folder, LISTED) if task.get("schedule")]
@@ -77,7 +86,7 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
 
 
 def pause(name: NameArgument, folder: DirOption = None, as_json: JsonOption = False) -> None:
-    """Stop a schedule from firing; tasks that it has submitted go on."""
+    """Pause a schedule. Tasks that it has already submitted continue."""
     from mesh.client import Client
 
     with Client(dir=folder) as client:
@@ -85,7 +94,7 @@ def pause(name: NameArgument, folder: DirOption = None, as_json: JsonOption = Fa
 
 
 def resume(name: NameArgument, folder: DirOption = None, as_json: JsonOption = False) -> None:
-    """Let a paused schedule fire again, from its next time on."""
+    """Resume a paused schedule, starting with its next scheduled time."""
     from mesh.client import Client
 
     with Client(dir=folder) as client:
@@ -95,7 +104,10 @@ def resume(name: NameArgument, folder: DirOption = None, as_json: JsonOption = F
 def trigger(
     name: NameArgument,
     key: Annotated[
-        str | None, typer.Option("--key", help="Idempotency key: it fires once for each.")
+        str | None,
+        typer.Option(
+            "--key", help="An idempotency key. The schedule fires only once for each key."
+        ),
     ] = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
@@ -113,12 +125,16 @@ def trigger(
 def edit(
     name: NameArgument,
     inputs: InputsArgument = None,
-    cron: Annotated[str | None, typer.Option("--cron", help='When, such as "0 8 * * *".')] = None,
+    cron: Annotated[
+        str | None, typer.Option("--cron", help='A cron expression, such as "0 8 * * *".')
+    ] = None,
     skill: Annotated[
-        str | None, typer.Option("--skill", help="What runs: NAME or NAME@VERSION.")
+        str | None, typer.Option("--skill", help="The skill to run, as NAME or NAME@VERSION.")
     ] = None,
     no_inputs: Annotated[bool, typer.Option("--no-inputs", help="Remove all inputs.")] = False,
-    zone: Annotated[str | None, typer.Option("--zone", help="Such as Europe/Berlin.")] = None,
+    zone: Annotated[
+        str | None, typer.Option("--zone", help="The time zone, such as Europe/Berlin.")
+    ] = None,
     missed: Annotated[str | None, typer.Option("--missed", help=MISSED_HELP)] = None,
     overlap: Annotated[str | None, typer.Option("--overlap", help=OVERLAP_HELP)] = None,
     timeout: TimeoutOption = None,
@@ -131,7 +147,10 @@ def edit(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Change a schedule. What you leave out stays; inputs replace all inputs."""
+    """Change the given settings of a schedule, and keep the rest.
+
+    If you give any inputs, they replace all of the old ones.
+    """
     from mesh.client import Client
 
     if inputs and no_inputs:
@@ -158,7 +177,7 @@ def rm(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Remove a schedule; tasks that it has submitted go on."""
+    """Remove a schedule. Tasks that it has already submitted continue."""
     from mesh.client import Client
 
     with Client(dir=folder) as client:

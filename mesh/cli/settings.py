@@ -1,4 +1,4 @@
-"""What `mesh up` and `mesh serve` write down of a peer and its workers, checked first."""
+"""Validates and saves the peer and worker settings of `mesh up` and `mesh serve`."""
 
 import os
 from collections.abc import Sequence

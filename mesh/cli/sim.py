@@ -1,7 +1,7 @@
-"""The verbs of `sim` that need no saved plan: a mesh in virtual time, under faults.
+"""The `sim` commands that need no saved plan. They run a mesh in virtual time, with faults.
 
-`sim_plans.py` has those that take a saved plan. Nothing of the simulator is
-imported before a verb of it runs.
+The commands that take a saved plan are in `sim_plans.py`. The simulator is only imported when one
+of its commands runs.
 """
 
 import os
@@ -36,23 +36,31 @@ ScenarioArgument = Annotated[
     str, typer.Argument(metavar="SCENARIO", help="A scenario's name, or a TOML file of your own.")
 ]
 PeersOption = Annotated[
-    int | None, typer.Option("--peers", min=1, help="As many peers; else the scenario's.")
+    int | None,
+    typer.Option("--peers", min=1, help="The number of peers. Defaults to the scenario's setting."),
 ]
 DurationOption = Annotated[
     float | None,
-    duration_option("--duration", "Virtual seconds of load and faults.", least=0.1),
+    duration_option("--duration", "How long to apply load and faults, in virtual time.", least=0.1),
 ]
 SignaturesOption = Annotated[
     Literal["stand-in", "ed25519"] | None,
-    typer.Option("--signatures", help="How peers sign; ed25519 is as in production."),
+    typer.Option(
+        "--signatures",
+        help="The signature scheme: stand-in is a fast substitute, and ed25519 is what "
+        "production uses.",
+    ),
 ]
 FolderOption = Annotated[
-    Path, typer.Option("--plans", metavar="FOLDER", help="Where plans of failing runs go.")
+    Path,
+    typer.Option(
+        "--plans", metavar="FOLDER", help="The folder in which the plans of failing runs are saved."
+    ),
 ]
 
 
 def list_scenarios(as_json: JsonOption = False) -> None:
-    """List the scenarios that have a name."""
+    """List the built-in scenarios."""
     from simulations.scenario import SCENARIOS
 
     rows = [
@@ -73,10 +81,12 @@ def list_scenarios(as_json: JsonOption = False) -> None:
 
 
 def list_invariants(
-    name: Annotated[str | None, typer.Argument(help="Which; without it, all are listed.")] = None,
+    name: Annotated[
+        str | None, typer.Argument(help="Its name. If omitted, all are listed.")
+    ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Say what must always hold: every invariant that assertions and checkers guard."""
+    """List the invariants that the assertions and checkers enforce."""
     from msgspec.structs import asdict
 
     from simulations.invariants import invariants
@@ -110,20 +120,30 @@ def told_rates(scenario: "Scenario") -> str:
 
 def run(
     scenario: ScenarioArgument,
-    seed: Annotated[int, typer.Option("--seed", min=0, help="What is drawn, and when.")] = 0,
+    seed: Annotated[
+        int,
+        typer.Option(
+            "--seed", min=0, help="The random seed, which determines what happens and when."
+        ),
+    ] = 0,
     peers: PeersOption = None,
     duration: DurationOption = None,
     signatures: SignaturesOption = None,
     save: Annotated[
-        Path | None, typer.Option("--save", metavar="FILE", help="Write the plan of the run here.")
+        Path | None,
+        typer.Option(
+            "--save",
+            metavar="FILE",
+            help="Save the plan of the run to this file, for replaying it.",
+        ),
     ] = None,
     plans: FolderOption = FOLDER,
     as_json: JsonOption = False,
 ) -> None:
-    """Run a scenario under one seed.
+    """Run a scenario with one seed.
 
-    Exit status 1 where an invariant was violated: the plan is saved, and the
-    command that replays it is printed.
+    If an invariant is violated, this saves the plan of the run, prints the command that replays it,
+    and exits with status 1.
     """
     from simulations.outcome import execute
     from simulations.plan import draw
@@ -146,10 +166,13 @@ def run(
 
 def sweep(
     scenario: ScenarioArgument,
-    seeds: Annotated[int, typer.Option("--seeds", min=1, help="How many seeds.")] = 100,
+    seeds: Annotated[int, typer.Option("--seeds", min=1, help="The number of seeds to run.")] = 100,
     seed_base: Annotated[int, typer.Option("--seed-base", min=0, help="The first seed.")] = 0,
     jobs: Annotated[
-        int | None, typer.Option("--jobs", min=1, help="How many processes; else one per core.")
+        int | None,
+        typer.Option(
+            "--jobs", min=1, help="The number of parallel processes. Defaults to one per core."
+        ),
     ] = None,
     peers: PeersOption = None,
     duration: DurationOption = None,
@@ -157,11 +180,10 @@ def sweep(
     plans: FolderOption = FOLDER,
     as_json: JsonOption = False,
 ) -> None:
-    """Run a scenario under many seeds; print which fault met which phase.
+    """Run a scenario with many seeds, and print which faults occurred in which phases.
 
-    Exit status 1 where a seed failed, or where the scenario never met what
-    it is there for.
-    Ctrl-C or SIGTERM stops it and prints what there is by then.
+    Exits with status 1 if a seed failed, or if the runs did not reach the coverage that the
+    scenario requires. Ctrl-C or SIGTERM stops the sweep and prints the results so far.
     """
     from simulations.plan import draw
     from simulations.sweep import Tally, WorkerDied
@@ -342,14 +364,22 @@ def outcome_lines(outcome: "Outcome", file: Path | None) -> list[str]:
 
 
 def experiment(
-    name: Annotated[str | None, typer.Argument(help="Which; without it, all are listed.")] = None,
-    quick: Annotated[bool, typer.Option("--quick", help="A small version, in a minute.")] = False,
-    jobs: Annotated[int, typer.Option("--jobs", min=1, help="How many processes.")] = 1,
+    name: Annotated[
+        str | None, typer.Argument(help="Its name. If omitted, all are listed.")
+    ] = None,
+    quick: Annotated[
+        bool, typer.Option("--quick", help="Run a smaller version that takes about a minute.")
+    ] = False,
+    jobs: Annotated[
+        int, typer.Option("--jobs", min=1, help="The number of parallel processes.")
+    ] = 1,
     as_json: JsonOption = False,
 ) -> None:
-    """Measure what the protocols reach: detection, dissemination, makespan, Lifeguard's grid.
+    """Measure the protocols in simulation: failure detection, dissemination and makespan.
 
-    Prints a row as soon as it is there. `docs/benchmarks.md` has the figures and how to read them.
+    There is also a grid of experiments for Lifeguard, the extensions to the failure detector. Each
+    row is printed as soon as it is ready. `docs/benchmarks.md` has the figures and explains how to
+    read them.
     """
     from msgspec import to_builtins
 

@@ -1,4 +1,4 @@
-"""The verbs `sim replay`, `sim shrink` and `sim report`: what to do with a saved plan."""
+"""The commands that take a saved plan: `sim replay`, `sim shrink` and `sim report`."""
 
 import os
 import shutil
@@ -30,34 +30,49 @@ COLOURS = {
 
 def replay(
     file: Annotated[
-        Path, typer.Argument(metavar="FILE", help="A saved plan, or a real peer's recording.")
+        Path,
+        typer.Argument(
+            metavar="FILE", help="A saved plan, or the flight recording of a real peer."
+        ),
     ],
     peer: Annotated[
-        list[str] | None, typer.Option("--peer", help="Only what this peer meets; may repeat.")
+        list[str] | None,
+        typer.Option("--peer", help="Show only the entries of this peer. Can be repeated."),
     ] = None,
     task: Annotated[
-        list[str] | None, typer.Option("--task", help="Only what speaks of this task; may repeat.")
+        list[str] | None,
+        typer.Option("--task", help="Show only entries that mention this task. Can be repeated."),
     ] = None,
     kind: Annotated[
-        list[str] | None, typer.Option("--kind", help="Only entries of this kind; may repeat.")
+        list[str] | None,
+        typer.Option("--kind", help="Show only entries of this kind. Can be repeated."),
     ] = None,
-    begin: Annotated[float, duration_option("--from", "From this second on.")] = 0.0,
-    until: Annotated[float | None, duration_option("--until", "To this second.")] = None,
+    begin: Annotated[
+        float, duration_option("--from", "Show only entries from this time in the run onwards.")
+    ] = 0.0,
+    until: Annotated[
+        float | None, duration_option("--until", "Show only entries up to this time in the run.")
+    ] = None,
     step: Annotated[
-        bool, typer.Option("--step", help="Wait for Enter after each entry; q ends it.")
+        bool, typer.Option("--step", help="Wait for Enter after each entry. Type q to quit.")
     ] = False,
     boot: Annotated[
-        int | None, typer.Option("--boot", min=1, help="Of a recording: which start of the peer.")
+        int | None,
+        typer.Option(
+            "--boot", min=1, help="For a recording, which start of the peer to replay, by number."
+        ),
     ] = None,
-    full: Annotated[bool, typer.Option("--full", help="Do not cut lines to the terminal.")] = False,
+    full: Annotated[
+        bool, typer.Option("--full", help="Do not truncate lines to the width of the terminal.")
+    ] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Execute a saved plan again and print what happens, entry by entry.
+    """Replay a saved plan or a flight recording, and print what happens, entry by entry.
 
-    Kinds: accuse, command, disk, event, fault, frame, job, network, send,
-    wake, world.
+    The kinds of entries are accuse, command, disk, event, fault, frame, job, network, send, wake
+    and world.
 
-    Exit status 1 where the run violates an invariant.
+    Exits with status 1 if the run violates an invariant.
     """
     from protocols.machine import SECOND_NS
     from simulations.trace import Wanted
@@ -197,14 +212,19 @@ def shrink(
     file: FileArgument,
     out: Annotated[
         Path | None,
-        typer.Option("--out", metavar="FILE", help="Where it goes; else FILE.min.json."),
+        typer.Option(
+            "--out",
+            metavar="FILE",
+            help="The output file. Defaults to the plan's path with the extension .min.json.",
+        ),
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Take faults out of a failing plan until none can go without its violation going too.
+    """Reduce a failing plan to a minimal one that still violates the invariant.
 
-    Then the run is made shorter and the mesh smaller. Exit status 2 where the
-    plan violates nothing. Ctrl-C keeps the smallest plan found so far.
+    This removes faults until each remaining one is needed, and then shortens the run and reduces
+    the number of peers. Ctrl-C saves the smallest plan found so far. Exits with status 2 if the
+    plan violates no invariant.
     """
     from simulations.shrink import NothingToShrink, Shrinker
 
@@ -276,13 +296,19 @@ def _show_shrunk(plan: "Plan", shrunk: "Shrunk", target: Path) -> None:
 def report(
     file: FileArgument,
     out: Annotated[
-        Path | None, typer.Option("--out", metavar="FILE", help="Where it goes; else FILE.html.")
+        Path | None,
+        typer.Option(
+            "--out",
+            metavar="FILE",
+            help="The output file. Defaults to the plan's path with the extension .html.",
+        ),
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Write one HTML page on a run: members, tasks, faults, detection, messages, bandwidth.
+    """Write an HTML report of a run: members, tasks, faults, detection, messages and bandwidth.
 
-    It needs no network and no script. FILE is a plan: `mesh sim run SCENARIO --save FILE`.
+    The report is a single page that needs no network or JavaScript. FILE is a plan, such as one
+    saved by `mesh sim run SCENARIO --save FILE`.
     """
     from simulations.report.page import Facts, page
     from simulations.report.story import tell

@@ -1,4 +1,4 @@
-"""What `mesh why` tells: of a task, where its time went, and of a ballot with its voters."""
+"""The output of `mesh why`: a task's history and timings, or a ballot and its voters."""
 
 from pathlib import Path
 from typing import Any

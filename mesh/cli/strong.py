@@ -1,4 +1,4 @@
-"""The verbs of the strong board, `board strong`: its keys, its transactions, its leases."""
+"""The `board strong` commands: keys, transactions and leases of the strong board."""
 
 import time
 from collections.abc import Callable
@@ -33,20 +33,28 @@ WHY_NOT = {
 }
 
 KeyArgument = Annotated[str, typer.Argument(metavar="KEY", help="A key of the strong board.")]
-NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="What is leased.")]
-TokenArgument = Annotated[int, typer.Argument(metavar="TOKEN", help="The lease's token.")]
-ParseOption = Annotated[bool, typer.Option("--parse", help="VALUE and --expected are JSON.")]
+NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="The name of the lease.")]
+TokenArgument = Annotated[int, typer.Argument(metavar="TOKEN", help="The lease's fencing token.")]
+ParseOption = Annotated[bool, typer.Option("--parse", help="Parse VALUE and --expected as JSON.")]
 ExpectedOption = Annotated[
-    str | None, typer.Option("--expected", metavar="V", help="Only if the key holds this.")
+    str | None,
+    typer.Option(
+        "--expected",
+        metavar="V",
+        help="Make the change only if the key has this value (compare-and-set).",
+    ),
 ]
 TtlOption = Annotated[
     float,
-    duration_option("--ttl", "Seconds until it ends.", least=0.001, most=86400),
+    duration_option("--ttl", "The time until the lease expires.", least=0.001, most=86400),
 ]
 
 
 def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Print a value, with all that was settled before. Exit status 1 where it is absent."""
+    """Print the value of a key. The read reflects every write that was committed before it.
+
+    Exits with status 1 if the key does not exist.
+    """
     value = _asked(at, lambda board: board.get(key))
     if as_json:
         print_json({"key": key, "value": value})
@@ -60,14 +68,21 @@ def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> 
 
 def set_key(
     key: KeyArgument,
-    value: Annotated[str, typer.Argument(metavar="VALUE", help="Text, or JSON with --parse.")],
+    value: Annotated[
+        str, typer.Argument(metavar="VALUE", help="The value, as text, or as JSON with --parse.")
+    ],
     expected: ExpectedOption = None,
-    absent: Annotated[bool, typer.Option("--absent", help="Only if the key is absent.")] = False,
+    absent: Annotated[
+        bool, typer.Option("--absent", help="Set the key only if it does not exist.")
+    ] = False,
     parse: ParseOption = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Set a key, if it holds what is expected. Exit status 1 where it holds something else."""
+    """Set a key, optionally only if it has an expected value.
+
+    Exits with status 1 if the condition of --expected or --absent is not met.
+    """
     if absent and expected is not None:
         raise typer.BadParameter("a key that is absent holds nothing", param_hint="--absent")
     checks = {key: None} if absent else _checks(key, expected, parse)
@@ -82,7 +97,10 @@ def delete(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Remove a key, if it holds what is expected. Exit status 1 where it holds something else."""
+    """Delete a key, optionally only if it has an expected value.
+
+    Exits with status 1 if the key does not have the --expected value.
+    """
     checks = _checks(key, expected, parse)
     _tell(_asked(at, lambda board: board.transaction(checks=checks, writes={key: None})), as_json)
 
@@ -94,9 +112,10 @@ def transact(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Check, write and read several keys together, or nothing. null is absent.
+    """Check, write and read several keys in one atomic transaction.
 
-    Exit status 1 where a check fails.
+    A value of null stands for a key that does not exist. If a check fails, nothing is changed and
+    the command exits with status 1.
     """
     wanted = json_given(parts, "JSON")
     known = {"checks": dict, "writes": dict, "reads": list}
@@ -109,11 +128,16 @@ def transact(
 def lease(
     name: NameArgument,
     ttl: TtlOption = 30.0,
-    holder: Annotated[str, typer.Option("--holder", help="Who holds it; for people.")] = "",
+    holder: Annotated[
+        str, typer.Option("--holder", help="A name for the lease's holder, for display only.")
+    ] = "",
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Take a lease, and print its token. Exit status 1 where somebody holds it."""
+    """Acquire a lease, and print its fencing token.
+
+    Exits with status 1 if the lease is already held.
+    """
 
     def take(board: "StrongBoard") -> "tuple[Grant | None, Holding | None]":
         grant = board.lease(name, ttl=ttl, holder=holder)
@@ -125,7 +149,10 @@ def lease(
 
 
 def held(name: NameArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Print who holds a lease, and until when. Exit status 1 where nobody does."""
+    """Print who holds a lease, and until when.
+
+    Exits with status 1 if nobody holds it.
+    """
     holding = _asked(at, lambda board: board.held(name))
     if as_json:
         print_json({"name": name, "held": _row(holding)})
@@ -144,7 +171,10 @@ def renew(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Hold a lease for longer. Exit status 1 where it has ended."""
+    """Extend a lease.
+
+    Exits with status 1 if the lease has already ended.
+    """
     grant = _asked(at, lambda board: board.renew(_grant(name, token), ttl=ttl))
     _tell_grant(name, grant, f"that lease of {name} has ended", as_json)
 
@@ -152,7 +182,10 @@ def renew(
 def release(
     name: NameArgument, token: TokenArgument, at: DirOption = None, as_json: JsonOption = False
 ) -> None:
-    """Give a lease back. Exit status 1 where it had ended."""
+    """Release a lease.
+
+    Exits with status 1 if the lease has already ended.
+    """
     done = _asked(at, lambda board: board.release(_grant(name, token)))
     if as_json:
         print_json({"name": name, "done": done})

@@ -1,4 +1,4 @@
-"""Who signed against itself, as the peers of a folder know it: `mesh peers --suspects`."""
+"""`mesh peers --suspects`: the peers that are known to have signed contradictory messages."""
 
 import datetime
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""The verbs about tasks that were accepted: tasks, task, cancel, why, redrive."""
+"""The commands for existing tasks: tasks, task, cancel, why, redrive."""
 
 import time
 from pathlib import Path
@@ -55,10 +55,14 @@ TaskArgument = Annotated[str, typer.Argument(metavar="TASK", help="The task's id
 
 def tasks(
     state: Annotated[
-        list[str] | None, typer.Option("--state", help="Only tasks in this state; may repeat.")
+        list[str] | None,
+        typer.Option("--state", help="List only tasks in this state. Can be repeated."),
     ] = None,
     limit: Annotated[
-        int, typer.Option("--limit", min=1, max=LISTED_LIMIT, help="At most so many, newest first.")
+        int,
+        typer.Option(
+            "--limit", min=1, max=LISTED_LIMIT, help="List at most this many tasks, newest first."
+        ),
     ] = 50,
     folder: DirOption = None,
     as_json: JsonOption = False,
@@ -83,17 +87,19 @@ def tasks(
 
 def task(
     task_id: TaskArgument,
-    wait: Annotated[bool, typer.Option("--wait", help="Return when it has ended.")] = False,
+    wait: Annotated[bool, typer.Option("--wait", help="Wait until the task has ended.")] = False,
     timeout: Annotated[
         float | None,
-        duration_option("--timeout", "How long to wait; else for ever."),
+        duration_option(
+            "--timeout", "With --wait, give up after this long. By default there is no limit."
+        ),
     ] = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show one task: its state and, when it is done, its result.
+    """Show a task's state, or its result if it is done.
 
-    Exit status 1 where it ended without a result, 4 where --timeout ran out.
+    Exits with status 1 if the task ended without a result, and 4 if --timeout ran out.
     """
     from mesh.client import Client
 
@@ -151,22 +157,27 @@ def _ended(client: "Client", task_id: str, timeout: float | None) -> dict[str, A
 
 def cancel(
     task_ids: Annotated[
-        list[str] | None, typer.Argument(metavar="[TASK]...", help="The ids of tasks.")
+        list[str] | None,
+        typer.Argument(metavar="[TASK]...", help="The ids of the tasks to cancel."),
     ] = None,
     key: Annotated[
-        str, typer.Option("--key", help="All that have not ended under this idempotency key.")
+        str, typer.Option("--key", help="Cancel all unfinished tasks with this idempotency key.")
     ] = "",
     force: Annotated[
-        bool, typer.Option("--force", help="End workflows at once, without their undo steps.")
+        bool,
+        typer.Option(
+            "--force", help="End workflows immediately, without running their undo steps."
+        ),
     ] = False,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Stop tasks wherever they run.
+    """Cancel tasks, whichever peer they run on.
 
-    The tasks of a map have one key with a number each: --key stops all of them.
-    A workflow with undo steps ends once they have run; this command does not wait for that.
-    Exit status 1 where one had ended already, or nobody knows it.
+    The tasks of one `mesh map` share a key, each with its own number added, so --key cancels all of
+    them. A workflow with undo steps ends once they have run; this command does not wait for that.
+
+    Exits with status 1 if a task is unknown or had already ended.
     """
     from mesh.client import Client, Refused
     from mesh.client.calls import COMPENSATING
@@ -216,9 +227,10 @@ def cancel(
 
 
 def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = False) -> None:
-    """Tell a task's story: lots, bids, attempts, failures, result, and where its time went.
+    """Show a task's history: auctions, bids, attempts, failures, result, and where its time went.
 
-    A ballot's, by its id: what came of it, and the story of each answer given here.
+    Given a ballot's id, show the outcome of the vote, and how each voter on this machine reached
+    its answer.
     """
     from mesh.client import Client
     from mesh.local.discovery import find_folder
@@ -326,23 +338,24 @@ def redrive(
         typer.Argument(metavar="[TASK]...", help="The ids of dead letters or failed workflows."),
     ] = None,
     skill: Annotated[
-        str | None, typer.Option("--skill", help="All dead letters of this skill.")
+        str | None, typer.Option("--skill", help="Redrive all dead letters of this skill.")
     ] = None,
-    every: Annotated[bool, typer.Option("--all", help="All dead letters.")] = False,
+    every: Annotated[bool, typer.Option("--all", help="Redrive all dead letters.")] = False,
     failed: Annotated[
-        bool, typer.Option("--failed", help="With --skill or --all: failed workflows too.")
+        bool, typer.Option("--failed", help="With --skill or --all, also redrive failed workflows.")
     ] = False,
     raise_budget: Annotated[
-        bool, typer.Option("--raise-budget", help="Each may spend its budget once more.")
+        bool, typer.Option("--raise-budget", help="Let each task spend its full budget once more.")
     ] = False,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Run dead letters and failed workflows again, under the same ids.
+    """Run dead letters (tasks that used up their retries) and failed workflows again.
 
-    `mesh tasks --state dead` and `mesh workflows --state failed` list them. Their attempts are
-    counted anew, and a workflow repeats only the step whose failure ended it.
-    Exit status 1 where a task was not redriven; the reason is printed.
+    `mesh tasks --state dead` and `mesh workflows --state failed` list them. They keep their ids,
+    and their attempt counts are reset. A workflow repeats only the step whose failure ended it.
+
+    Exits with status 1, and prints the reason, if a task was not redriven.
     """
     if bool(task_ids) + bool(skill) + every != 1:
         fail("give the ids of tasks, or --skill, or --all", USAGE)

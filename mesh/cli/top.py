@@ -1,4 +1,4 @@
-"""The verb top: the local peers at a glance, again and again."""
+"""The top command: a live overview of the local peers."""
 
 import contextlib
 import os
@@ -39,19 +39,23 @@ HELP = "q or Ctrl-C ends"
 def top(
     interval: Annotated[
         float,
-        duration_option("--interval", "Seconds between two looks.", least=0.1, most=60),
+        duration_option("--interval", "The time between updates.", least=0.1, most=60),
     ] = 1.0,
-    once: Annotated[bool, typer.Option("--once", help="One look, over one interval.")] = False,
+    once: Annotated[
+        bool, typer.Option("--once", help="Measure for one interval, print the table and exit.")
+    ] = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Watch the local peers: state, slots, queue, tasks a second, latency, memory, processor.
+    """Watch the local peers live: state, slots, queue, throughput, latency, memory and CPU.
 
-    LOAD is how long a peer's queue takes, SLOTS how many of its slots are at
-    work, QUEUE the jobs that wait there, OPEN the undecided tasks that it keeps.
-    TASKS/S and P50, from acceptance to end, are of these. CPU and MEMORY are of
-    the peer and its workers. A wide terminal also has the partitions that a peer
-    LEADS, its REPLICAS, and their greatest LAG in log entries.
+    LOAD is the time that a peer needs to work off its queue. SLOTS is how many of its slots are
+    busy, and QUEUE is the number of jobs waiting there. OPEN is the number of unfinished tasks that
+    it leads. TASKS/S and P50 are the throughput and the median latency of the tasks that it leads,
+    from acceptance to end. CPU and MEMORY include the peer's workers.
+
+    A wide terminal also shows how many partitions the peer LEADS, how many REPLICAS it has, and
+    their largest LAG in log entries.
     """
     from mesh.local.discovery import find_folder
 

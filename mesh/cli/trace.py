@@ -1,4 +1,4 @@
-"""The verb trace: a task and all that it asked for, as a tree with times."""
+"""The trace command: a task and its descendants, as a tree with timings."""
 
 import shutil
 from typing import Annotated, Any
@@ -17,17 +17,21 @@ FIGURES = 26
 
 def trace(
     text: Annotated[
-        str, typer.Argument(metavar="ID", help="A task's or a trace's id, or its beginning.")
+        str,
+        typer.Argument(metavar="ID", help="The id of a task or a trace, or the beginning of one."),
     ],
     full: Annotated[
-        bool, typer.Option("--full", help="Every task, however many are alike.")
+        bool,
+        typer.Option(
+            "--full", help="Show every task, instead of summarising long lists of similar ones."
+        ),
     ] = False,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show a task and all that it asked for, with what each step took.
+    """Show a task and all the tasks that it called as a tree, with the duration of each step.
 
-    From the events of the local peers; works without a running mesh.
+    This reads the events of the local peers, so it works without a running mesh.
     """
     from mesh.local.discovery import find_folder, read_mesh
     from mesh.telemetry.event_text import Names

@@ -1,4 +1,4 @@
-"""The verb that serves the page: ui."""
+"""The ui command, which serves the web interface."""
 
 import json
 import os
@@ -26,16 +26,21 @@ VARIABLE = "MESH_UI_TOKEN"
 
 
 def ui(
-    port: Annotated[int, typer.Option("--port", min=0, max=65535, help="0 picks one.")] = PORT,
-    host: Annotated[str, typer.Option("--host", help="Where it listens.")] = LOOPBACK,
-    no_open: Annotated[bool, typer.Option("--no-open", help="Start no browser.")] = False,
+    port: Annotated[
+        int,
+        typer.Option(
+            "--port", min=0, max=65535, help="The port to listen on. 0 picks a free port."
+        ),
+    ] = PORT,
+    host: Annotated[str, typer.Option("--host", help="The address to listen on.")] = LOOPBACK,
+    no_open: Annotated[bool, typer.Option("--no-open", help="Do not open a browser.")] = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Look and steer in a browser: runs, questions, peers, decisions, the blackboard.
+    """Serve a web interface for runs, questions, peers, decisions and the blackboard.
 
-    Beyond loopback viewers need a token: $MESH_UI_TOKEN, or else a new one,
-    which is printed. Where that variable is set, they need it on loopback too.
+    On any address other than loopback, viewers need a token. It is taken from $MESH_UI_TOKEN, or
+    else generated and printed. If that variable is set, the token is required on loopback too.
     """
     need_ui()
     import asyncio

@@ -1,7 +1,7 @@
-"""Which verbs there are, under which heading, and where each lives.
+"""The table of commands: their names, their headings in the help, and their modules.
 
-A verb's module is imported when the verb runs, or is listed in a help. So that the help stays
-quick, these modules import what is heavy, msgspec and the client included, in their functions.
+A command's module is imported when the command runs or is listed in the help. To keep the help
+fast, these modules import heavy dependencies, including msgspec and the client, inside functions.
 """
 
 from collections.abc import Callable
@@ -51,7 +51,7 @@ def _group(summary: str, verbs: dict[str, Verb | Group]) -> Group:
 
 
 _SCHEDULE = _group(
-    "Work that comes again: kept by the mesh, and never fired twice.",
+    "Manage cron schedules. The mesh stores them, and never fires one twice for the same time.",
     {
         "add": Verb("schedules:add"),
         "ls": Verb("schedules:ls"),
@@ -63,14 +63,15 @@ _SCHEDULE = _group(
     },
 )
 _ISSUER = _group(
-    "Who may sign credentials: every mesh may have several issuers.",
+    "Manage the issuers, which sign credentials. A mesh can have several.",
     {
         "add": Verb("credentials:add_issuer"),
         "ls": Verb("credentials:list_issuers"),
     },
 )
 _ELECTORS = _group(
-    "Who decides: a list that the root signs, and that changes through the log.",
+    "Manage the electors, the peers that vote. Their list is signed with the root "
+    "key, and changes to it are committed to their log.",
     {
         "ls": Verb("electors:list_electors"),
         "add": Verb("electors:add"),
@@ -80,13 +81,14 @@ _ELECTORS = _group(
     },
 )
 _ROOT = _group(
-    "The key that everything in a mesh goes back to.",
+    "Manage the root key, which all credentials in the mesh derive their trust from.",
     {
         "rotate": Verb("credentials:rotate"),
     },
 )
 _STRONG = _group(
-    "A few keys and leases that a quorum of the electors settles before a verb returns.",
+    "Use a small, strongly consistent store of keys and leases. A quorum of the "
+    "electors commits each change before the command returns.",
     {
         "get": Verb("strong:get"),
         "set": Verb("strong:set_key", takes_numbers=True),
@@ -99,7 +101,7 @@ _STRONG = _group(
     },
 )
 _BOARD = _group(
-    "The blackboard: one memory that all peers share, each on its own disk.",
+    "Use the blackboard, a key-value store that is replicated to every peer's disk.",
     {
         "put": Verb("board:put", takes_numbers=True),
         "get": Verb("board:get"),
@@ -124,7 +126,7 @@ _BOARD = _group(
     },
 )
 _BLOB = _group(
-    "Large values by their content: put here, got anywhere, to 64 MiB.",
+    "Store large values (up to 64 MiB) by content hash, and fetch them from any peer.",
     {
         "put": Verb("blobs:put"),
         "get": Verb("blobs:get"),
@@ -133,7 +135,8 @@ _BLOB = _group(
     },
 )
 _SIM = _group(
-    "Break it: the production core in virtual time, under faults that a seed draws.",
+    "Test the production core in a deterministic simulation, with virtual time and "
+    "random faults generated from a seed.",
     {
         "list": Verb("sim:list_scenarios"),
         "invariants": Verb("sim:list_invariants"),
@@ -147,7 +150,7 @@ _SIM = _group(
 )
 
 MESH = Group(
-    "A decentralised mesh of agents: no broker, no head node, no database server.",
+    "Run a decentralised mesh of agents, without a broker, head node or database server.",
     {
         "Peers on this machine": {
             "up": Verb("local:up"),

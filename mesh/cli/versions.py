@@ -18,7 +18,9 @@ PROGRESS_S = 1.0
 
 def export(
     task_id: TaskArgument,
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="Where to write; - for stdout.")],
+    file: Annotated[
+        Path, typer.Argument(metavar="FILE", help="The output file. Pass - to write to stdout.")
+    ],
     sensitive: Annotated[
         bool, typer.Option("--sensitive", help="Write values marked as sensitive, unmasked.")
     ] = False,
@@ -56,11 +58,15 @@ def export(
 
 def move(
     workflow: Annotated[
-        str, typer.Argument(metavar="WORKFLOW", help="Its name, or NAME@VERSION for those runs.")
+        str,
+        typer.Argument(
+            metavar="WORKFLOW",
+            help="The workflow's name, or NAME@VERSION to move only the runs of that version.",
+        ),
     ],
     version: Annotated[str, typer.Argument(metavar="VERSION", help="The version to move to.")],
     task_ids: Annotated[
-        list[str] | None, typer.Option("--task", help="Only this run; may repeat.")
+        list[str] | None, typer.Option("--task", help="Move only this run. Can be repeated.")
     ] = None,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Replay and check, but move nothing.")
@@ -70,9 +76,10 @@ def move(
 ) -> None:
     """Move the waiting runs of a workflow to another version, if they replay against it.
 
-    A worker on this host that runs the new version replays each run first. Runs that do not
-    replay, or are running just now, stay where they are and are listed with the reason.
-    Exit status 1 where a run stays, or a peer did not say which runs it has.
+    A worker on this host that runs the new version replays each run first. Runs that do not replay,
+    or are currently running, are not moved and are listed with the reason.
+
+    Exits with status 1 if a run was not moved, or if a peer or partition did not list its runs.
     """
     from mesh.local.replication import unheard
 

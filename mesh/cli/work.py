@@ -1,4 +1,4 @@
-"""The verbs that give work: call, submit, map."""
+"""The commands that submit tasks: call, submit, map."""
 
 import contextlib
 import sys
@@ -40,48 +40,74 @@ SkillArgument = Annotated[
     str, typer.Argument(metavar="SKILL", help="The skill's name, or name@version.")
 ]
 InputsArgument = Annotated[
-    list[str] | None, typer.Argument(metavar="[KEY=TEXT | KEY:=JSON]...", help="Keyword inputs.")
+    list[str] | None,
+    typer.Argument(
+        metavar="[KEY=TEXT | KEY:=JSON]...",
+        help="The skill's inputs: KEY=TEXT for a string, or KEY:=JSON for any JSON value.",
+    ),
 ]
 TimeoutOption = Annotated[
     float | None,
-    duration_option("--timeout", "Seconds that one attempt may run."),
+    duration_option("--timeout", "The time limit for each attempt, such as 90s or 15m."),
 ]
 DeadlineOption = Annotated[
     float | None,
-    duration_option("--deadline", "Seconds that the whole task may take."),
+    duration_option("--deadline", "The time limit for the whole task, including retries."),
 ]
-ToOption = Annotated[str | None, typer.Option("--to", help="Run it on this peer, by name or id.")]
+ToOption = Annotated[
+    str | None, typer.Option("--to", help="Run the task on this peer, given by name or id.")
+]
 StrategyOption = Annotated[
     str | None,
-    typer.Option("--strategy", help="How a peer is found: auction, board, least_loaded or direct."),
+    typer.Option(
+        "--strategy",
+        help="How to choose the peer that runs the task: auction, board, least_loaded or direct.",
+    ),
 ]
 KeyOption = Annotated[
-    str | None, typer.Option("--key", help="Idempotency key: the same key is the same task.")
+    str | None,
+    typer.Option("--key", help="An idempotency key. The same key always refers to the same task."),
 ]
 RetriesOption = Annotated[
-    int | None, typer.Option("--retries", min=0, help="Attempts after the first.")
+    int | None,
+    typer.Option("--retries", min=0, help="The maximum number of retries after the first attempt."),
 ]
 PriorityOption = Annotated[
-    int | None, typer.Option("--priority", help="Higher goes first; 0 if nothing is said.")
+    int | None,
+    typer.Option("--priority", help="Tasks with a higher priority run first. Defaults to 0."),
 ]
 RequiresOption = Annotated[
     list[str] | None,
-    typer.Option("--requires", metavar="LABEL", help="A label its peer must have; may repeat."),
+    typer.Option(
+        "--requires",
+        metavar="LABEL",
+        help="Run only on a peer that has this label. Can be repeated.",
+    ),
 ]
 ExclusiveOption = Annotated[
     str | None,
-    typer.Option("--exclusive", metavar="KEY", help="One at a time under KEY; - for its own."),
+    typer.Option(
+        "--exclusive",
+        metavar="KEY",
+        help="Run only one task with this key at a time. Pass - to give the task its own key.",
+    ),
 ]
-DelayOption = Annotated[float | None, duration_option("--delay", "Seconds before it may begin.")]
+DelayOption = Annotated[
+    float | None, duration_option("--delay", "Delay the start of the task by this long.")
+]
 AtOption = Annotated[
     str | None,
-    typer.Option("--at", metavar="WHEN", help="When it may begin, such as 2027-01-31T08:00."),
+    typer.Option(
+        "--at",
+        metavar="WHEN",
+        help="Do not start the task before this time, such as 2027-01-31T08:00.",
+    ),
 ]
 SHORTEST_S = 0.001
 """Stands for `--wait 0` where an option takes 0 for no limit."""
 WaitOption = Annotated[
     float | None,
-    duration_option("--wait", "Seconds to wait before giving up waiting."),
+    duration_option("--wait", "Stop waiting for the result after this long. The task continues."),
 ]
 
 
@@ -103,15 +129,16 @@ def call(
     at: AtOption = None,
     wait: WaitOption = None,
     stream: Annotated[
-        bool, typer.Option("--stream", help="Print its parts as they are yielded.")
+        bool,
+        typer.Option("--stream", help="Print the parts of the result as the skill yields them."),
     ] = False,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Call a skill and wait for its result.
 
-    Exit status 1 where the task failed, 4 where --wait ran out (the task goes
-    on) or no peer had room for it in time.
+    Exits with status 1 if the task failed. Exits with status 4 if --wait ran out (the task
+    continues), or if no peer had room for the task in time.
     """
     from mesh.client import Client
 
@@ -202,7 +229,7 @@ def submit(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Submit a task and print its id; do not wait for it."""
+    """Submit a task and print its id, without waiting for the result."""
     from mesh.client import Client
 
     values, alone = parse_inputs(inputs or []), exclusive_of(exclusive)
@@ -228,7 +255,7 @@ def map_inputs(
         Path,
         typer.Argument(
             metavar="FILE",
-            help="JSON Lines, a JSON array or CSV; - reads stdin.",
+            help="The file of inputs: JSON Lines, a JSON array or CSV. Pass - to read stdin.",
             dir_okay=False,
         ),
     ],
@@ -246,7 +273,11 @@ def map_inputs(
     at: AtOption = None,
     decimal: Annotated[
         str,
-        typer.Option("--decimal", metavar="MARK", help="Of a table's numbers: 1.5 or 1,5."),
+        typer.Option(
+            "--decimal",
+            metavar="MARK",
+            help="The decimal mark in a CSV file: '.' as in 1.5, or ',' as in 1,5.",
+        ),
     ] = "",
     check: Annotated[
         bool, typer.Option("--check", help="Run nothing unless all inputs are valid.")
@@ -254,12 +285,14 @@ def map_inputs(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Call a skill once per input of a file; print each outcome as it comes.
+    """Call a skill once for each input in a file, and print each result as it arrives.
 
-    FILE has JSON Lines, a JSON array, or a table (CSV) whose header names the
-    inputs; gzip is unpacked. Each outcome carries the index of its input, from
-    0; blank lines are not counted. What cannot be read to its end runs nothing.
-    Exit status 1 where any task failed.
+    FILE holds JSON Lines, a JSON array, or a CSV table whose header names the skill's parameters.
+    It may be gzipped. Each result includes the index of its input, counted from 0 without blank
+    lines.
+
+    If a file of up to 64 MiB is malformed, nothing runs. With a larger file or a pipe, the inputs
+    before the malformed line do run. Exits with status 1 if any task failed.
     """
     from mesh.cli.input_files import BadInput, InputFile
     from mesh.cli.tables import Columns

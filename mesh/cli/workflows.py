@@ -1,4 +1,4 @@
-"""The verbs for work that goes on where it was: workflows, send."""
+"""The commands for workflows: workflows, send."""
 
 from typing import Annotated
 
@@ -16,15 +16,22 @@ KEYS = ("task", "skill", "version", "state", "waits_for", "steps", "custodian", 
 
 def workflows(
     state: Annotated[
-        list[str] | None, typer.Option("--state", help="Only those in this state; may repeat.")
+        list[str] | None,
+        typer.Option("--state", help="List only workflows in this state. Can be repeated."),
     ] = None,
     limit: Annotated[
-        int, typer.Option("--limit", min=1, max=LISTED_LIMIT, help="At most so many, newest first.")
+        int,
+        typer.Option(
+            "--limit",
+            min=1,
+            max=LISTED_LIMIT,
+            help="List at most this many workflows, newest first.",
+        ),
     ] = 50,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """List the workflows of the mesh, whichever peer keeps them, and what each waits for."""
+    """List the workflows of the whole mesh, and what each is waiting for."""
     for word in state or []:
         if word not in STATES:
             raise typer.BadParameter(f"{word!r} is no state; there are {', '.join(STATES)}")
@@ -45,20 +52,28 @@ def workflows(
 
 def send(
     task_id: TaskArgument,
-    name: Annotated[str, typer.Argument(metavar="NAME", help="What the workflow receives it by.")],
-    value: Annotated[
-        str, typer.Argument(metavar="VALUE", help="The message, as text; - reads it from stdin.")
+    name: Annotated[
+        str,
+        typer.Argument(metavar="NAME", help="The name that the workflow passes to `ctx.receive`."),
     ],
-    parse: Annotated[bool, typer.Option("--parse", help="The message is JSON.")] = False,
+    value: Annotated[
+        str,
+        typer.Argument(metavar="VALUE", help="The message, as text. Pass - to read it from stdin."),
+    ],
+    parse: Annotated[bool, typer.Option("--parse", help="Parse the message as JSON.")] = False,
     key: Annotated[
-        str | None, typer.Option("--key", help="Idempotency key: it is delivered once.")
+        str | None,
+        typer.Option(
+            "--key", help="An idempotency key. Messages with the same key are delivered only once."
+        ),
     ] = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Send a message to a workflow, which has it by `ctx.receive(name)`.
+    """Send a message to a workflow, which reads it with `ctx.receive(name)`.
 
-    It is kept until the workflow asks for it. Exit status 1 where that has ended.
+    The message is stored until the workflow reads it. Exits with status 1 if the workflow has
+    ended.
     """
     from mesh.client import Client, Refused
 

@@ -1,4 +1,4 @@
-"""The verb doctor: is this machine, this folder and this mesh as it should be?"""
+"""The doctor command: health checks of this machine, the mesh folder and the mesh."""
 
 import shutil
 import sys
@@ -20,10 +20,10 @@ INDENT = " " * (MARK_WIDTH + 2)
 
 
 def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Look for what is wrong, or soon will be; says why, and what to try.
+    """Check for current and upcoming problems, explain them, and suggest fixes.
 
-    It also compares the replicas of each partition by checksum. It works without a running mesh,
-    and without any. Status 1 where there is a problem.
+    This also compares the replicas of each partition by checksum. It works when the mesh is not
+    running, and even without a mesh folder. Exits with status 1 if it finds a problem.
     """
     import msgspec
 
