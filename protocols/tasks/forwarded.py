@@ -21,6 +21,7 @@ from protocols.tasks.messages import (
     SubmitBatch,
 )
 from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import Task
@@ -39,6 +40,7 @@ class Forwarded:
         leaders: Leaders,
         store: TaskStore,
         partitions: LedPartitions,
+        promotion: Promotion,
         claims: KeyClaims,
         submissions: Submissions,
         outbox: CustodianOutbox,
@@ -48,6 +50,7 @@ class Forwarded:
         self._leaders = leaders
         self._store = store
         self._partitions = partitions
+        self._promotion = promotion
         self._claims = claims
         self._submissions = submissions
         self._outbox = outbox
@@ -105,6 +108,8 @@ class Forwarded:
                 is_misdirected = partition not in (LOCAL, self._leaders.partition_of(task))
                 if found.partition == LOCAL and is_misdirected:
                     moved.append((index, NOT_HERE))  # This partition's commit would not hold it.
+                elif partition != LOCAL and self._promotion.is_held_back(found):
+                    return Redirect(message.request, PENDING)  # Nor would this step's commit.
             elif found == PENDING:
                 return Redirect(message.request, PENDING)
             elif found >= 0:

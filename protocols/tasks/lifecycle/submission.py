@@ -148,7 +148,7 @@ class Submissions:
         self, command: SubmitTasks, groups: list[Group], hint: str, now: Now
     ) -> None:
         """Accepts a client's submission in the local store, with ids that end with the hint."""
-        if was_drawn_for_local_store(hint):
+        if was_drawn_for_local_store(hint) and not command.is_awaited:
             self._promotion.unreachable(hint)
         for task in map(
             self._store.tasks.get, self.accept(command, groups, LOCAL, self._me, now, hint)

@@ -11,9 +11,9 @@ ids, which can be repeated, and then deleted from the journal. If this peer lead
 import is the next commit and the tasks go on meanwhile. Otherwise they stop here, and `imports.py`
 sends them to the leader. It also does so if the leadership ends before that commit is reported.
 
-A frozen task waits until its import is committed. So nothing is frozen for a partition that was
-unreachable until it has confirmed an empty import. Knowing a leader is not enough: a peer that is
-cut off needs seconds to notice that, even if it is the leader itself.
+A frozen task waits until its import is committed. So work that is in the local store because its
+partition was unreachable stays there until the partition has confirmed an empty import. Knowing
+a leader is not enough: a peer that is cut off needs seconds to notice that, even if it leads.
 
 Invariants:
     one-partition: tasks that steps connect are all in one partition, or all local.
@@ -24,7 +24,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from protocols.machine import MILLISECOND_NS
-from protocols.tasks.ids import HINT_LENGTH, LOCAL
+from protocols.tasks.ids import HINT_LENGTH, LOCAL, was_drawn_for_local_store
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
@@ -78,7 +78,7 @@ class Promotion:
         self._unreachable: dict[str, None] = {}
         """The ends of ids whose partition was unreachable, and has confirmed no import since."""
         self.to_probe: tuple[int, ...] = ()
-        """Those partitions, as far as they have a leader that can be sent an empty import."""
+        """Those partitions. Each is sent an empty import whenever it has a leader."""
         self._written: dict[int, dict[str, Frozen]] = {}
         """What this step writes to partitions that are led here."""
         self._uncommitted: list[_Uncommitted] = []
@@ -132,7 +132,12 @@ class Promotion:
 
     def _can_move_at_once(self, task: Task) -> bool:
         is_led = self._leaders.partition_of(task.id) in self._leaders.terms
-        return is_led and task.id[-HINT_LENGTH:] not in self._unreachable
+        return is_led and not self.is_held_back(task)
+
+    def is_held_back(self, task: Task) -> bool:
+        """Return whether a task stays local for now, even if this peer leads its partition."""
+        is_unreachable = task.partition == LOCAL and task.id[-HINT_LENGTH:] in self._unreachable
+        return is_unreachable and was_drawn_for_local_store(task.id)
 
     # Which partitions are reachable.
 
@@ -151,14 +156,14 @@ class Promotion:
         for ending in self._backlog:
             if not leaders.of(leaders.partition_of(ending), now):
                 self._unreachable[ending] = None
-        partitions = dict.fromkeys(map(leaders.partition_of, self._unreachable))
-        self.to_probe = tuple([each for each in partitions if leaders.of(each, now)])
+        self.to_probe = tuple(dict.fromkeys(map(leaders.partition_of, self._unreachable)))
 
     @property
     def awaiting_probes(self) -> int:
         """How many tasks move as soon as a probe of their partition is answered."""
-        endings = [e for e in self._backlog if self._leaders.partition_of(e) in self.to_probe]
-        return sum([len(self._backlog[ending]) for ending in endings])
+        waiting = [task for ending in self._unreachable for task in self._backlog.get(ending, ())]
+        here = self._store.tasks
+        return sum([task.partition == LOCAL and here.get(task.id) is task for task in waiting])
 
     # A step.
 

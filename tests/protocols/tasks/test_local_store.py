@@ -371,3 +371,40 @@ def test_tasks_that_wait_for_a_probe_keep_a_draining_peer_but_are_listed():
     listed = made.listed("b")
     assert ([view.task for view in listed.views], listed.unavailable) == ([task], ())
     assert made["c"].tasks.importing == 1
+
+
+def test_a_draining_peer_still_has_its_tasks_while_their_partition_has_no_leader():
+    made = cut_off()
+    made.submit("c", spec(value=3))
+    made.run(SECOND_NS)
+    assert (made["c"].tasks.undecided, made["c"].tasks.importing) == (0, 1)
+
+
+def test_an_idle_peer_imports_its_tasks_when_a_silent_leader_returns_unnoticed():
+    made = founded(echo(), workers="c", founders="abd")
+    made.isolate("c", is_noticed=False)
+    made.run(SECOND_NS)
+    (task,) = made.submit("c", spec(value=3))
+    made.run(100 * MILLISECOND_NS)
+    made.isolated.clear()
+    made.run(10 * SECOND_NS)
+    assert made.is_recorded(task)
+
+
+@pytest.mark.parametrize("is_local", [False, True])
+def test_a_repeated_call_is_not_acknowledged_with_copies_that_a_probe_holds_back(is_local):
+    made = founded(hanging)
+    made.auction_is_open = False
+    given = spec(key=made.drawn_key("a", is_local))
+    made.submit("a", given, is_awaited=True, is_local=is_local)
+    made.crash("c")
+    made.pause("b")
+    made.run(8 * SECOND_NS)
+    request = made.offer("w", given, again=True, is_awaited=True)
+    made.resume("b")
+    made.run_until(lambda: made.leader() is made["a"])
+    made.stall_disks("b")
+    made.run(500 * MILLISECOND_NS)
+    assert made.answers("w", request) == []
+    made.release_disks()
+    assert made.answer("w", request).copies == 2
