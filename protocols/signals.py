@@ -246,12 +246,13 @@ class PartitionLost(msgspec.Struct, frozen=True):
 
 
 class PartitionRouted(msgspec.Struct, frozen=True):
-    """One of `count` partitions has another leader, or other voters. These are peer ids."""
+    """One of `count` partitions has another leader, or other replicas. These are peer ids."""
 
     partition: int
     count: int
     leader: bytes
     voters: tuple[bytes, ...]
+    learners: tuple[bytes, ...]
 
 
 class RowsChanged(msgspec.Struct, frozen=True, tag="tasks.rows-changed"):

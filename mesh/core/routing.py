@@ -146,10 +146,9 @@ def _leadership_started(event: partition_events.LeadershipStarted) -> list[Route
 
 def _route_changed(event: partition_events.RouteChanged) -> list[Routed]:
     route = event.route
-    voters = tuple(map(peer_of, route.voters))
-    return [
-        (TASKS, PartitionRouted(route.partition, event.partitions, peer_of(route.leader), voters))
-    ]
+    voters, learners = tuple(map(peer_of, route.voters)), tuple(map(peer_of, route.learners))
+    leader = peer_of(route.leader)
+    return [(TASKS, PartitionRouted(route.partition, event.partitions, leader, voters, learners))]
 
 
 def _leadership_ended(event: partition_events.LeadershipEnded) -> list[Routed]:

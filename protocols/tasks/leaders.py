@@ -112,10 +112,11 @@ class Leaders:
         return f"{which} that answers this peer (`mesh partitions` shows the replicas)"
 
     def away(self) -> list[str]:
-        """Return the names of absent peers, including voters that this process has never met."""
+        """Return the names of absent peers, including replicas that this process has never met."""
         catalogue = self._catalogue
-        voters = dict.fromkeys(peer for route in self._routes.values() for peer in route.voters)
-        unmet = [p for p in voters if not (catalogue.is_here(p) or catalogue.is_gone(p))]
+        routes = self._routes.values()
+        holders = dict.fromkeys(p for route in routes for p in (*route.voters, *route.learners))
+        unmet = [p for p in holders if not (catalogue.is_here(p) or catalogue.is_gone(p))]
         return [*catalogue.away(), *map(catalogue.name_of, unmet)]
 
     def was_heard(self, peer: bytes, now: int) -> bool:

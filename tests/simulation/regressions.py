@@ -124,6 +124,10 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("tree", 523522005),
     # A peer that has just started sends a repeated call to the leader of another partition.
     ("exclusive", 504344699),
+    # A repeated call that waits for a probe is acknowledged with its partition's copies.
+    ("exclusive", 818882836),
+    # The voter restarts while the learner is down, and calls the learner's local task unknown.
+    ("pair", 603613142),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.
