@@ -118,8 +118,9 @@ def test_a_url_that_was_handed_on_is_private_and_outlives_its_server(tiny, serve
 @pytest.mark.slow
 def test_a_server_outlives_its_starter_and_goes_after_its_last_user(tiny, servers, monkeypatch):
     monkeypatch.setenv("MESH_MODEL_IDLE", "1")
-    with holder_of(tiny) as starter, LocalServer(str(tiny)).in_use():
-        assert starter.stderr.readline()
+    server = LocalServer(str(tiny))
+    with holder_of(tiny) as starter, server.in_use():
+        until(lambda: server.folder.read().pid, "the server to start")
         starter.kill()
         (first,) = servers()
         with holder_of(tiny) as one, holder_of(tiny) as other:
