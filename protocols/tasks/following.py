@@ -52,11 +52,13 @@ class _Followed:
         round: Answers to earlier rounds say nothing of whether it exists.
         spec: What it takes to submit it again, and when it was first submitted.
         is_searched: All members have been asked since anybody last had it.
+        serial: Tells it from an earlier task of the same key, which had the same id.
     """
 
-    __slots__ = ("awaiters", "claimed_by", "is_searched", "peer", "round", "spec")
+    __slots__ = ("awaiters", "claimed_by", "is_searched", "peer", "round", "serial", "spec")
 
-    def __init__(self, round_: int) -> None:
+    def __init__(self, round_: int, serial: int) -> None:
+        self.serial = serial
         self.awaiters: dict[bytes, int] = {}
         self.peer = b""
         self.claimed_by = LOCAL
@@ -97,6 +99,7 @@ class Following:
         """By task: the members, and this peer, that have not answered yet."""
         self._attaching: list[_Attaching] = []
         self._round = 1
+        self._serial = 0
         self._specs_bytes = 0
         self._retry_at = self._poll_at = NEVER
         self.for_custodian: list[Settled] = []
@@ -120,7 +123,8 @@ class Following:
         for task in tasks:
             followed = self._tasks.get(task)
             if followed is None:
-                followed = self._tasks[task] = _Followed(self._round)
+                self._serial += 1
+                followed = self._tasks[task] = _Followed(self._round, self._serial)
             followed.awaiters[awaiter] = followed.awaiters.get(awaiter, 0) + 1
             followed.peer = peer or followed.peer
             if not is_known:
@@ -147,12 +151,19 @@ class Following:
         self._attaching.append(_Attaching(command.request, dict.fromkeys(command.tasks), due))
         self.add(CLIENTS, command.tasks, b"", now)
 
-    def drop(self, awaiter: bytes, tasks: Iterable[str]) -> None:
-        """Stop awaiting tasks for some calls, and tell whoever waited in them."""
+    def with_serials(self, tasks: Iterable[str]) -> list[tuple[str, int]]:
+        """Return tasks that are awaited now, in the form that `drop` takes."""
+        return [(task, self._tasks[task].serial) for task in tasks]
+
+    def drop(self, awaiter: bytes, tasks: Iterable[tuple[str, int]]) -> None:
+        """Stop awaiting tasks for some calls, and tell whoever waited in them.
+
+        A task that has ended since is skipped, even if other calls await a new one under its id.
+        """
         left: list[Settled] = []
-        for task in tasks:
+        for task, serial in tasks:
             followed = self._tasks.get(task)
-            if followed is None or awaiter not in followed.awaiters:
+            if followed is None or followed.serial != serial or awaiter not in followed.awaiters:
                 continue
             followed.awaiters[awaiter] -= 1
             if not followed.awaiters[awaiter]:

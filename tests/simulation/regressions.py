@@ -128,6 +128,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("exclusive", 818882836),
     # The voter restarts while the learner is down, and calls the learner's local task unknown.
     ("pair", 603613142),
+    # An attempt that ends stops another's wait for a new child under a key that it had once used.
+    ("redrives", 456891680),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

@@ -137,8 +137,8 @@ class _Asker:
         self.asked: dict[int, _Errand] = {}
         self.waiting: dict[str, list[_Errand]] = {}
         """The places of recorded steps that are open, with the requests that await their end."""
-        self.children: list[str] = []
-        """The children that had not ended when the leader accepted them."""
+        self.children: list[tuple[str, int]] = []
+        """The children that had not ended when the leader accepted them, with their serials."""
         self.counts: dict[str, int] = {}
         """How many equal calls the attempt has made, by their digest."""
         self.spare: dict[str, list[int]] = {}
@@ -328,7 +328,7 @@ class Errands:
         is_open = [step.task for step in steps if step.state == OPEN]
         if is_open:
             self._following.add(asker.origin, is_open, asker.custodian, now, is_known=True)
-            asker.children += is_open
+            asker.children += self._following.with_serials(is_open)
         if len(is_open) < len(steps):
             ended = [child_of(step) for step in steps if step.state != OPEN]
             self._outbox.emit(ChildrenSettled(tuple(ended), asker.origin))
@@ -409,7 +409,7 @@ class Errands:
         if asker is not None:
             self._askers[job.custodian, *job.key] = asker
             asker.custodian = job.custodian
-            self._following.moved(asker.children, job.custodian)
+            self._following.moved([task for task, _ in asker.children], job.custodian)
             self._hurry(asker, now)
 
     def _hurry(self, asker: _Asker, now: int) -> None:
