@@ -304,7 +304,7 @@ class Custodian:
         self.pools.wake(mono)
 
     def end_step(self, now: Now) -> bool:
-        """Close a step and commit its changes. Return whether other imports are wanted now."""
+        """Close a step and commit its changes. Return whether imports or probes may be due."""
         mono, has_frozen, probed = now.monotonic_ns, False, self.promotion.to_probe
         self._settle(now)
         frozen = self.promotion.move(mono)

@@ -52,7 +52,7 @@ class _Followed:
         round: Answers to earlier rounds say nothing of whether it exists.
         spec: What it takes to submit it again, and when it was first submitted.
         is_searched: All members have been asked since anybody last had it.
-        serial: Tells it from an earlier task of the same key, which had the same id.
+        serial: A number that distinguishes it from earlier tasks with the same key and id.
     """
 
     __slots__ = ("awaiters", "claimed_by", "is_searched", "peer", "round", "serial", "spec")

@@ -115,8 +115,8 @@ class Leaders:
         """Return the names of absent peers, including replicas that this process has never met."""
         catalogue = self._catalogue
         routes = self._routes.values()
-        holders = dict.fromkeys(p for route in routes for p in (*route.voters, *route.learners))
-        unmet = [p for p in holders if not (catalogue.is_here(p) or catalogue.is_gone(p))]
+        replicas = dict.fromkeys(p for route in routes for p in (*route.voters, *route.learners))
+        unmet = [p for p in replicas if not (catalogue.is_here(p) or catalogue.is_gone(p))]
         return [*catalogue.away(), *map(catalogue.name_of, unmet)]
 
     def was_heard(self, peer: bytes, now: int) -> bool:
