@@ -220,5 +220,5 @@ def _left_to_do(told: dict[str, Any]) -> str:
     if told["undecided"]:
         parts.append(f"{told['undecided']} tasks that it accepted are undecided")
     elif told.get("keeps"):
-        parts.append("no other peer has taken over its replicas yet")
+        parts.append("its replicas or tasks have not all moved to other peers yet")
     return ", ".join(parts) or DONE
