@@ -6,7 +6,7 @@ What is known here is a hint. Asking the wrong peer costs a redirect, and never 
 from protocols.machine import SECOND_NS
 from protocols.signals import PartitionLed, PartitionRouted
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.ids import LOCAL, LOCAL_MARK, hint_for, partition_of
+from protocols.tasks.ids import LOCAL, LOCAL_MARK, hint_for, partition_of, was_drawn_for_local_store
 from protocols.tasks.parameters import MEMBERS_LIMIT, TERM
 
 DENIED_NS = 5 * SECOND_NS
@@ -114,10 +114,28 @@ class Leaders:
     def away(self) -> list[str]:
         """Return the names of absent peers, including replicas that this process has never met."""
         catalogue = self._catalogue
-        routes = self._routes.values()
-        replicas = dict.fromkeys(p for route in routes for p in (*route.voters, *route.learners))
+        replicas = dict.fromkeys(peer for each in self._routes for peer in self._replicas(each))
         unmet = [p for p in replicas if not (catalogue.is_here(p) or catalogue.is_gone(p))]
-        return [*catalogue.away(), *map(catalogue.name_of, unmet)]
+        names = [catalogue.name_of(peer) for peer in unmet if not catalogue.is_revoked(peer)]
+        return [*catalogue.away(), *names]
+
+    def absent_keepers(self, task: str) -> list[str]:
+        """Return the names of the absent peers whose local stores may have a task.
+
+        Work that was accepted while no partition was reachable can be at any peer. A call on the
+        fast path has a hint in its id, and is usually at a replica of the partition that it names.
+        """
+        if was_drawn_for_local_store(task):
+            return self.away()
+        partition, catalogue = self.partition_of(task), self._catalogue
+        if not task.endswith(hint_for(partition)):
+            return []
+        absent = [peer for peer in self._replicas(partition) if not catalogue.is_here(peer)]
+        return [catalogue.name_of(peer) for peer in absent if not catalogue.is_revoked(peer)]
+
+    def _replicas(self, partition: int) -> tuple[bytes, ...]:
+        route = self._routes.get(partition)
+        return () if route is None else (*route.voters, *route.learners)
 
     def was_heard(self, peer: bytes, now: int) -> bool:
         """Return whether a leader has answered so recently that it needs no probe."""

@@ -130,6 +130,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("pair", 603613142),
     # An attempt that ends stops another's wait for a new child under a key that it had once used.
     ("redrives", 456891680),
+    # A call has ended on the fast path of a peer that is cut off, and is looked up at another.
+    ("cut-off", 664118178),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

@@ -19,7 +19,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks import commands, events, messages
 from protocols.tasks.cancelling import cancellation
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.ids import LOCAL, was_drawn_for_local_store
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import ANSWER_LIMIT, NOT_HERE, PENDING, UNKNOWN, AboutOne, Redirect
 from protocols.tasks.outbox import TaskOutbox
@@ -59,7 +59,8 @@ class _Lookup:
         numbers: Each phase asks under a new number. Only the last one can say where to go on.
         leader: The peer that was asked as the leader under the last number, or no bytes.
         asked: The peers that were asked, which alone may answer.
-        absent: The names of the peers that were away when the members were asked.
+        absent: The names of the peers that may have the task, but were away when the members were
+            asked.
         silent: The members that have not said yet whether their local stores have the task.
     """
 
@@ -177,7 +178,7 @@ class Lookups:
         lookup.phase, lookup.phase_ends, lookup.again_at = phase, NEVER, now + pause
         if phase == MEMBERS:
             lookup.silent = dict.fromkeys((self._keyring.peer, *self._catalogue.members))
-            lookup.absent = self._leaders.away()
+            lookup.absent = self._leaders.absent_keepers(lookup.task)
             lookup.phase_ends = now + self._parameters.lookup_ns
         if not pause:
             self._ask(lookup, now)
@@ -243,11 +244,11 @@ class Lookups:
     def _why_unsure(self, lookup: _Lookup) -> str:
         """Return why a task that its partition does not have may exist all the same."""
         missing = [self._catalogue.name_of(peer) for peer in lookup.silent]
-        if was_drawn_for_local_store(lookup.task):
-            missing += dict.fromkeys([*lookup.absent, *self._leaders.away()])
+        missing += [*lookup.absent, *self._leaders.absent_keepers(lookup.task)]
         if not missing:
             return ""
-        return f"it may be in the local store of {' or '.join(missing)}, which does not answer"
+        names = " or ".join(dict.fromkeys(missing))
+        return f"it may be in the local store of {names}, which does not answer"
 
     def answered(self, link: bytes, message: Answer) -> None:
         """Take the answer of the peer that has the task."""

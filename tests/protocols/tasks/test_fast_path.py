@@ -260,3 +260,25 @@ def test_the_question_of_a_cancelled_call_is_known_to_have_ended_after_a_handove
     made.lead("b")
     request = give_answer(made, "c", question.id, "yes")
     assert made.answer("c", request, events.GivenAnswered).refusal == "QuestionEnded"
+
+
+@pytest.mark.parametrize("name", "bw")
+def test_an_ended_call_is_unavailable_and_not_unknown_while_its_peer_is_away(name):
+    made = founded()
+    task = call(made)
+    made.run(SECOND_NS)
+    made.isolate("a")
+    made.elect()
+    assert "local store" in made.look_up(name, task).unavailable
+    assert made.cancel(name, task).unavailable
+    assert not made.look_up(name, id_of("a caller's key")).unavailable
+    made.heal()
+    assert made.look_up(name, task).view.state == "done"
+
+
+def test_a_call_that_nobody_made_is_unknown_while_only_a_peer_without_replicas_is_away():
+    made = founded()
+    task = id_of(made.drawn_key("a"))
+    made.crash("w")
+    told = made.look_up("b", task)
+    assert (told.view, told.unavailable) == (None, "")
