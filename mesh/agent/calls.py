@@ -225,7 +225,7 @@ class Calls:
             children = await self._submit(new, [self._requests[index] for index in new])
         except Refused as error:
             await journal.refused(wait, error)
-            if error.kind == "Withdrawn":  # The undo steps are due.
+            if error.kind == "Withdrawn":  # It has lost a race, or the undo steps are due.
                 await journal.scheduler.hang(wait)
             if 0 <= error.index < len(new):
                 error.index = new[error.index]

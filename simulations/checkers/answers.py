@@ -4,7 +4,8 @@ Invariants:
     requests-answered: every submission is answered once, and soon while its peer lives. A handler's
         may wait for as long as its partition has no leader.
     refused-is-void: a task never runs if every submission of its key was refused, unless a refusal
-        said that the outcome is unknown.
+        said that the outcome is unknown. A workflow's call that is withdrawn after its task was
+        accepted does not count as refused.
 """
 
 from collections import Counter
@@ -37,6 +38,8 @@ class RequestsAreAnswered:
         self._unrefused: Counter[str] = Counter()
         """How many submissions of each keyed task may have had an effect."""
         self._ran: dict[str, None] = {}
+        self._children: set[str] = set()
+        """The tasks that leaders have accepted for handlers."""
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Follow requests."""
@@ -46,12 +49,18 @@ class RequestsAreAnswered:
                 self._unrefused.update(_keyed_tasks(world, event.request))
             case TasksAccepted() | ChildrenAccepted() if event.request:
                 self._answered(event.request)
+            case TasksAccepted() if event.parent:
+                self._children.update(event.tasks)
             case SubmissionRefused() | RequestRefused() if event.request:
                 self._answered(event.request)
                 # A call that was on its way when its attempt ended has an unknown outcome.
                 was_under_way = isinstance(event, SubmissionRefused) and event.kind in ENDED_ATTEMPT
                 if event.kind != "Unconfirmed" and not was_under_way:
-                    self._unrefused.subtract(_keyed_tasks(world, event.request))
+                    tasks = _keyed_tasks(world, event.request)
+                    if event.kind == "Withdrawn":
+                        # This may answer a second copy of a request whose first answer was lost.
+                        tasks = [task for task in tasks if task not in self._children]
+                    self._unrefused.subtract(tasks)
             case JobHanded() if event.task in self._unrefused:
                 self._ran[event.task] = None
             case PeerStopped():

@@ -339,12 +339,15 @@ class ChildrenFollow:
             if all(each.child != task for each in latest) or parent.attempt in parent.ends:
                 continue
             if parent.state == DONE and not kept.is_shared:
-                is_undoing = partial(world.workflows.is_undoing, world)
-                is_ending = any(each.is_stopped for each in self._above(name))
-                if not (is_ending or any(map(is_undoing, self._lineage(name)))):
+                if not any(self._is_ending(world, each) for each in self._lineage(name)):
                     raise Violation(f"returned-run-on: {task} is stopped, and {name} had returned")
             elif not parent.state and not self._has_moved_on(world, name):
                 raise Violation(f"shared-stops-last: {task} is stopped, and {name} awaits it")
+
+    def _is_ending(self, world: World, task: str) -> bool:
+        """Whether a task is running its undo steps, or was stopped, which may not be told yet."""
+        is_stopped = self._of(task).is_stopped or world.shows_end(task, STOPPED)
+        return is_stopped or world.workflows.is_undoing(world, task)
 
     def _has_moved_on(self, world: World, task: str) -> bool:
         """Whether a peer shows an end or a newer attempt that a crash or a failover left untold."""
@@ -359,10 +362,7 @@ class ChildrenFollow:
         is_told = any(each.child == task for each in self._of(parent).called)
         if not is_told or self._of(task).is_shared:
             return  # Nothing says that it was not in a race.
-        is_ending = any(each.is_stopped for each in self._above(parent))
-        # Its end may be shown, and not told yet.
-        is_ending = is_ending or world.shows_end(parent, STOPPED)
-        if is_ending or world.workflows.is_undoing(world, parent):
+        if any(each.is_stopped for each in self._above(parent)) or self._is_ending(world, parent):
             return
         if not any(world.views(parent)) and not world.promises.is_led():
             # Its leader failed right after the commit, so the next one has to show the reason.

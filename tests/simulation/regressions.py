@@ -132,6 +132,10 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("redrives", 456891680),
     # A call has ended on the fast path of a peer that is cut off, and is looked up at another.
     ("cut-off", 664118178),
+    # A workflow ends within a millisecond of stopping a grandchild, and its end is not told yet.
+    ("redrives", 882294099),
+    # The answer to a keyed call is lost, and the call is withdrawn before it is sent again.
+    ("runs", 358505505),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

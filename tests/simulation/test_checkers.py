@@ -263,6 +263,18 @@ def test_a_refused_task_may_run_only_if_its_outcome_was_said_to_be_unknown(kind:
         stage.finish()
 
 
+@pytest.mark.parametrize("was_accepted", [False, True])
+def test_a_withdrawn_call_may_run_only_if_it_had_been_accepted(was_accepted: bool) -> None:
+    stage, task = Stage(RequestsAreAnswered), keyed_id("default", "k")
+    stage.world.requests[1] = (msgspec.structs.replace(SPEC, key="k"),)
+    accepted = TasksAccepted(0, (task,), "work", "", parent="t")
+    withdrawn = SubmissionRefused(1, "Withdrawn", "")
+    stage.tell(Asked(1), *((accepted, withdrawn) if was_accepted else (withdrawn, accepted)))
+    stage.tell(JobHanded(stage.one.peer, task, 1, "work"))
+    with nullcontext() if was_accepted else pytest.raises(Violation, match="refused-is-void"):
+        stage.finish()
+
+
 def test_the_refusals_that_the_checker_excuses_tell_a_handler_so() -> None:
     assert all(Refused(kind, "").outcome_unknown for kind in ENDED_ATTEMPT)
 
