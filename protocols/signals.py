@@ -83,6 +83,12 @@ class DepartureLearned(msgspec.Struct, frozen=True, tag="gossip.departure-learne
     peer: bytes
 
 
+class MemberForgotten(msgspec.Struct, frozen=True, tag="gossip.member-forgotten"):
+    """Gossip has dropped the record of a peer that was revoked, or has long been dead or gone."""
+
+    peer: bytes
+
+
 class LoadChanged(msgspec.Struct, frozen=True, tag="gossip.load-changed"):
     """How much work a member has queued, milliseconds, as it said last; a hint."""
 

@@ -55,7 +55,14 @@ from protocols.errors import Malformed
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import LEFT, CredentialRenewed, DepartureLearned, MemberDown, MemberUp
+from protocols.signals import (
+    LEFT,
+    CredentialRenewed,
+    DepartureLearned,
+    MemberDown,
+    MemberForgotten,
+    MemberUp,
+)
 from protocols.trust import Trust
 
 
@@ -128,6 +135,8 @@ class Blackboard:
                 self._member_down(command.peer, has_left=command.reason == LEFT)
             case DepartureLearned():
                 self._member_down(command.peer, has_left=True)
+            case MemberForgotten():
+                self._writers.forget(command.peer, self._needs_credentials_of)
             case _:
                 raise AssertionError(f"{type(command).__name__} is no command of the blackboard")
         return self._end(now)
@@ -149,6 +158,11 @@ class Blackboard:
         self._anti_entropy.member_down(peer)
         self._collector.member_down(peer, has_left)
         self._repair.member_down(peer)
+
+    def _needs_credentials_of(self, peer: bytes) -> bool:
+        """Return whether a peer is a member, has ever written, or is gone without having left."""
+        has_written = peer in self._store.chains.generations
+        return peer in self._members or has_written or self._collector.waits_for(peer)
 
     def receive(
         self, link: bytes, author: bytes, message: msgspec.Struct, now: Now
@@ -355,7 +369,7 @@ class Blackboard:
                     case records.GenerationKept():
                         generation = record.generation
                     case records.WriterKnown():
-                        self._store.reapply(self._writers.add(record.credential))
+                        self._store.reapply(self._writers.restore(record.credential))
                     case records.ForkKept():
                         self._remote_writes.restore_fork(record)
                     case (

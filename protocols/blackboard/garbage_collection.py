@@ -112,8 +112,7 @@ class GarbageCollector:
         """Sends a new member this peer's statement."""
         if len(self._members) == 1:
             self._met_at = now.monotonic_ns
-        is_new = peer not in self.statements and peer not in self.unheard
-        if is_new and len(self.unheard) < MEMBERS_LIMIT:
+        if not self.waits_for(peer) and len(self.unheard) < MEMBERS_LIMIT:
             self.unheard[peer] = None
             self._outbox.persist(MemberMet(peer))
         if self.mine is None and self._store.chains.states:
@@ -123,9 +122,13 @@ class GarbageCollector:
 
     def member_down(self, peer: bytes, has_left: bool) -> None:
         """Forgets what a member stated, if it left; else that holds for the horizon."""
-        if has_left and (peer in self.statements or peer in self.unheard):
+        if has_left and self.waits_for(peer):
             self.forget(peer)
             self._outbox.persist(FrontierForgotten(peer))
+
+    def waits_for(self, peer: bytes) -> bool:
+        """Return whether a peer has been a member, and is not known to have left."""
+        return peer in self.statements or peer in self.unheard
 
     def forget(self, peer: bytes) -> None:
         """Waits no longer for a peer that left, until it states something again."""

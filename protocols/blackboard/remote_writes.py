@@ -75,8 +75,10 @@ class RemoteWrites:
                 self._outbox.blame(link, f"a malformed segment: {error}")
                 break
             header = segment.header
-            if not self._is_known(link, header.writer):
+            if header.writer != self._keyring.peer and header.writer not in self._writers.known:
+                # A writer's own link vouches for it, but others will ask for its credential.
                 unknown[header.writer] = None
+            if not self._is_known(link, header.writer):
                 continue
             if not self._within_budget(link, now):
                 break

@@ -9,11 +9,15 @@ replicas that know the same credentials agree on what each op may do, whichever 
 The one that lasts longest is kept, too: it tells whether the writer may come back
 (`garbage_collection`).
 
+Every member shows its credential, because it may write. If it leaves without having written, and
+has no special role, its credential is dropped when gossip forgets it. Should an op of that peer
+turn up later, the member that brings it is asked for the credential.
+
 Invariant:
     board-writers-bounded: the credentials that are kept have a limit, and so have one writer's.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 from protocols.blackboard.messages import WRITERS_PER_MESSAGE_LIMIT, AskWriters, WritersShown
 from protocols.blackboard.records import WriterKnown
@@ -59,6 +63,8 @@ class Writers:
         """Writers that got more roles since `take_promoted`."""
         self._ends_s: dict[bytes, int] = {}
         """When the longest of each writer's credentials ends, by the wall clock."""
+        self._absent: dict[bytes, None] = {}
+        """Writers that were restored from the disk or forgotten, and are not members again."""
         self._count(credential)
 
     def roles_of(self, writer: bytes) -> tuple[str, ...]:
@@ -85,6 +91,7 @@ class Writers:
 
         They are this peer's, and those of writers with roles who are not there to send theirs.
         """
+        self._absent.pop(peer, None)
         found = [self._own]
         for writer, credentials in self.known.items():
             if writer not in self._members and self.roles_of(writer) != (ROLE_PEER,):
@@ -97,6 +104,8 @@ class Writers:
         """Sends a member the credentials of writers that it does not know."""
         known = self.known
         found = [each for writer in asked.writers if writer in known for each in known[writer]]
+        if self._keyring.peer in asked.writers:
+            found.insert(0, self._own)
         if found:
             self._outbox.send(link, WritersShown(tuple(found[:WRITERS_PER_MESSAGE_LIMIT])))
 
@@ -143,7 +152,7 @@ class Writers:
             if error.kind in ("unknown-root", "root-retired", "not-yet-valid"):
                 return  # news and clocks differ
             raise Malformed(f"a writer's credential: {error}") from None
-        self.add(encoded)
+        self._add(encoded)
         self._learned(writer, encoded, roles)
 
     def _learned(self, writer: bytes, encoded: bytes, roles: tuple[str, ...]) -> None:
@@ -152,7 +161,30 @@ class Writers:
         if self.roles_of(writer) != roles:
             self._promoted[writer] = None
 
-    def add(self, encoded: bytes) -> bytes:
+    def restore(self, encoded: bytes) -> bytes:
+        """Take back a credential from the disk, and return its writer."""
+        writer = self._add(encoded)
+        self._absent[writer] = None
+        return writer
+
+    def forget(self, peer: bytes, is_needed: Callable[[bytes], bool]) -> None:
+        """Drop the credentials of a peer that gossip has forgotten, unless they are needed.
+
+        Gossip does not remember who left before a restart, so those peers are dropped now too.
+        One is always kept. After a restart it does not answer, and so tells this peer that others
+        may hold ops which its disk lacks (`local_writes.resume`).
+        """
+        unneeded = [
+            writer
+            for writer in dict.fromkeys((*self._absent, peer))
+            if writer in self.known and writer != self._keyring.peer
+            if self.roles_of(writer) == (ROLE_PEER,) and not is_needed(writer)
+        ]
+        self._absent = dict.fromkeys(unneeded[-1:])
+        for writer in unneeded[:-1]:
+            del self.known[writer], self._roles[writer], self._ends_s[writer]
+
+    def _add(self, encoded: bytes) -> bytes:
         """Keeps a credential that was verified; returns its writer."""
         _, _, peer = decode_chain(encoded)
         writer = peer.subject

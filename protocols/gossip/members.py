@@ -29,6 +29,7 @@ from protocols.signals import (
     CredentialRenewed,
     DepartureLearned,
     MemberDown,
+    MemberForgotten,
     MemberSuspected,
     MemberUp,
     SkillAdvert,
@@ -380,33 +381,33 @@ class Roster:
     def expel(self, member: Member) -> None:
         """A member was revoked: it is as if it had never been met."""
         was_present = member.present
-        del self.members[member.peer]
         self._suspects.pop(member.peer, None)
-        self._observers.pop(member.peer, None)
         self._changed()
-        self._contacts.forget_member(member.peer)
         if was_present:
             record = member.record
             self._outbox.emit(MemberDown(record.peer, record.name, record.incarnation, REVOKED))
+        self._forget(member.peer)
 
     def forget_old(self, now: Instant) -> None:
         """Drops members that have been dead or gone for long enough."""
         old = now - self._parameters.forget_after_ns
         for member in self.lost():
             if member.changed_at <= old:
-                del self.members[member.peer]
-                self._observers.pop(member.peer, None)
-                self._contacts.forget_member(member.peer)
+                self._forget(member.peer)
 
     def _forget_oldest_lost(self) -> bool:
         lost = self.lost()
         if not lost:
             return False
         oldest = min(lost, key=lambda member: (member.changed_at, member.peer))
-        del self.members[oldest.peer]
-        self._observers.pop(oldest.peer, None)
-        self._contacts.forget_member(oldest.peer)
+        self._forget(oldest.peer)
         return True
+
+    def _forget(self, peer: bytes) -> None:
+        del self.members[peer]
+        self._observers.pop(peer, None)
+        self._contacts.forget_member(peer)
+        self._outbox.emit(MemberForgotten(peer))
 
     def _changed(self) -> None:
         self._alive = self._marks = None

@@ -32,7 +32,7 @@ from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import MemberDown, MemberUp
+from protocols.signals import MemberDown, MemberForgotten, MemberUp
 from protocols.voting import commands, events, messages
 from protocols.voting.answers import Answered, AnswerSet, is_signed
 from protocols.voting.ballot import (
@@ -166,6 +166,8 @@ class Ballots:
                 self._peer_up(command.peer, now)
             case MemberDown():
                 self._peer_down(command.peer, now)
+            case MemberForgotten():
+                self._forget_peer(command.peer)
             case commands.AdoptElectorate() | events.ElectorateSettled():
                 roll = self._opened_electorate(command.bundle)
                 self._adopt(command.bundle, roll, now)
@@ -545,6 +547,12 @@ class Ballots:
         self._tell_electorate(peer, self._roll, now)
         for shown in self._evidence.shown():
             self._out.send(peer, shown)
+
+    def _forget_peer(self, peer: bytes) -> None:
+        """Drop a peer that is long gone. An elector stays down, so that no ballot waits for it."""
+        rolls = (self._roll, *(ballot.roll for ballot in self._open.values()))
+        if not any(roll is not None and peer in roll.electors for roll in rolls):
+            self._down.pop(peer, None)
 
     def _peer_down(self, peer: bytes, now: Now) -> None:
         self._down[peer] = None

@@ -30,7 +30,7 @@ from protocols.effects import Effect
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import MemberDown, MemberUp
+from protocols.signals import MemberDown, MemberForgotten, MemberUp
 from protocols.voting import commands, events, messages
 from protocols.voting.blocks import Block, instance_of
 from protocols.voting.chain import BLOCKS_KEPT, Applied, Chain, Electorates
@@ -174,6 +174,10 @@ class Log:
                 self._readmission.ask_soon()
             case MemberDown():
                 self._down[command.peer] = None
+            case MemberForgotten():
+                roll = self._electorates.roll
+                if roll is None or command.peer not in roll.electors:
+                    self._down.pop(command.peer, None)
             case commands.FollowElectorate() | events.ElectorateHeard():
                 self._follow(command.bundle)
             case events.DiskFoundOld():

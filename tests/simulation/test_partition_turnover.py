@@ -1,4 +1,4 @@
-"""The partitions hold as much state after many peers have joined and left as before."""
+"""The partitions and the journal do not grow while many peers join and leave."""
 
 import io
 import pickle
@@ -27,13 +27,12 @@ class WithoutStore(pickle.Pickler):
 
 
 def sizes(peer):
-    """Return the bytes that a peer's partitions take in memory and in its store."""
+    """Return the bytes of a peer's partitions in memory and in its store, and of its journal."""
     memory = io.BytesIO()
     WithoutStore(memory).dump(peer.core.partitions)
     spaces = peer.disk.store.copy().rows.values()
-    return memory.tell(), sum(
-        len(key) + len(value) for rows in spaces for key, value in rows.items()
-    )
+    stored = sum(len(key) + len(value) for rows in spaces for key, value in rows.items())
+    return memory.tell(), stored, sum(map(len, peer.core.snapshot()))
 
 
 def replace_peer(run, leaving, joining):

@@ -16,7 +16,14 @@ from protocols.gossip.messages import (
 from protocols.gossip.parameters import INCARNATION_LIMIT, MEMBERS_LIMIT, GossipParameters
 from protocols.gossip.records import AcquaintanceLost, AcquaintanceMade, IncarnationsReserved
 from protocols.machine import SECOND_NS
-from protocols.signals import DepartureLearned, LoadChanged, MemberDown, MemberUp, SkillAdvert
+from protocols.signals import (
+    DepartureLearned,
+    LoadChanged,
+    MemberDown,
+    MemberForgotten,
+    MemberUp,
+    SkillAdvert,
+)
 from protocols.wire import Signed
 from tests.protocols.gossip.mesh import peer_id
 from tests.protocols.gossip.one import ME, One, accusation, blames, events, record, sent
@@ -96,7 +103,7 @@ def test_a_left_member_is_forgotten_in_time() -> None:
     one.hear(1, record(1, incarnation=2, leaving=True))
     one.run(2)
     assert one.state(1) == "left"
-    one.run(3)
+    assert events(one.run(3), MemberForgotten) == [MemberForgotten(peer_id(1))]
     assert one.state(1) is None
 
 

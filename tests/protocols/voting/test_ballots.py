@@ -8,6 +8,7 @@ import pytest
 
 from protocols.effects import Persist, Send
 from protocols.errors import Refused
+from protocols.signals import MemberForgotten
 from protocols.voting import messages, records
 from protocols.voting.answers import SignedAnswer, sign_answer
 from protocols.voting.ballot_history import REMEMBERED_LIMIT
@@ -261,10 +262,13 @@ def test_a_dead_elector_is_not_waited_for() -> None:
     assert known.is_ready(mesh.now)
 
 
-def test_without_a_quorum_nothing_is_asked() -> None:
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_without_a_quorum_nothing_is_asked(is_forgotten: bool) -> None:
     mesh = unsettled()
     mesh.down(3)
     mesh.down(2)
+    if is_forgotten:
+        mesh.peers[0].submit(MemberForgotten(mesh.peers[2].keyring.peer))
     with pytest.raises(Refused, match="2 of 4 electors are alive, and 3 are needed"):
         mesh.open()
 

@@ -8,6 +8,7 @@ import pytest
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.quorum import quorum, tolerated
+from protocols.signals import MemberForgotten
 from protocols.voting import messages, records
 from protocols.voting.blocks import (
     CLOCK_SLACK_MS,
@@ -83,6 +84,7 @@ def test_f_dead_electors_do_not_stop_the_log_and_one_more_does(n: int) -> None:
         assert request in mesh.peers[0].done
     for place in range(1, n - quorum(n) + 2):
         mesh.down(place)
+    mesh.peers[0].submit(MemberForgotten(mesh.peers[1].keyring.peer))  # It still counts as dead.
     with pytest.raises(Refused, match="NoQuorum"):
         mesh.peers[0].put(99, put("a", b""))
 
