@@ -136,6 +136,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("redrives", 882294099),
     # The answer to a keyed call is lost, and the call is withdrawn before it is sent again.
     ("runs", 358505505),
+    # A new leader stops a child that an attempt at a paused worker had asked the former one for.
+    ("unclaimed", 177630672),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

@@ -103,8 +103,11 @@ class Stopping:
         if attempt is None or now.monotonic_ns - attempt.started < self._parameters.claim_ns:
             return
         asked = steps.asked if steps is not None else None
-        if task.envelope.is_workflow and asked is None and not attempt.is_restored:
-            # The attempt has not started: a workflow asks for its history first.
+        if attempt.is_restored:
+            is_too_early = not attempt.is_heard  # Only its worker can say what it awaits.
+        else:
+            is_too_early = task.envelope.is_workflow and asked is None  # It has not started.
+        if is_too_early:
             self._attempts.await_claims(task, now)
             return
         for child_id in tuple(self._store.children.get(task.id, ())):
