@@ -4,11 +4,12 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from mesh.local.ask import ask
 from mesh.storage.folder import MeshFolder
-from protocols.credentials import decode_chain
+from protocols.credentials import SignedCredential, decode_chain
 from tests.processes.rig import RUNNING, LocalMesh, finish, start_cli, until
 
 PATIENCE_S = 60.0
@@ -63,6 +64,13 @@ def roots_and_issuers(mesh: LocalMesh, name: str) -> tuple[list[str], list[str]]
     return [row["id"] for row in told["roots"]], [row["id"] for row in told["issuers"]]
 
 
+def is_issuer_under(mesh: LocalMesh, name: str, root: bytes) -> bool:
+    """A new root appoints the issuers in statements that may arrive after the news of it."""
+    rows = ask(mesh.socket(name), "trust", timeout_s=5.0)["issuers"]
+    signed = [msgspec.msgpack.decode(row["credential"], type=SignedCredential) for row in rows]
+    return [each.signer for each in signed] == [root]
+
+
 def knows(mesh: LocalMesh, name: str, root: str) -> bool:
     return root in roots_and_issuers(mesh, name)[0]
 
@@ -85,6 +93,7 @@ def test_a_new_root_is_believed_by_all_by_who_was_down_and_by_who_comes_later(
     refused = anna.cli("electors", "remove", "bert", "--root-key", row["old_key"], expect=2)
     assert "is not the present root's key" in refused.err
     assert anna.cli("call", "echo", "text=hi", "--to", "bert").row["result"] == {"text": "hi"}
+    until(partial(is_issuer_under, bert, "bert", signer(anna, "peer-1")), "bert's new appointment")
     bert.cli("renew", "bert")
     assert signer(bert, "bert") == signer(anna, "peer-1")
 
@@ -98,6 +107,7 @@ def test_a_new_root_is_believed_by_all_by_who_was_down_and_by_who_comes_later(
     again = anna.cli("root", "rotate", "--retire-after", "7d").row
     assert again["predecessor"] == row["root"]
     assert again["electors_named_anew"]
+    until(partial(is_issuer_under, bert, "bert", signer(anna, "peer-1")), "bert's next appointment")
     for mesh, name in ((bert, "bert"), (carl, "carl"), (dora, "dora")):
         until(partial(knows, mesh, name, again["root"]), "news again")
         mesh.cli("renew", name)
