@@ -17,9 +17,10 @@ if TYPE_CHECKING:
 NAME_DIGITS = 64
 KNOWN_FAULTS = {
     "TooLarge": "",
-    "QuotaExceeded": "; `mesh blob ls` shows what is there, `mesh up --blobs` gives more room",
+    "QuotaExceeded": "; `mesh blob ls` shows the stored blobs, and `mesh up --blobs` raises the "
+    "quota",
     "NoHolder": "; was it removed, or its peer's disk lost?",
-    "HolderAway": "; `mesh peers` shows who is away",
+    "HolderAway": "; `mesh peers` shows which peers are unreachable",
     "UnknownBlob": "",
 }
 
@@ -73,7 +74,10 @@ def _content(file: str) -> Any:
         with contextlib.nullcontext(sys.stdin.buffer) if file == "-" else path.open("rb") as pipe:
             return read_at_most(pipe, BLOB_LIMIT)
     except ValueError:
-        fail(f"a blob has at most {BLOB_LIMIT // 1024**2} MiB, and more came: split it", FAILED)
+        fail(
+            f"the input exceeds the limit of {BLOB_LIMIT // 1024**2} MiB for a blob: split it",
+            FAILED,
+        )
 
 
 def get(
@@ -90,7 +94,9 @@ def get(
     """Fetch a blob from whichever peer has it. An interrupted transfer resumes on the next try."""
     wanted = _ref(ref)
     if as_json and output is None:
-        raise typer.BadParameter("with --json the bytes go to a file", param_hint="--output")
+        raise typer.BadParameter(
+            "--json needs an output file for the blob's contents", param_hint="--output"
+        )
     with _client(at, peer) as client:
         try:
             if output is None:
@@ -156,7 +162,7 @@ def rm(
         print(f"removed from {', '.join(removed)}")
     if not removed:
         if not as_json:
-            say(f"mesh: no local peer that runs has {wanted.blob}")
+            say(f"mesh: no running local peer has {wanted.blob}")
         raise SystemExit(FAILED)
 
 

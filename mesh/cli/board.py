@@ -100,12 +100,13 @@ def put(
     if type_ not in ("", "register", "multivalue"):
         made = ", ".join(f"{name} by {how}" for name, how in MADE_BY.items())
         fail(
-            f"put makes a register or a multivalue, and no {type_!r}; others are made: {made}",
+            f"put creates a register or a multivalue, not {type_!r}; other types have their own "
+            f"commands: {made}",
             USAGE,
         )
 
     if embed and not isinstance(given, str):
-        fail("text alone is embedded, and VALUE is none: leave --parse out", USAGE)
+        fail("only text can be embedded, and VALUE is not a string: leave out --parse", USAGE)
 
     def write(board: "Board") -> "Written":
         from mesh.local.embedding import embedder_of
@@ -408,7 +409,7 @@ def _entry(line: dict[str, Any]) -> "Entry":
     try:
         return msgspec.convert({"type": "register", **line}, Entry)
     except msgspec.ValidationError as error:
-        raise ValueError(f"{json_text(line)[:80]} is no entry: {error}") from None
+        raise ValueError(f"{json_text(line)[:80]} is not a valid entry: {error}") from None
 
 
 def _line(entry: "Entry") -> dict[str, Any]:

@@ -73,4 +73,4 @@ def budget(
     ]
     print_table(rows, ["unit", "spent", "reserved"])
     if reset:
-        print("that was until now: it begins again at nothing")
+        print("these are the amounts before the reset; spending now starts again from zero")

@@ -125,16 +125,19 @@ def _keep_majorities(entry: Any, peer: str) -> None:
 
 def _tell_revoked(peer: str | None, row: dict[str, Any], electors: int) -> None:
     what = f"serial {row['serial']}" if peer is None else f"{peer} ({row['id'][:ID_SHOWN]}…)"
-    print(f"revoked {what}: {row['told']} spreads it; every peer that is up knows within seconds")
+    print(
+        f"revoked {what}: {row['told']} announces the revocation, and every running peer will "
+        "know within seconds"
+    )
     if row["left"]:
-        print(f"it was one of {electors} electors, and left by their log first")
+        print(f"it was one of {electors} electors, and was removed from their list first")
     if row["elector"]:
         print(
             f"it is still one of {electors} electors, and counts as one of those that may be "
             f"faulty: `mesh electors remove {row['id']}`, or `replace`"
         )
     if row["issuer"]:
-        print("it was an issuer: every credential that it signed is good no more")
+        print("it was an issuer, so every credential that it signed is now invalid")
 
 
 def renew(
@@ -337,28 +340,28 @@ def _refuse_unfit(told: dict[str, Any], old: str, new: str, place: Path) -> None
         return  # an interrupted run came so far
     if present != old:
         raise ConfigurationError(
-            f"{place} is not the present root's key: that one is {present}, as {len(roots)} roots "
-            "say that followed each other; name its file by --root-key"
+            f"{place} is not the current root key. According to the chain of {len(roots)} roots, "
+            f"the current one is {present}; pass its file with --root-key"
         )
     if len(roots) > SUCCESSIONS_LIMIT:
         raise ConfigurationError(
-            f"the root was succeeded {SUCCESSIONS_LIMIT} times, and credentials have no room for "
-            "more: found a new mesh, and let its peers join there"
+            f"the root key has been replaced {SUCCESSIONS_LIMIT} times, which is the most that a "
+            "credential can record: create a new mesh, and let the peers join it"
         )
 
 
 def _tell(row: dict[str, Any], place: Path) -> None:
-    print(f"the mesh's root is {row['root'][:ID_SHOWN]}…, and {place} its key")
+    print(f"the mesh's root is now {row['root'][:ID_SHOWN]}…, and its key is in {place}")
     print(
-        f"{row['predecessor'][:ID_SHOWN]}… counts until {day(row['retires'])}; its key is in "
-        f"{row['old_key']}: keep it safe until then, and destroy it"
+        f"the old root {row['predecessor'][:ID_SHOWN]}… stays valid until {day(row['retires'])}; "
+        f"its key is in {row['old_key']}: keep it safe until then, and destroy it afterwards"
     )
     count = len(row["issuers"])
-    issuers = f", and {count} issuer{'s'[: count > 1]} that had been named" if count else ""
-    print(f"named anew: the issuer of this folder{issuers}")
+    issuers = f", and {count} previously appointed issuer{'s'[: count > 1]}" if count else ""
+    print(f"reappointed by the new root: the issuer of this folder{issuers}")
     if row["electors_named_anew"]:
-        print("the electors are the same, named by the new root")
+        print("the electors are unchanged, and the new root has signed their list")
     else:
-        print("the electors have not settled yet that the new root names them: until they do, or")
-        print("`mesh electors` changes them, whoever has the old key may name others")
+        print("the electors have not yet committed the list signed by the new root. Until they do,")
+        print("or `mesh electors` changes the list, anyone with the old key can appoint others")
     print(f"new credentials: {', '.join(row['renewed'])}; peers elsewhere renew by themselves")

@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from mesh.local.deciding import Decision
 
 GOES_ON = (
-    "the electors go on, and settle it without you: `mesh tasks` lists the answers that are being "
-    "made here, and `mesh cancel TASK` stops one"
+    "the electors continue the ballot without this command: `mesh tasks` lists the local tasks "
+    "that are computing answers, and `mesh cancel TASK` stops one"
 )
 EARLIER_RULES = {
     "text": "which took answers such as 10² and 102, or 5! and 5, for the same",
@@ -113,7 +113,7 @@ def decide(
             usage = error.kind in ("InvalidBallot", "InvalidInput")
             fail(error.message, USAGE if usage else FAILED)
         except TimeoutError as error:
-            fail(f"no word of the decision: {error}", TIMED_OUT)
+            fail(f"timed out waiting for the decision: {error}", TIMED_OUT)
     path = _save(decision, file_of(home, decision.ballot), certificate)
     reasons = _reasons(home, decision)
     if as_json:
@@ -153,7 +153,7 @@ def verify(
     except OSError as error:
         fail(f"{file}: {error.strerror}", USAGE)
     except ValueError as error:
-        fail(f"{file} is no certificate: {error}", USAGE)
+        fail(f"{file} is not a valid certificate: {error}", USAGE)
     root = _root(mesh, folder)
     try:
         found = read_decision(data, root, text_id)
@@ -205,8 +205,8 @@ def _verdict(found: dict[str, Any]) -> str:
     lies = found["tolerates"]
     voters = f"{found['voters']} voters{' of a panel' if found['panel'] else ''}"
     return (
-        f"{found['status']} under {found['rule']}: margin {found['margin']}, above "
-        f"{found['needed']} is beyond the reach of {lies} {'liar' if lies == 1 else 'liars'}; "
+        f"{found['status']} under {found['rule']}: margin {found['margin']} (a margin above "
+        f"{found['needed']} is safe against {lies} {'liar' if lies == 1 else 'liars'}); "
         f"{len(found['votes'])} of {voters} answered, {len(found['signers'])} electors signed"
     )
 
@@ -261,8 +261,11 @@ def _tell(decision: "Decision", path: Path, reasons: dict[str, str]) -> None:
     for pair in decision.look_alikes:
         say(apart({"answers": pair.answers, "difference": pair.difference}))
     if decision.votes and all(vote.abstains for vote in decision.votes):
-        say("nobody gave an answer that counts: `mesh call` with the same input shows what comes")
+        say(
+            "no voter gave a valid answer: run `mesh call` with the same input to see what the "
+            "skill returns"
+        )
     if not decision.tolerates:
-        say("with fewer than four voters no lie is tolerated: one of them can bend this")
+        say("with fewer than four voters, a single dishonest voter can change the outcome")
     say(f"certificate: {path}; `mesh verify {shlex.quote(str(path))}` checks it anywhere")
     say(f"how voters came to their answers: mesh why {decision.ballot}")

@@ -121,7 +121,9 @@ def demo(
     if ask is not None:
         if verify or liar or limit:
             fail(
-                "--verify, --liar and --limit belong to the audit: leave them out, or --ask", USAGE
+                "--verify, --liar and --limit apply only to the audit, and cannot be used with "
+                "--ask",
+                USAGE,
             )
         from mesh.demo.research import Inquiry
 
@@ -207,7 +209,7 @@ def _answer(question: dict[str, Any], yes: bool) -> str:
         print(f"{question['question']} [y/n] ", end="", file=sys.stderr, flush=True)
         line = sys.stdin.readline() if sys.stdin else ""
         if not line:
-            say("yes, for there is no input to read an answer from; the report shows the votes")
+            say("answering yes, because there is no input to read from; the report shows the votes")
             return "yes"
         for answer in ("yes", "no"):
             if line.strip().lower() in (answer, answer[0]):

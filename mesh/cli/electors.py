@@ -16,7 +16,8 @@ LOOK_S = 0.1
 TAKE_OFF_S = 5.0
 """How long a revocation waits for its elector to leave by the log."""
 PROPOSED = (
-    "the new list is proposed, and may still be settled: `mesh electors ls` shows who decides"
+    "the new list has been proposed and may still be committed: `mesh electors ls` shows the "
+    "current electors"
 )
 EPOCHS_LEFT = 16
 """Epochs between the last that a survivor knows and a recovery: lists that only the lost knew.
@@ -65,9 +66,9 @@ def list_electors(at: DirOption = None, as_json: JsonOption = False) -> None:
         ["name", "id", "state"],
     )
     print(
-        f"epoch {told['epoch']}: {told['quorum']} of {len(rows)} settle something, "
-        f"and f={told['tolerates']} may be faulty; {entry.name} has {told['log_height']} blocks "
-        "of their log"
+        f"epoch {told['epoch']}: a quorum is {told['quorum']} of {len(rows)}, and "
+        f"f={told['tolerates']} may be faulty; {entry.name} has {told['log_height']} blocks of "
+        "their log"
     )
 
 
@@ -105,10 +106,11 @@ def recover(
     if as_json:
         print_json(row)
         return
+    print(f"epoch {row['epoch']}: {len(row['electors'])} electors, f={row['tolerates']}")
     print(
-        f"epoch {row['epoch']}: {len(row['electors'])} electors, f={row['tolerates']}; they go on"
+        f"the log continues after block {row['height']}; anything that only the lost electors had "
+        "committed is gone"
     )
-    print(f"after block {row['height']}, and what only the lost had settled is gone")
 
 
 def _change(
@@ -125,7 +127,7 @@ def _change(
         print_json(row)
         return
     n = len(row["electors"])
-    settled = f"settled by {row['by']} of the {row['before']} before"
+    settled = f"approved by {row['by']} of the {row['before']} previous electors"
     print(f"epoch {row['epoch']}: {n} electors, f={row['tolerates']}, {settled}")
     print("`mesh electors ls` shows them")
 
@@ -166,7 +168,9 @@ def change_electors(
     electors = [places.pop(each, each) for each in today if each not in leaving or each in places]
     electors += [each for each in coming if each not in electors]
     if not electors:
-        raise ConfigurationError("somebody must decide: the last elector cannot be removed")
+        raise ConfigurationError(
+            "the last elector cannot be removed, because a mesh needs at least one"
+        )
     _check_list(electors)
     epoch = told["epoch"] + 1
     bundle = make_bundle(root, epoch, tuple(map(peer_of_text, electors)))
@@ -211,8 +215,8 @@ def recover_electorate(folder: Any, root_key: Path | None, peers: list[str]) -> 
     having = [each for each in told if each[1].id in each[0]["electors"]]
     if not having:
         raise ConfigurationError(
-            "no elector runs in this folder, and it takes one that has the log: run this on a "
-            "host where `mesh electors ls` shows one"
+            "no elector runs in this folder, and recovery needs an elector's copy of the log: run "
+            "this on a host where `mesh electors ls` shows one"
         )
     last, entry = max(having, key=lambda each: (each[0]["epoch"], each[0]["log_height"]))
     states = {row["id"]: row["state"] for row in ask_peer(entry, "peers", None)}
@@ -220,13 +224,16 @@ def recover_electorate(folder: Any, root_key: Path | None, peers: list[str]) -> 
     left = [each for each in today if states.get(each) in THERE]
     if len(left) >= last["quorum"]:
         raise ConfigurationError(
-            f"{len(left)} of the {len(today)} electors are there, and {last['quorum']} settle a "
-            "change: `mesh electors replace` and `remove` lose nothing"
+            f"recovery is not needed: {len(left)} of the {len(today)} electors are reachable, and "
+            f"a quorum is {last['quorum']}. Use `mesh electors replace` or `remove`, which lose "
+            "no data"
         )
     electors = [id_of(entry, text) for text in peers]
     _check_list(electors)
     if entry.id not in electors:
-        raise ConfigurationError(f"name {entry.name} too: it has the log, which the others get")
+        raise ConfigurationError(
+            f"name {entry.name} too: the other new electors must copy the log from it"
+        )
     epoch = last["epoch"] + EPOCHS_LEFT
     named = tuple(map(peer_of_text, electors))
     bundle = make_recovery(root, epoch, named, last["log_height"], last["log_head"])
@@ -327,7 +334,7 @@ def _elector_of(entry: Any, today: list[str], text: str) -> str:
 
     found = text if text in today else id_of(entry, text)
     if found not in today:
-        raise ConfigurationError(f"{text} is no elector: `mesh electors ls` shows who is")
+        raise ConfigurationError(f"{text} is not an elector: `mesh electors ls` lists the electors")
     return found
 
 
@@ -340,15 +347,15 @@ def _await_epoch(entry: Any, epoch: int, electors: list[str], before: dict[str, 
         if told["epoch"] >= epoch:
             if told["epoch"] == epoch and told["electors"] != electors:
                 raise ConfigurationError(
-                    f"another list of epoch {epoch} was settled first: see `mesh electors ls`, "
-                    "and change that one"
+                    f"another list of electors was committed first for epoch {epoch}: check `mesh "
+                    "electors ls`, then repeat your change if it is still needed"
                 )
             return
         time.sleep(LOOK_S)
     fail(
-        f"{before['quorum']} of the {len(before['electors'])} electors must agree, and have not "
-        f"within {SETTLE_S:.0f} s: `mesh peers` shows who is alive. They may still settle it "
-        "when enough of them are; the electorate stays as it is until then",
+        f"{before['quorum']} of the {len(before['electors'])} electors must agree, but did not "
+        f"within {SETTLE_S:.0f} s: `mesh peers` shows which are alive. The change may still be "
+        "committed once enough of them are; until then the electors stay the same",
         TIMED_OUT,
     )
 
@@ -371,7 +378,7 @@ def _await_newcomers(folder: Any, electors: list[str]) -> None:
                 error = str(refusal)
         time.sleep(LOOK_S)
     fail(
-        f"the new electors are settled, and have not got the whole log yet: {error}; keep those "
-        "of before running until `mesh board strong get` answers",
+        f"the change is committed, but the new electors do not have the whole log yet: {error}; "
+        "keep the previous electors running until `mesh board strong get` answers",
         TIMED_OUT,
     )

@@ -131,8 +131,8 @@ def invite(
     text = encode_token(Token(mesh, door_key, secret, told["not_after"], addresses))
     if all(address.startswith("tcp://127.") for address in addresses):
         say(
-            f"the door of {entry.name} is on loopback, so this token works on this machine only: "
-            "see `listen` and `advertise` in docs/how-to/many-hosts.md"
+            f"the handshake port of {entry.name} is on loopback, so this token works on this "
+            "machine only: see --host and --advertise in `mesh serve --help`"
         )
     if as_json:
         print_json(
@@ -200,7 +200,10 @@ def join(
         if failed.is_certain:
             settling.give_up()
         else:
-            again = f"\nthe keys in {path} are kept: the same command asks again as the same peer"
+            again = (
+                f"\nthe keys in {path} are kept, so running the same command again retries as the "
+                "same peer"
+            )
         status = NO_PEER if failed.kind == "nobody-answers" else FAILED
         fail(f"did not join: {failed.kind}: {failed.message}{again}", status)
     seeds = [
@@ -277,8 +280,8 @@ def serve(
         if not folder.exists():
             place = shlex.quote(str(folder.path))
             raise ConfigurationError(
-                f"there is no mesh in {folder.path}: found one by `mesh init --dir {place}`, "
-                f"or join one by `mesh join TOKEN --dir {place}`"
+                f"there is no mesh in {folder.path}: create one with `mesh init --dir {place}`, "
+                f"or join one with `mesh join TOKEN --dir {place}`"
             )
     else:
         folder = open_folder(at)
@@ -356,7 +359,7 @@ def _ask_to_invite(folder: Any, entry: Any, wanted: dict[str, Any]) -> dict[str,
             NO_PEER,
         )
     except QuestionRefused as error:
-        fail(f"{entry.name} does not invite: {error}", FAILED)
+        fail(f"{entry.name} refused to create an invitation: {error}", FAILED)
     return told
 
 
@@ -377,8 +380,8 @@ def connect(
         print(f"{entry.name} met {row['name'] or row['id']} at {door}")
     if row["state"] != "alive":
         fail(
-            f"{door} is the door of {row['name'] or row['id']}, which does not answer yet: "
-            "`mesh doctor` says which port is in the way",
+            f"{door} is the handshake port of {row['name'] or row['id']}, which does not answer "
+            "yet: `mesh doctor` shows which port is blocked",
             FAILED,
         )
 

@@ -81,7 +81,7 @@ def many_go_on(key: str, left: int, folder: Path | None) -> str:
         ids = []
     count = len(ids) or left
     if not count:
-        return "nothing goes on"
+        return "no tasks are still running"
     named = f" ({', '.join(ids[:NAMED])}{', …' if len(ids) > NAMED else ''})" if ids else ""
     tasks = "1 task goes on" if count == 1 else f"{count} tasks go on"
     return f"{tasks}{named}: `mesh cancel --key {key}{_there(folder)}` stops what has not ended"

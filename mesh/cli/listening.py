@@ -37,7 +37,7 @@ def announce(url: str, drawn: str, as_json: bool) -> None:
         print_json({"url": url, "token": drawn or None})
     else:
         print(url, flush=True)
-        say("Ctrl-C ends it; runs that were started go on")
+        say("press Ctrl-C to stop the server; runs that have started will continue")
 
 
 def leave_signals_to_server() -> None:

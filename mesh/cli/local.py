@@ -131,8 +131,9 @@ def _tell_kept(runs: dict[str, int], given: list[str]) -> None:
         return
     are = "is" if len(given) == 1 else "are"
     say(
-        f"{', '.join(runs)} ran already, and {', '.join(given)} {are} for the next start: "
-        "`mesh down`, then `mesh up`, or of one peer `mesh drain PEER --wait`, then `mesh up`"
+        f"{', '.join(given)} {are} not applied to running peers ({', '.join(runs)}) until they "
+        "restart: run `mesh down`, then `mesh up`. To restart one peer, run `mesh drain PEER "
+        "--wait`, then `mesh up`"
     )
     if given == ["--agents"]:
         say("agents can also be replaced while they run: `mesh reload --all --agents FILE`")
@@ -145,10 +146,10 @@ def _undo(folder: Any, missing: list[str]) -> str:
     if not missing:
         return ""
     launcher.stop(folder, missing)
-    undone = "\nthe peers that this started are stopped"
+    undone = "\nthe peers that this command started have been stopped"
     if folder.is_new and not launcher.running(folder):
         launcher.discard(folder.path)
-        undone += f", and {folder.path}, which it made, is removed"
+        undone += f", and the new folder {folder.path} has been removed"
     return undone
 
 
@@ -162,8 +163,9 @@ def _missing(folder: Any, runs: dict[str, int]) -> list[str]:
     lost = [name for name in names if not folder.peer_folder(name).key.exists()]
     if lost:
         say(
-            f"without a key, and not started: {', '.join(lost)}. Restore its folder from a backup; "
-            "or `mesh revoke` it, and a greater `mesh up -n` makes another"
+            f"not started because the key file is missing: {', '.join(lost)}. Restore the peer's "
+            "folder from a backup, or `mesh revoke` the peer and add another with a larger `mesh "
+            "up -n`"
         )
     return [name for name in names if name not in lost]
 
@@ -187,17 +189,16 @@ def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> N
         _say_up(summary, folder)
         for name in convergence.left:
             say(
-                f"{name} was drained and has left: `mesh down {name}`, and `mesh up` starts it anew"
+                f"{name} was drained and has left: to restart it, run `mesh down {name}`, then "
+                "`mesh up`"
             )
         silent = set(launcher.running(folder)) - {*convergence.statuses, *convergence.left}
         for name in sorted(silent):
-            say(
-                f"{name} runs but is paused or silent: `mesh resume {name}` lets a paused one go on"
-            )
+            say(f"{name} is running but does not answer: if it is paused, run `mesh resume {name}`")
     if not convergence.converged:
         fail(
             f"not converged after {CONVERGE_S:g} s, still waiting for {convergence.waiting_for}; "
-            f"the peers go on, their logs are in {folder.path}/peers",
+            f"the peers keep running, and their logs are in {folder.path}/peers",
             TIMED_OUT,
         )
 
@@ -213,11 +214,11 @@ def _say_up(summary: dict[str, Any], folder: Any) -> None:
     if folder.read().seeds:
         print("`mesh peers` shows the other peers of the mesh as they are met")
     elif summary["tolerates"]:
-        print(f"f={summary['tolerates']}: so many electors may be faulty and a quorum still stands")
+        print(f"f={summary['tolerates']}: voting tolerates this many faulty electors")
     else:
-        print("f=0: no quorum of fewer than four electors outlasts a faulty one")
+        print("f=0: voting needs at least four electors to tolerate a faulty one")
         if count > 3:
-            print("`mesh electors add PEER…` has more of them decide")
+            print("`mesh electors add PEER…` makes more peers electors")
     print(f"try:  mesh {_first_words(folder)}{dir_words(Path(summary['dir']))}")
 
 
@@ -242,7 +243,7 @@ def _drain(folder: Any) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     from mesh.runtime.process import launcher
 
-    say("draining… (Ctrl-C again waits for nothing that runs)")
+    say("draining… (press Ctrl-C again to stop without waiting for running tasks)")
     for name in launcher.stop(folder, list(launcher.running(folder))):
         say(f"{name} did not stop in time and was killed")
 
@@ -274,9 +275,10 @@ def down(
 
 STANDINGS = {
     "restored": "runs on an older copy of its folder; as an elector it abstains until a quorum of "
-    "the others has told it what began before (`mesh up` starts them)",
-    "waits": "signs nothing as an elector until a quorum of the others has told what they have "
-    "seen of it (`mesh up` starts them)",
+    "the others has reported which votes were already in progress (`mesh up` starts "
+    "them)",
+    "waits": "signs nothing as an elector until a quorum of the others has reported what they "
+    "have seen from it (`mesh up` starts them)",
 }
 """What is said of electors that sign nothing now."""
 
@@ -347,7 +349,7 @@ def _why_silent(states: set[str]) -> str:
     if states == {"revoked"}:
         return "they were revoked"
     if "paused" in states:
-        return "`mesh resume PEER` lets one go on that is paused"
+        return "if a peer is paused, run `mesh resume PEER`"
     return "`mesh logs` may tell why" if "silent" in states else "`mesh up` starts them again"
 
 
@@ -383,7 +385,10 @@ def _print_peers(rows: list[dict[str, Any]]) -> None:
             print(f"{row['name']}: {STANDINGS[row['standing']['state']]}")
         ends = row["credential_ends"]
         if ends is not None and ends < time.time():
-            print(f"{row['name']}: its credential has ended, and nobody listens: `mesh doctor`")
+            print(
+                f"{row['name']}: its credential has expired, so other peers ignore it; run `mesh "
+                "doctor`"
+            )
         for ails in row["ailing"] or []:
             print(f"{row['name']}: agent {ails['agent']} cannot work: {ails['reason']}")
 

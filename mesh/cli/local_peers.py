@@ -35,8 +35,8 @@ def running_peers(folder: Any) -> list[Any]:
 
 def _nobody_runs(folder: Any) -> NoReturn:
     fail(
-        f"no peer of {folder.path} answers, and it takes one: start it by `mesh up` or "
-        "`mesh serve`",
+        f"no peer of {folder.path} answers, and this command needs one: start it with `mesh up` "
+        "or `mesh serve`",
         NO_PEER,
     )
 
@@ -85,7 +85,7 @@ def id_of(entry: Any, text: str) -> str:
     except ValueError:
         known = ", ".join(sorted(row["name"] for row in members))
         raise ConfigurationError(
-            f"no member is called {text!r}, and it is no id; there are {known}"
+            f"no member is called {text!r}, and it is not a peer id; the members are {known}"
         ) from None
     return text
 

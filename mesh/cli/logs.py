@@ -68,7 +68,8 @@ def logs(
     _refuse_unknown(peer or [], [entry.name for entry in known])
     if level not in reading.LEVELS:
         raise typer.BadParameter(
-            f"{level!r} is no level; there are {', '.join(reading.LEVELS)}", param_hint="--level"
+            f"{level!r} is not a log level; choose from {', '.join(reading.LEVELS)}",
+            param_hint="--level",
         )
     for each in kind or []:
         _check_kind(each)

@@ -93,7 +93,10 @@ def mcp(
         fail("--port, --host and --no-token are for HTTP: add --http", USAGE)
     limits = budget_given(budget)
     if limits and limits.get("ask") and not no_answers:
-        fail("with --budget ask a client could allow itself more: add --no-answers", USAGE)
+        fail(
+            "with --budget ask, a client could approve its own budget increase: add --no-answers",
+            USAGE,
+        )
     with Client(dir=folder) as trial:  # what cannot work is told before the SDK's slow import
         try:
             trial.options(budget=limits, principal=principal)

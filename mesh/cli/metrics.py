@@ -82,7 +82,8 @@ def spans(
 
     if endpoint and not endpoint.startswith(("http://", "https://")):
         raise typer.BadParameter(
-            f"{endpoint!r} is no URL; write http://HOST:4318/v1/traces", param_hint="--endpoint"
+            f"{endpoint!r} is not a valid URL; write http://HOST:4318/v1/traces",
+            param_hint="--endpoint",
         )
     folder = find_folder(at)
     send, close = _printed, _nothing

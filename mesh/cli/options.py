@@ -48,8 +48,8 @@ def _checked_roles(roles: list[str] | None) -> list[str] | None:
     for role in roles or ():
         if not re.fullmatch(ROLE_PATTERN, role):
             raise typer.BadParameter(
-                f"{role!r} can be no role: use up to 64 small letters, digits, dots, dashes and "
-                "underscores, a letter or digit first"
+                f"{role!r} is not a valid role: use up to 64 lowercase letters, digits, dots, "
+                "dashes and underscores, starting with a letter or digit"
             )
     return roles
 
@@ -172,7 +172,7 @@ def parse_seconds(text: str) -> float:
     except ValueError:
         seconds = -1
     if not 0 <= seconds < float("inf"):
-        raise typer.BadParameter(f"{text!r} is no duration: write 90s, 15m, 2h or 7d")
+        raise typer.BadParameter(f"{text!r} is not a duration: write 90s, 15m, 2h or 7d")
     return seconds
 
 

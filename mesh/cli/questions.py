@@ -53,9 +53,9 @@ def questions(
         _show(rows[0])
     elif rows:
         print_table([_short(row) for row in rows], ["id", "question", "answers", "skill", "age"])
-        say("`mesh questions ID` shows one whole, `mesh answer ID VALUE` answers it")
+        say("`mesh questions ID` shows a question in full, and `mesh answer ID VALUE` answers it")
     else:
-        say("nobody is asked anything")
+        say("there are no open questions")
     if found["left"]:
         say(f"{found['left']} more are open: answer some of these first")
     if missing := unheard(found):

@@ -73,7 +73,7 @@ def _round(entries: list["PeerEntry"], file: Path | None, as_json: bool) -> str:
         for row in rows:
             _say(entry.name, row, as_json)
         if not all(row["replaced"] for row in rows):
-            return f"{entry.name} goes on with the agents it had; no further peer was asked"
+            return f"{entry.name} keeps its previous agents; the remaining peers were not reloaded"
     return ""
 
 
@@ -156,6 +156,6 @@ def _say(name: str, row: dict[str, Any], as_json: bool) -> None:
         say(f"{name}: {row['target']} stays as it was: {row['error']}")
     if row["kept"]:
         say(
-            f"{name}: {', '.join(row['kept'])} run in the peer itself and stay as they were; "
-            "`mesh kill` and `mesh up` start it anew"
+            f"{name}: {', '.join(row['kept'])} run in the peer's own process and were not "
+            "reloaded; restart the peer with `mesh kill` and `mesh up`"
         )

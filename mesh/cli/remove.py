@@ -59,8 +59,8 @@ def remove(
         running_peers(folder)
     if len(entries) == len(folder.peers()):
         fail(
-            f"that is all of {folder.path}, and a mesh folder has one peer at least: `mesh drain "
-            "PEER --wait` and `mesh down` end it, and then the folder can be deleted",
+            f"cannot remove every peer of {folder.path}, because a mesh folder needs at least "
+            "one: run `mesh drain PEER --wait` and `mesh down`, then delete the folder",
             FAILED,
         )
     runs = launcher.running(folder)
@@ -72,7 +72,7 @@ def remove(
         asked = entry if entry.name in runs else next(iter(staying), None)
         why = "no peer runs" if asked is None else _why_blocked(asked, entry.id)
         if why and not force:
-            fail(f"{entry.name} is not removed: {why}; --force takes it out all the same", FAILED)
+            fail(f"{entry.name} is not removed: {why}; --force removes it anyway", FAILED)
         _leave_electorate(folder, entry, root_key, staying)
         if why:
             say(f"the replicas of {entry.name} stay in its folder: {why}")
@@ -87,15 +87,17 @@ def remove(
         if as_json:
             print_json({"name": entry.name, "id": entry.id, "folder": str(place)})
         else:
-            print(f"{entry.name} is out; its keys, and what only it had, are in {place}")
+            print(
+                f"{entry.name} was removed; its keys, and any data that only it had, are in {place}"
+            )
 
 
 def _refuse_unfit(entry: Any, runs: bool) -> None:
     """Nothing that a peer keeps for others is lost without a word."""
     if not runs:
         fail(
-            f"{entry.name} does not run, and may have work to finish: `mesh up` starts it; "
-            "--force takes it out as it is",
+            f"{entry.name} is not running, and may have work to finish: start it with `mesh up`, "
+            "or use --force to remove it anyway",
             FAILED,
         )
     dead = ask_peer(entry, "tasks", {"states": ["dead"], "limit": DEAD_LISTED})
@@ -139,8 +141,8 @@ def _leave_electorate(folder: Any, entry: Any, root_key: Path | None, others: li
     """Takes a peer off the list of those who decide, if it is there."""
     if not others:
         say(
-            f"no other peer of {folder.path} runs: where {entry.name} is an elector, "
-            f"`mesh electors remove {entry.id}` takes it off the list"
+            f"no other peer of {folder.path} is running: if {entry.name} is an elector, remove it "
+            f"from the list with `mesh electors remove {entry.id}`"
         )
         return
     electors = ask_peer(others[0], "electorate", None)["electors"]
@@ -148,15 +150,15 @@ def _leave_electorate(folder: Any, entry: Any, root_key: Path | None, others: li
         return
     if not take_off(folder, others[0], root_key, entry.id):
         fail(
-            f"{entry.name} is one of {len(electors)} electors, and they have not let it go: it "
-            "takes the root's key (--root-key) and a quorum of the others, without its own vote. "
+            f"{entry.name} is one of {len(electors)} electors, and could not be removed from "
+            "their list: that needs the root key (--root-key) and a quorum without its own vote. "
             f"`mesh electors remove {entry.name}` counts its vote too, and `mesh electors replace "
-            f"{entry.name} PEER` puts another in its place",
+            f"{entry.name} PEER` puts another peer in its place",
             FAILED,
         )
     say(
-        f"{entry.name} was an elector: {len(electors) - 1} decide from now on; `mesh electors add "
-        "PEER` puts another on the list"
+        f"{entry.name} was an elector, which leaves {len(electors) - 1}; `mesh electors add PEER` "
+        "adds another"
     )
 
 
@@ -208,9 +210,9 @@ def refuse_undrained(peer: str, told: dict[str, Any], timeout_s: float) -> None:
     """Ends the verb where a peer has not left in time."""
     if told["state"] != "left":
         fail(
-            f"{peer} has not left after {timeout_s:g} s: {_left_to_do(told)}; it goes on draining, "
-            "and what is undecided when it is stopped goes on at another peer, or when it is "
-            "started again",
+            f"{peer} has not left after {timeout_s:g} s: {_left_to_do(told)}; it keeps draining. "
+            "If you stop it now, its unfinished tasks continue on another peer, or when it "
+            "restarts",
             TIMED_OUT,
         )
 
@@ -218,7 +220,7 @@ def refuse_undrained(peer: str, told: dict[str, Any], timeout_s: float) -> None:
 def _left_to_do(told: dict[str, Any]) -> str:
     parts = [] if told["idle"] else ["work still runs here"]
     if told["undecided"]:
-        parts.append(f"{told['undecided']} tasks that it accepted are undecided")
+        parts.append(f"{told['undecided']} tasks that it accepted have not finished")
     elif told.get("keeps"):
         parts.append("its replicas or tasks have not all moved to other peers yet")
     return ", ".join(parts) or DONE

@@ -265,9 +265,11 @@ def _show_sweep(scenario: "Scenario", tally: "Tally", interrupted: bool) -> None
         print("failed seeds: " + " ".join(map(str, tally.failed_seeds)))
     unmet = tally.unmet(scenario)
     if unmet:
-        print("never met anything, which is a failure of the scenario: " + "; ".join(unmet))
+        print(
+            "the scenario failed, because these expected events never occurred: " + "; ".join(unmet)
+        )
     elif unmet is None and scenario.must_meet:
-        print(f"whether every fault met something is judged from {JUDGED_FROM} seeds on")
+        print(f"at least {JUDGED_FROM} seeds are needed to check that all expected events occur")
 
 
 # What the verbs of `sim_plans.py` need too.

@@ -286,7 +286,10 @@ def _show_shrunk(plan: "Plan", shrunk: "Shrunk", target: Path) -> None:
     from simulations.trace import Words
 
     words = Words({})
-    print(f"{shrunk.failure.invariant} stays with {_size(shrunk.plan)}; it was {_size(plan)}")
+    print(
+        f"{shrunk.failure.invariant} is still violated with {_size(shrunk.plan)}; the original "
+        f"plan had {_size(plan)}"
+    )
     print(f"  {shrunk.failure.message}")
     for fault in shrunk.plan.faults:
         print(f"  {words.value(fault)}")

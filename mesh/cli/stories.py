@@ -27,7 +27,7 @@ def task_lines(story: dict[str, Any]) -> list[str]:
     if story.get("accepted_by") not in (None, story["custodian"]):
         lines.append(f"            led by {story['custodian']} now, on {disks(story['copies'])}")
     if story.get("strategy") == "least_loaded":
-        lines.append("            no auction: of two peers drawn, the less loaded (least_loaded)")
+        lines.append("            no auction: the less loaded of two random peers (least_loaded)")
     if story.get("strategy") == "board":
         lines.append("            no auction: offered on the blackboard, to whoever claims it")
     if story.get("exclusive"):
@@ -367,7 +367,9 @@ def ballot_lines(story: dict[str, Any]) -> list[str]:
     for voter in story["voters"]:
         lines.append(f"{voter['peer']}: {_said(voter)}")
         if voter["story"] is None:
-            lines.append("  how it came to that is known where it runs, while that is remembered")
+            lines.append(
+                "  details are available only on the voter's host, and only for a limited time"
+            )
         else:
             lines += [f"  {line}" for line in task_lines(voter["story"])]
     lines += [f"{peer}: not heard" for peer in story["missing"]]

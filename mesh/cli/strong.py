@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 STATUSES = {"InvalidInput": USAGE, "TooLarge": USAGE, "OutcomeUnknown": TIMED_OUT}
 """Exit statuses of refusals, where it is not 1."""
 WHY_NOT = {
-    "changed": "a key holds something else than expected",
+    "changed": "a key does not have the expected value",
     "ended": "a lease has ended",
     "full": "the strong board is full; delete what is not needed",
 }
@@ -84,7 +84,9 @@ def set_key(
     Exits with status 1 if the condition of --expected or --absent is not met.
     """
     if absent and expected is not None:
-        raise typer.BadParameter("a key that is absent holds nothing", param_hint="--absent")
+        raise typer.BadParameter(
+            "a key cannot both be absent and have an expected value", param_hint="--absent"
+        )
     checks = {key: None} if absent else _checks(key, expected, parse)
     writes = {key: _value(value, parse)}
     _tell(_asked(at, lambda board: board.transaction(checks=checks, writes=writes)), as_json)
@@ -121,7 +123,11 @@ def transact(
     known = {"checks": dict, "writes": dict, "reads": list}
     is_object = isinstance(wanted, dict) and not wanted.keys() - known.keys()
     if not is_object or not all(isinstance(each, known[name]) for name, each in wanted.items()):
-        raise typer.BadParameter("an object of checks, writes and reads", param_hint="JSON")
+        raise typer.BadParameter(
+            "expected an object with only checks (an object), writes (an object) and reads (a "
+            "list)",
+            param_hint="JSON",
+        )
     _tell(_asked(at, lambda board: board.transaction(**wanted)), as_json)
 
 

@@ -47,7 +47,7 @@ def show_suspects(folder: Any, as_json: bool) -> None:
         shown = [{**row, "since": _at(row["since"])} for row in rows]
         print_table(shown, ["name", "id", "offence", "since", "known_to"])
     elif told:
-        print("nobody signed against itself, as far as these peers know")
+        print("these peers know of no peer that signed conflicting messages")
     if not told:
         fail("no peer answers: `mesh up` starts them again", NO_PEER)
 

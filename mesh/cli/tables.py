@@ -99,7 +99,7 @@ class Columns:
             try:
                 msgspec.convert(cell.strip(), kind)
             except msgspec.ValidationError:
-                raise ValueError(f"{cell!r} is no {form}: write {example}") from None
+                raise ValueError(f"{cell!r} is not a valid {form}: write {example}") from None
             return cell.strip()
         if "string" in kinds or not kinds:
             return cell
@@ -128,14 +128,14 @@ class Columns:
             return int(text)
         number = _FRACTION.fullmatch(self._with_point(cell, text, separator))
         if number is None:
-            raise ValueError(f"{cell!r} is no number")
+            raise ValueError(f"{cell!r} is not a number")
         found = float(number[0])
         if found in (float("inf"), float("-inf")):
-            raise ValueError(f"{cell!r} is beyond all numbers that can be kept")
+            raise ValueError(f"{cell!r} is too large to store as a number")
         if fractions:
             return found
         if not found.is_integer():
-            raise ValueError(f"{cell!r} is no whole number")
+            raise ValueError(f"{cell!r} is not a whole number")
         return int(found)
 
     def _with_point(self, cell: str, text: str, separator: str) -> str:
@@ -160,7 +160,7 @@ class Columns:
         groups = "," if decimal == "." else "."
         if groups in whole:
             if not _GROUPED.fullmatch(whole):
-                raise ValueError(f"{cell!r} is no number")
+                raise ValueError(f"{cell!r} is not a number")
             whole = whole.replace(groups, "")
         return f"{whole}.{fraction}" if decimal in text else whole
 

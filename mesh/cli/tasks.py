@@ -70,7 +70,7 @@ def tasks(
     """List the tasks of the mesh, newest first, from all partitions."""
     for word in state or []:
         if word not in STATES:
-            raise typer.BadParameter(f"{word!r} is no state; there are {', '.join(STATES)}")
+            raise typer.BadParameter(f"{word!r} is not a state; choose from {', '.join(STATES)}")
     rows = tasks_of_all(folder, {"states": state or [], "limit": limit})[:limit]
     if as_json:
         for row in rows:
@@ -104,7 +104,7 @@ def task(
     from mesh.client import Client
 
     if timeout is not None and not wait:
-        raise typer.BadParameter("--timeout is how long to --wait")
+        raise typer.BadParameter("--timeout can only be used with --wait")
     with Client(dir=folder) as client:
         if wait:
             with on_interrupt(lambda: one_goes_on(task_id, folder)):
@@ -186,7 +186,7 @@ def cancel(
         fail("give the ids of tasks, or --key", USAGE)
     wanted = task_ids or open_tasks(folder, key)
     if not wanted:
-        fail(f"no task under the key {key!r} goes on")
+        fail(f"there is no unfinished task with the key {key!r}")
     faults = []
     undoing = []
     unavailable = []
@@ -263,8 +263,8 @@ def _why_ballot(folder: Path, ballot: str, as_json: bool) -> None:
     story = ballot_story(folder, ballot)
     if not story["voters"]:
         fail(
-            f"no peer of this folder has answered in a ballot {ballot}, and no certificate of it "
-            "is kept here: it may be long ago, or its voters run on other hosts"
+            f"no peer of this folder has voted in a ballot {ballot}, and no certificate for it is "
+            "stored here: it may be too old, or its voters may run on other hosts"
         )
     if as_json:
         print_json(story)

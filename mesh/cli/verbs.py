@@ -192,7 +192,7 @@ MESH = Group(
             "budget": Verb("budgets:budget"),
             "schedule": _SCHEDULE,
         },
-        "People": {
+        "Human input and MCP": {
             "questions": Verb("questions:questions"),
             "answer": Verb("questions:answer", takes_numbers=True),
             "mcp": Verb("mcp:mcp"),
@@ -202,7 +202,7 @@ MESH = Group(
             "verify": Verb("decisions:verify"),
             "electors": _ELECTORS,
         },
-        "Seeing": {
+        "Monitoring and diagnosis": {
             "ui": Verb("ui:ui"),
             "partitions": Verb("partitions:partitions"),
             "top": Verb("top:top"),
@@ -212,14 +212,14 @@ MESH = Group(
             "metrics": Verb("metrics:metrics"),
             "spans": Verb("metrics:spans"),
         },
-        "Trying": {
+        "Demo": {
             "demo": Verb("demo:demo"),
         },
-        "Shared memory": {
+        "Shared data": {
             "board": _BOARD,
             "blob": _BLOB,
         },
-        "Breaking it": {
+        "Simulation testing": {
             "sim": _SIM,
         },
     },

@@ -200,7 +200,7 @@ def _print_parts(parts: Iterable[Any], as_json: bool) -> None:
                 print(end=unfinished, flush=True)
                 unfinished = ""
                 if is_restart:
-                    say("mesh: what came so far is void: the stream begins again")
+                    say("mesh: the stream has restarted; discard the output so far")
                 else:
                     print_json(part)
             elif part:
@@ -315,7 +315,10 @@ def map_inputs(
         columns = Columns(schema, decimal)
         inputs = InputFile(file, columns)
         if check and not inputs.can_be_checked:
-            fail("--check reads a file twice: no pipe, and 64 MiB at most", USAGE)
+            fail(
+                "--check reads the input twice, so it needs a file of at most 64 MiB, not a pipe",
+                USAGE,
+            )
         try:
             _tell_faults(inputs.check(_check_of(schema)), skill, check)
         except BadInput as error:

@@ -34,7 +34,7 @@ def workflows(
     """List the workflows of the whole mesh, and what each is waiting for."""
     for word in state or []:
         if word not in STATES:
-            raise typer.BadParameter(f"{word!r} is no state; there are {', '.join(STATES)}")
+            raise typer.BadParameter(f"{word!r} is not a state; choose from {', '.join(STATES)}")
     wanted = {"states": state or [], "limit": limit, "workflows": True}
     # Peers of an earlier release tell all tasks, none of them a workflow.
     rows = [row for row in tasks_of_all(folder, wanted) if row.get("workflow")][:limit]

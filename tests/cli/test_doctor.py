@@ -241,10 +241,10 @@ class MeshOfNobody:
 @pytest.mark.parametrize(
     ("failure", "why", "remedy", "electorate"),
     [
-        ("refused", "run elsewhere", "start it again", "start electors again"),
-        ("data_port_shut", "its data port tcp://b:7401 does not", "firewall", "not be reached"),
-        ("unreachable", "no answer from tcp://b:7400", "its door's port", "not be reached"),
-        ("", "it can be reached from here", "ports of this host", "not be reached"),
+        ("refused", "run elsewhere", "start it again", "restart electors until"),
+        ("data_port_shut", "its data port tcp://b:7401 does not", "firewall", "but unreachable"),
+        ("unreachable", "no answer from tcp://b:7400", "its handshake port", "but unreachable"),
+        ("", "it can be reached from here", "this host's handshake and data", "but unreachable"),
     ],
 )
 def test_what_keeps_a_member_away_is_told(

@@ -71,4 +71,4 @@ def test_where_no_peer_answers_they_are_counted_as_they_were_given(monkeypatch):
 
     monkeypatch.setattr(local_peers, "tasks_of_all", nobody)
     assert many_go_on("map-1", 9, None).startswith("9 tasks go on: `mesh cancel --key map-1`")
-    assert many_go_on("map-1", 0, None) == "nothing goes on"
+    assert many_go_on("map-1", 0, None) == "no tasks are still running"

@@ -212,7 +212,7 @@ def test_who_takes_the_place_of_a_peer_whose_folder_was_lost_has_all(tmp_path: P
         mesh.kill("peer-2")
         shutil.rmtree(mesh.folder.peer_folder("peer-3").path)
         up = mesh.cli("up", "--detach")
-        assert "without a key, and not started: peer-3" in up.err
+        assert "not started because the key file is missing: peer-3" in up.err
         assert [peer["name"] for peer in up.row["peers"]] == ["peer-1", "peer-2"]
         mesh.cli("revoke", "peer-3")
         mesh.cli("up", "-n", "4", "--detach")

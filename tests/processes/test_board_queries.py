@@ -141,7 +141,7 @@ def test_text_is_searched_by_the_vector_that_an_embedder_makes(
     mesh.cli("board", "put", "words/moon", "moon", "--embed")
     assert '"moon"' in mesh.cli("board", "search", "o", "--prefix", "words/m", "-k", "1").out
     refused = mesh.cli("board", "put", "words/7", "7", "--parse", "--embed", expect=2)
-    assert "text alone is embedded" in refused.err
+    assert "only text can be embedded" in refused.err
     monkeypatch.setenv("MESH_EMBEDDER", f"{made}:nothing")
     assert "names no callable" in mesh.cli("board", "search", "room", expect=2).err
 
@@ -179,5 +179,5 @@ def test_wrong_questions_have_clear_answers_in_the_shell(mesh: LocalMesh) -> Non
     wrong = mesh.cli("board", "events", "--kind", "nonsense", expect=2)
     assert "the groups are: agent, auction" in wrong.err
     wrong = mesh.cli("board", "put", "v", "text", "--type", "foo", expect=2)
-    assert "register or a multivalue, and no 'foo'" in wrong.err
+    assert "register or a multivalue, not 'foo'" in wrong.err
     assert "counter by increment" in wrong.err

@@ -65,9 +65,9 @@ def test_what_is_given_for_peers_that_run_is_said_to_be_for_their_next_start(
     sources = tmp_path / "secrets.toml"
     sources.write_text("")
     ran = probes.cli("up", "--labels", "gpu", "--secrets", str(sources), "--detach")
-    assert "ran already, and --labels, --secrets are for the next start" in ran.err
+    assert "--labels, --secrets are not applied to running peers" in ran.err
     assert "`mesh down`, then `mesh up`" in ran.err
-    assert "next start" not in probes.cli("up", "--detach").err
+    assert "not applied" not in probes.cli("up", "--detach").err
 
 
 def test_peers_are_listed_with_their_stable_keys(probes: LocalMesh) -> None:
@@ -284,7 +284,7 @@ def test_an_interrupted_map_says_how_to_stop_what_goes_on(
     assert ran.err.startswith("mesh: 21 tasks go on (")
     stop = ran.err.split("`")[1].split()
     assert len(probes.cli(*stop[1:4]).rows) == 21
-    assert probes.cli(*stop[1:4], expect=FAILED).err.endswith("goes on\n")
+    assert "no unfinished task with the key" in probes.cli(*stop[1:4], expect=FAILED).err
 
 
 def test_a_map_of_an_unknown_skill_stops_at_the_first_refusal(

@@ -261,7 +261,7 @@ def test_why_and_trace_tell_each_voters_own_story_by_the_ballots_id(bench: Local
         told = bench.cli("why", each["task"]).row
         assert (told["custodian"], told["producer"]) == (peer, peer)
     strange = bench.cli("why", "0" * 64, expect=1)
-    assert "no peer of this folder has answered in a ballot 000" in strange.err
+    assert "no peer of this folder has voted in a ballot 000" in strange.err
 
 
 @pytest.mark.slow

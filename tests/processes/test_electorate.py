@@ -105,9 +105,9 @@ def test_without_a_quorum_the_electorate_stays_and_the_verb_says_so(tmp_path: Pa
     ("words", "said"),
     [
         (("add", "peer-1"), "is an elector already"),
-        (("remove", "peer-3"), "is no elector"),
+        (("remove", "peer-3"), "is not an elector"),
         (("remove", "peer-9"), "no member is called"),
-        (("remove", "peer-1", "peer-2"), "somebody must decide"),
+        (("remove", "peer-1", "peer-2"), "the last elector cannot be removed"),
     ],
 )
 def test_lists_that_make_no_sense_are_refused(two: LocalMesh, words: Any, said: str) -> None:
@@ -121,7 +121,7 @@ def test_where_a_quorum_is_lost_for_good_others_take_over_with_the_log(tmp_path:
         with mesh.client() as client:
             assert client.board.strong.compare_and_set("kept", None, "from before")
         said = mesh.cli("electors", "recover", "peer-1", expect=2).err
-        assert "4 of the 4 electors are there, and 3 settle a change" in said
+        assert "4 of the 4 electors are reachable, and a quorum is 3" in said
         for name in ("peer-3", "peer-4"):
             mesh.kill(name)
         until(

@@ -92,11 +92,11 @@ def test_a_peer_whose_credential_ends_while_it_runs_is_told_why_and_comes_back_w
     (mine, *_) = bert.cli("peers").rows
     assert mine["credential_ends"] < time.time()
     shown = finish(start_cli("peers", "--dir", str(bert.path))).out
-    assert "bert: its credential has ended, and nobody listens: `mesh doctor`" in shown
+    assert "bert: its credential has expired, so other peers ignore it; run `mesh doctor`" in shown
     told = bert.cli("renew", "bert", expect=FAILED).err
     assert "the credential of this peer has ended" in told
     (seen,) = [row for row in anna.cli("doctor", expect=None).rows if row.get("subject") == "bert"]
-    assert "its credential has ended" in seen["found"]
+    assert "its credential has expired" in seen["found"]
     assert "mesh join TOKEN --name bert" in seen["remedy"]
 
     readmit(anna, bert)

@@ -76,7 +76,7 @@ def test_the_least_loaded_peers_take_tasks_and_a_busy_one_fewer(lanes: LocalMesh
         counts = Counter(story["producer"] for story in stories)
         assert counts["peer-2"] <= DIRECT_SLOTS, "no more wait behind a long one"
         assert not any(story["lots"] for story in stories)
-        assert any("no auction: of two peers drawn" in line for line in task_lines(stories[0]))
+        assert any("no auction: the less loaded of two" in line for line in task_lines(stories[0]))
         with pytest.raises(Refused, match="auction, board, direct, least_loaded"):
             client.options(strategy="nearest").call("hold", seconds=0.1)
     ran = lanes.cli("call", "hold", "seconds:=0.1", "--strategy", "least_loaded")

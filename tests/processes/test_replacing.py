@@ -65,7 +65,7 @@ def test_a_map_goes_on_while_its_agents_are_replaced(tmp_path: Path) -> None:
         file.write_text("raise RuntimeError('out of ink')\n")
         ran = mesh.cli("reload", "--all", expect=1)
         assert "out of ink" in ran.row["error"]
-        assert "peer-1 goes on with the agents it had; no further peer was asked" in ran.err
+        assert "peer-1 keeps its previous agents; the remaining peers were not reloaded" in ran.err
         assert client.call("mark", index=given, folder=str(marks)) == [given, 2]
         for worker in mesh.workers("peer-2"):
             worker.kill()

@@ -91,7 +91,7 @@ def test_a_new_root_is_believed_by_all_by_who_was_down_and_by_who_comes_later(
     assert row["electors_named_anew"]
     assert anna.cli("electors", "add", "bert").row["epoch"] == 3
     refused = anna.cli("electors", "remove", "bert", "--root-key", row["old_key"], expect=2)
-    assert "is not the present root's key" in refused.err
+    assert "is not the current root key" in refused.err
     assert anna.cli("call", "echo", "text=hi", "--to", "bert").row["result"] == {"text": "hi"}
     until(partial(is_issuer_under, bert, "bert", signer(anna, "peer-1")), "bert's new appointment")
     bert.cli("renew", "bert")
@@ -145,4 +145,4 @@ def test_a_rotation_that_was_interrupted_is_ended_by_the_next(
     another.write_bytes((anna.path / "issuer.key").read_bytes())
     assert "root-key" in anna.cli("root", "rotate", "--root-key", str(another), expect=2).err
     wrong = anna.cli("root", "rotate", "--root-key", row["old_key"], expect=2)
-    assert "is not the present root's key" in wrong.err
+    assert "is not the current root key" in wrong.err

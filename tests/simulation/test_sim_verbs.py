@@ -274,11 +274,11 @@ def test_a_fault_that_never_met_anything_fails_the_scenario(
     words = ("sweep", quiet, "--seeds", "2", "--jobs", "1")
     few = mesh(*words)
     assert few.status == 0
-    assert "judged from 100 seeds on" in few.out
+    assert "at least 100 seeds are needed" in few.out
     monkeypatch.setattr(sweep, "JUDGED_FROM", 2)
     enough = mesh(*words)
     assert enough.status == 1
-    assert "a failure of the scenario: a comet" in enough.out
+    assert "failed, because these expected events never occurred: a comet" in enough.out
 
 
 def test_a_report_is_one_page_that_needs_nothing_else(mesh: Mesh, mine: str) -> None:

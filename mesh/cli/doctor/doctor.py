@@ -68,7 +68,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
         yield from machine_checks.look(Path.cwd(), 1, True)
         yield Finding(
             "mesh", "folder", "warning", str(error).partition("\n")[0],
-            "only this machine could be looked at", "name a mesh folder by --dir",
+            "only this machine could be checked", "specify a mesh folder with --dir",
         )  # fmt: skip
         return
     folder = MeshFolder.open(path)

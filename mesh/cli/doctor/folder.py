@@ -39,7 +39,8 @@ def _modes(folder: Any) -> Iterator[Finding]:
         yield Finding(
             "keys", str(folder.path), "warning", f"belongs to user {folder.path.stat().st_uid}",
             "its owner can replace what is in it",
-            "nothing, where that is the host of this container; else chown it",
+            "no action is needed if that user owns this container's volume on the host; otherwise "
+            "chown it",
         )  # fmt: skip
     else:
         secrets.append(folder.path)
@@ -52,11 +53,13 @@ def _modes(folder: Any) -> Iterator[Finding]:
         if not peer.key.exists():
             wrong += 1
             yield Finding(
-                "keys", str(peer.key), "problem", "missing", "it is who the peer is",
+                "keys", str(peer.key), "problem", "missing", "the key is the peer's identity",
                 "restore the peer's folder from a backup, or enrol a new peer",
             )  # fmt: skip
     if not wrong:
-        yield Finding("keys", str(folder.path), "ok", "folders and keys are this user's alone")
+        yield Finding(
+            "keys", str(folder.path), "ok", "only this user can access the folders and keys"
+        )
 
 
 def _mode(path: Path) -> Finding | None:
@@ -88,11 +91,12 @@ def _credential(folder: Any, name: str) -> Finding:
     try:
         material = load_peer(folder, name)
     except NotAdmitted as error:
-        why = "nobody admits a peer without one"
+        why = "other peers reject a peer that has no valid credential"
         return Finding("credential", name, "problem", error.why, why, error.remedy)
     except ConfigurationError as error:
         return Finding(
-            "credential", name, "problem", str(error), "nobody admits a peer without one",
+            "credential", name, "problem", str(error),
+            "other peers reject a peer that has no valid credential",
             "let an issuer sign a new one",
         )  # fmt: skip
     keyring = Ed25519Keyring(material.keys.seed, material.root)
@@ -106,7 +110,12 @@ def _credential(folder: Any, name: str) -> Finding:
     else:
         remedy = "renew it at an issuer of the mesh"
     return Finding(
-        "credential", name, "warning", found, "nobody admits a peer after its end", remedy
+        "credential",
+        name,
+        "warning",
+        found,
+        "other peers reject a peer whose credential has expired",
+        remedy,
     )
 
 
@@ -120,14 +129,15 @@ def _sizes(folder: Any) -> Iterator[Finding]:
         if journal > JOURNAL_MUCH:
             yield Finding(
                 "size", entry.name, "warning", f"a journal of {size(journal)}",
-                "a start reads all of it", "are tasks kept that nobody settles? `mesh tasks`",
+                "the peer reads the whole journal when it starts",
+                "check `mesh tasks` for tasks that never finish",
             )  # fmt: skip
         recording = _bytes_of(place.recording)
         if recording > entry.recording_mb * MIB * RECORDING_SLACK + MIB:
             yield Finding(
                 "size", entry.name, "warning", f"a recording of {size(recording)}",
-                f"it may have {entry.recording_mb} MiB",
-                f"`mesh up --recording {entry.recording_mb}` cuts it with the next start",
+                f"the limit is {entry.recording_mb} MiB",
+                f"`mesh up --recording {entry.recording_mb}` trims it at the next start",
             )  # fmt: skip
     yield Finding("size", str(folder.path), "ok", f"{size(total)} in all peers' folders")
 
@@ -153,9 +163,9 @@ def _set_aside(folder: Any) -> Iterator[Finding]:
         for path, kept in kept_aside(place.set_aside).items():
             yield Finding(
                 "journal", entry.name, "warning", f"a record was set aside: {kept.why}",
-                "what it told is not known to this peer, unless others told it again; as an "
-                "elector it asked them before it signed anything",
-                f"look whether something is missing, then remove {path}",
+                "this peer has lost the record's contents, unless other peers sent them again; as "
+                "an elector, it checked with the others before it signed anything",
+                f"check whether any data is missing, then remove {path}",
             )  # fmt: skip
 
 
@@ -169,7 +179,7 @@ def _left_over(folder: Any) -> Iterator[Finding]:
             yield Finding(
                 "stale", entry.name, "warning", f"its socket {entry.socket} is still there",
                 "it was killed, or crashed; its log says which",
-                f"`mesh up` starts it again and takes the socket's place; see {place.log}",
+                f"`mesh up` restarts it and replaces the socket; see {place.log}",
             )  # fmt: skip
     if not stale:
         yield Finding("stale", str(folder.path), "ok", "nothing left over by peers that are gone")
@@ -193,11 +203,12 @@ def door(name: str, address: str, runs: bool) -> Finding:
         if runs:
             return Finding(
                 "port", name, "problem", f"{address}: {why}", "other peers cannot reach it",
-                "is it paused, or a firewall in the way? `mesh peers`",
+                "check with `mesh peers` whether it is paused, and check the firewall",
             )  # fmt: skip
         return Finding(
             "port", name, "warning", f"{address}: {why}",
-            "something else has its port: it starts on another, which gossip has to spread",
-            "end what listens there before `mesh up`",
+            "another process uses its port, so it will start on a different one, which the other "
+            "peers must learn through gossip",
+            "stop the process that listens on that port before you run `mesh up`",
         )  # fmt: skip
     return Finding("port", name, "ok", f"{address} is free for it")

@@ -53,13 +53,13 @@ def _python() -> Finding:
     number, will_do, is_asserting = python()
     if not will_do:
         return Finding(
-            "python", "interpreter", "problem", number, "3.11 is the oldest that will do",
+            "python", "interpreter", "problem", number, "stigmesh needs Python 3.11 or newer",
             "install a newer Python, and stigmesh with it",
         )  # fmt: skip
     if not is_asserting:
         return Finding(
             "python", "interpreter", "problem", f"{number}, without assertions",
-            "a peer does not start under python -O: its assertions guard it",
+            "a peer does not start under python -O, because it relies on assertions for safety",
             "start it without -O and PYTHONOPTIMIZE",
         )  # fmt: skip
     return Finding("python", "interpreter", "ok", number)
@@ -103,12 +103,13 @@ def _clock() -> Finding:
     if backwards:
         return Finding(
             "clock", "monotonic", "problem", f"went back {backwards} times",
-            "every timer of a peer runs on it", "look for the hypervisor's clock source",
+            "all of a peer's timers depend on this clock", "check the hypervisor's clock source",
         )  # fmt: skip
     if drift > CLOCK_STEP_S:
         return Finding(
-            "clock", "wall", "warning", f"moved {drift * 1000:.0f} ms while this looked at it",
-            "credentials, deadlines and logs are read by it", "see what sets this machine's clock",
+            "clock", "wall", "warning", f"jumped by {drift * 1000:.0f} ms during this check",
+            "credentials, deadlines and logs depend on the wall clock",
+            "see what sets this machine's clock",
         )  # fmt: skip
     return Finding("clock", "here", "ok", "monotonic, and the wall clock keeps step")
 
@@ -122,13 +123,15 @@ def _synchronised(is_alone: bool) -> Finding | None:
     except (OSError, AttributeError):
         return None
     if state != TIME_ERROR:
-        return Finding("clock", "synchronised", "ok", "the kernel holds it synchronised")
+        return Finding(
+            "clock", "synchronised", "ok", "the kernel reports that the clock is synchronised"
+        )
     if is_alone:
         return Finding(
-            "clock", "synchronised", "ok", "by nothing, which matters once other hosts join"
+            "clock", "synchronised", "ok", "no, but this only matters once other hosts join"
         )
     return Finding(
-        "clock", "synchronised", "warning", "nothing keeps it right",
+        "clock", "synchronised", "warning", "no time service is synchronising the clock",
         "a peer whose clock is off by more than credentials allow is not admitted elsewhere",
         "run chrony or systemd-timesyncd (in a container: on its host)",
     )  # fmt: skip
@@ -168,7 +171,7 @@ def _fsync(place: Path) -> Finding:
         return Finding("disk", "fsync", "ok", found)
     return Finding(
         "disk", "fsync", "problem" if median > FSYNC_TOO_SLOW_S else "warning", found,
-        "every task is written down before it is acknowledged",
+        "every task is written to disk before it is acknowledged",
         "put the mesh folder on a faster disk",
     )  # fmt: skip
 
@@ -178,16 +181,16 @@ def _file_system(place: Path) -> Finding:
     if kind in NETWORKED:
         return Finding(
             "disk", "file system", "problem", kind,
-            "locks and the journal's shared memory do not hold across hosts there",
+            "file locks and the journal's shared memory are not reliable on a network file system",
             "put the mesh folder on a local disk",
         )  # fmt: skip
     if kind in VOLATILE:
         return Finding(
             "disk", "file system", "warning", f"{kind}, in memory",
-            "tasks, keys and incarnations are gone with the next boot",
+            "tasks, keys and incarnation numbers are lost when the machine reboots",
             "put the mesh folder on a disk, unless this is a trial",
         )  # fmt: skip
-    return Finding("disk", "file system", "ok", kind or "not told by this system")
+    return Finding("disk", "file system", "ok", kind or "not reported by this system")
 
 
 def _mounts() -> str:
@@ -215,11 +218,11 @@ def descriptors(peers: int, limit: int) -> Finding:
     """Whether a peer may have the descriptors that a mesh of this size takes."""
     need = DESCRIPTORS_OF_ITS_OWN + CLIENTS + DESCRIPTORS_A_LINK * max(0, peers - 1)
     text = "no limit" if limit == resource.RLIM_INFINITY else str(limit)
-    found = f"up to {text}, a peer of {peers} needs about {need}"
+    found = f"up to {text}; each peer in a mesh of {peers} needs about {need}"
     if limit == resource.RLIM_INFINITY or limit >= need:
         return Finding("descriptors", "limit", "ok", found)
     return Finding(
         "descriptors", "limit", "problem", found,
-        "without them a peer refuses links, clients and workers",
+        "a peer that runs out of file descriptors refuses links, clients and workers",
         "raise the hard limit (ulimit -Hn, LimitNOFILE= in a unit)",
     )  # fmt: skip

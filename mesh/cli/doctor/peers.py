@@ -19,8 +19,8 @@ SLOW_S = 0.25
 CLOCK_OFF_S = 0.5
 LATELY_S = 3600
 LATELY = {
-    "core.blamed": "peers broke a protocol, or were taken to",
-    "log.lost": "events were lost: the disk did not take them",
+    "core.blamed": "peers violated a protocol, or appeared to",
+    "log.lost": "events were lost because they could not be written to disk",
     "recording.stopped": "flight recordings ended early",
 }
 DEAD_LISTED = 10_000
@@ -118,16 +118,18 @@ def _state(peer: Seen, others_run: bool) -> Finding:
             return Finding("peer", peer.name, "ok", found)
         return Finding(
             "peer", peer.name, "warning", found, "others may suspect a peer that is so busy",
-            "see `mesh top`: an inline handler, or too little processor?",
+            "check `mesh top`: an inline handler may be blocking it, or it may be short of CPU",
         )  # fmt: skip
     if peer.revoked:
         return Finding(
-            "peer", peer.name, "problem", "was revoked, and is none any more", peer.revoked,
-            "`mesh invite` where an issuer is, and `mesh join` into another folder",
+            "peer", peer.name, "problem", "was revoked, and is no longer a member", peer.revoked,
+            "run `mesh invite` on an issuer's host, then `mesh join` into another folder",
         )  # fmt: skip
     if peer.pid is None:
         if not others_run:
-            return Finding("peer", peer.name, "ok", "does not run, as none does")
+            return Finding(
+                "peer", peer.name, "ok", "is not running, and neither is any other local peer"
+            )
         return Finding(
             "peer", peer.name, "warning", "does not run",
             "its partitions go on without it only while they have a majority of their voters",
@@ -136,11 +138,13 @@ def _state(peer: Seen, others_run: bool) -> Finding:
     if peer.is_paused:
         return Finding(
             "peer", peer.name, "problem", f"paused (pid {peer.pid})",
-            "others take it for dead, and go on without it", f"`mesh resume {peer.name}`",
+            "the other peers consider it dead, and continue without it",
+            f"`mesh resume {peer.name}`",
         )  # fmt: skip
     return Finding(
         "peer", peer.name, "problem", f"runs (pid {peer.pid}) and does not answer",
-        "clients and workers of it wait", f"`mesh logs --peer {peer.name}`, or end it: {peer.pid}",
+        "its clients and workers are blocked",
+        f"check `mesh logs --peer {peer.name}`, or kill process {peer.pid}",
     )  # fmt: skip
 
 
@@ -150,7 +154,8 @@ def _agents(peer: Seen) -> Iterator[Finding]:
             yield Finding(
                 "agent", f"{peer.name} {agent['target']}", "problem",
                 str(agent["error"]).strip().splitlines()[-1] if agent["error"] else "failed",
-                "its skills are not offered here", f"mend it, then `mesh reload {peer.name}`",
+                "its skills are not offered here",
+                f"fix the agent, then run `mesh reload {peer.name}`",
             )  # fmt: skip
 
 
@@ -162,7 +167,8 @@ def _versions(peers: list[Seen]) -> Finding:
         return Finding("version", "peers", "ok", found)
     return Finding(
         "version", "peers", "warning", found,
-        "older peers ignore what they do not know: what is new works when all are new",
+        "older peers ignore what they do not know, so new features work only once all peers are "
+        "upgraded",
         "restart the older ones from the newer installation, one at a time",
     )  # fmt: skip
 
@@ -177,8 +183,8 @@ def _clocks(peers: list[Seen]) -> Iterator[Finding]:
             whose = "this process's" if name in off else "the local peers'"
             yield Finding(
                 "clock", name, "warning", f"{seconds:+.1f} s from {whose}",
-                "credentials and deadlines are read by the wall clock",
-                "set it right there: chrony, or systemd-timesyncd",
+                "credentials and deadlines depend on the wall clock",
+                "synchronise that host's clock with chrony or systemd-timesyncd",
             )  # fmt: skip
     agree = [seconds for seconds in off.values() if abs(seconds) <= CLOCK_OFF_S]
     if agree:
@@ -208,7 +214,8 @@ def _suspects(peers: list[Seen]) -> Iterator[Finding]:
     for row in suspects([(peer.name, peer.status) for peer in peers]):
         yield Finding(
             "suspect", row["name"], "warning", f"{row['offence']} (known to {row['known_to']})",
-            "it lies, or runs on a copy of its folder, perhaps twice",
+            "it is dishonest, or it runs on a copy of its folder, possibly as two processes at "
+            "once",
             "see `mesh peers --suspects`; if it is not to be trusted, `mesh revoke` it",
         )  # fmt: skip
 
@@ -220,20 +227,21 @@ def _standings(peers: list[Seen]) -> Iterator[Finding]:
         if standing.get("state") == "restored":
             yield Finding(
                 "elector", peer.name, "warning", "runs on an older copy of its folder",
-                "it abstains until a quorum of electors has told it what began before",
+                "it abstains until a quorum of electors has reported which votes were already in "
+                "progress",
                 "start the other electors: `mesh up`; it is readmitted by itself",
             )  # fmt: skip
         elif standing.get("state") == "waits":
             yield Finding(
                 "elector", peer.name, "warning", "waits for a quorum of electors",
-                "it signs nothing until they have told what they have seen of it",
+                "it signs nothing until they have reported what they have seen from it",
                 "start the other electors: `mesh up`",
             )  # fmt: skip
         elif standing.get("silent_ballots") or standing.get("silent_to_height"):
             yield Finding(
                 "elector", peer.name, "ok",
-                f"was on an older copy; leaves {standing['silent_ballots']} open ballots, and the "
-                f"log up to height {standing['silent_to_height']}, to the others",
+                f"was restored from an older copy; it abstains from {standing['silent_ballots']} "
+                f"open ballots, and from the log up to height {standing['silent_to_height']}",
             )  # fmt: skip
 
 
@@ -297,10 +305,11 @@ def _alone(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Finding]:
     names = ", ".join(each.name or each.id[:ID_SHOWN] for each in unmet[:NAMED])
     yield Finding(
         "member", "mesh", "problem",
-        f"sees nobody on other hosts, and knew {len(unmet)} there: {names}",
-        f"none answers where it was: {unmet[0].why or 'only its goodbye is missing'}",
-        "start them; where addresses have changed, `mesh connect HOST:PORT` with that of one, as "
-        "`mesh peers` shows it there; who is gone for good, `mesh revoke ID`",
+        f"sees no peers on other hosts, but previously knew {len(unmet)} there: {names}",
+        f"none answers at its last known address: {unmet[0].why or 'no reason is known'}",
+        "start them. If their addresses have changed, run `mesh connect HOST:PORT` with an "
+        "address that `mesh peers` shows on their host. If a peer is gone for good, run `mesh "
+        "revoke ID`",
     )  # fmt: skip
 
 
@@ -308,16 +317,20 @@ def _remedy(member: Missing | None, by: str) -> tuple[str, str]:
     """Why a member is missed, and what to try."""
     logs = f"`mesh logs --kind gossip --peer {by}`"
     if member is None or not member.may_run:
-        why = "what it ran is run elsewhere, and of three peers or more others keep its tasks"
+        why = (
+            "its work is run elsewhere, and in a mesh of three or more peers the others have "
+            "replicas of its tasks"
+        )
         return why, f"start it again; if it has moved, `mesh connect HOST:PORT`; or {logs}"
     if member.failure == "data_port_shut":
-        return member.why, "it runs: let its host's firewall pass that port"
+        return member.why, "the peer is running: open that port in its host's firewall"
     if not member.failure:
         return (
             "it can be reached from here, and does not answer",
-            "let it reach the ports of this host, door and data; `mesh doctor` there names them",
+            "allow it to reach this host's handshake and data ports; `mesh doctor` on its host "
+            "lists them",
         )
-    return member.why, f"does its host run, and let its door's port pass? {logs}"
+    return member.why, f"check that its host is up and that its handshake port is open; see {logs}"
 
 
 def _members(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Finding]:
@@ -334,9 +347,11 @@ def _members(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Finding
     for (name, state), by in sorted(doubted.items()):
         if name in over:
             yield Finding(
-                "member", name, "warning", f"{state}, as {', '.join(by)} see it: its credential "
-                "has ended", "nobody listens to a peer without one",
-                f"`mesh invite` where an issuer is, and there `mesh join TOKEN --name {name}`",
+                "member", name, "warning",
+                f"{state}, as {', '.join(by)} see it: its credential has expired",
+                "other peers ignore a peer that has no valid credential",
+                f"run `mesh invite` on an issuer's host, then `mesh join TOKEN --name {name}` on "
+                "this peer's host",
             )  # fmt: skip
             continue
         yield Finding(
@@ -355,9 +370,10 @@ def _namesakes(peers: list[Seen]) -> Iterator[Finding]:
     for name, of_name in sorted(ids.items()):
         if len(of_name) > 1:
             yield Finding(
-                "name", name, "warning", f"{len(of_name)} live members are called so",
-                "who names it must give an id", "`mesh revoke ID` one, and let it join anew by "
-                "another name",
+                "name", name, "warning", f"{len(of_name)} live members have this name",
+                "the name is ambiguous, so commands need the peer's id instead",
+                "revoke one of them with `mesh revoke ID`, and let it join again under another "
+                "name",
             )  # fmt: skip
 
 
@@ -393,19 +409,18 @@ def electorate(electors: int, alive: int, may_run: bool = False) -> Finding:
     if alive < needed:
         return Finding(
             "electorate", "mesh", "problem", found,
-            "fewer live than a quorum needs: nothing can be decided",
-            "some may run and not be reached: see `member` above" if may_run else
-            "start electors again until there are enough (`mesh electors ls`); where too many "
-            "are lost for good, `mesh electors recover` has others decide",
+            "too few electors are alive to form a quorum, so nothing can be decided",
+            "some may be running but unreachable: see `member` above" if may_run else
+            "restart electors until there is a quorum (`mesh electors ls` lists them); if too "
+            "many are lost for good, appoint new ones with `mesh electors recover`",
         )  # fmt: skip
     if not faulty:
         return Finding(
             "electorate", "mesh", "warning", found,
-            "it tolerates nobody lying: one elector of three or fewer that says different things "
-            "to others cannot be outvoted. Peers that crash are another matter: tasks go on "
-            "without them",
-            "four electors tolerate one that lies, seven two: `mesh up -n 4`, and where the mesh "
-            "had fewer when it was founded, `mesh electors add`",
+            "with three or fewer electors, one that lies (sends conflicting votes) cannot be "
+            "outvoted. This does not affect tasks, which continue when a peer crashes",
+            "four electors tolerate one that lies, and seven tolerate two: run `mesh up -n 4`, "
+            "and also `mesh electors add` if the mesh was founded with fewer peers",
         )  # fmt: skip
     lies = "one that lies" if faulty == 1 else f"{faulty} that lie"
     return Finding("electorate", "mesh", "ok", f"{found}: tolerates {lies}")
