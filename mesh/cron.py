@@ -30,7 +30,9 @@ def next_after(cron: str, zone: str, second: int) -> int:
     try:
         place = ZoneInfo(zone)
     except (KeyError, ValueError, OSError):
-        raise ValueError(f"{zone!r} is no time zone: write one like Europe/Berlin or UTC") from None
+        raise ValueError(
+            f"{zone!r} is not a known time zone: write one like Europe/Berlin or UTC"
+        ) from None
     try:
         fields = _fields(cron)
         # cronsim handles a change of the clocks only for five fields. So it finds the minutes,
@@ -45,8 +47,8 @@ def next_after(cron: str, zone: str, second: int) -> int:
                     return begins + offset
     except (CronSimError, ValueError) as error:
         raise ValueError(
-            f"{cron!r} is no cron expression ({str(error).lower()}): write minute, hour, day of "
-            'month, month and day of week, such as "0 8 * * 1-5"'
+            f"{cron!r} is not a valid cron expression ({str(error).lower()}): write minute, hour, "
+            'day of month, month and day of week, such as "0 8 * * 1-5"'
         ) from None
     raise ValueError(f"{cron!r} is never due")
 

@@ -114,7 +114,7 @@ _LEVELS = 0 if msgpack is None else _levels_followed()
 def _check_depth(data: bytes, around: int) -> None:
     if msgpack is None:
         if not is_whole(data, DEPTH_LIMIT + around):
-            raise NotAValue(f"a value nested deeper than {DEPTH_LIMIT}, or none in MessagePack")
+            raise NotAValue(f"a value nested deeper than {DEPTH_LIMIT}, or not valid MessagePack")
         return
     # The library keeps a stack of fixed size and nothing else. With all but as many of its
     # levels taken as a value may have, it fails where the value has one more.

@@ -69,7 +69,7 @@ def handler_of(thing: Any, name: str, *, loop: str, method: str, argument: str) 
         TypeError: it cannot be called, or its parameters cannot be given by keyword.
     """
     if inspect.isclass(thing):
-        raise TypeError(f"skill {name}: {thing.__name__} is a class: add an object of it")
+        raise TypeError(f"skill {name}: {thing.__name__} is a class: add an instance of it instead")
     durable = None if method else _durable_call(thing)
     if durable is not None:
         if loop != "asyncio":
@@ -82,7 +82,8 @@ def handler_of(thing: Any, name: str, *, loop: str, method: str, argument: str) 
         parameters = list(inspect.signature(call).parameters.values())
     except (TypeError, ValueError):
         raise TypeError(
-            f"skill {name}: what {thing!r} takes is not known: wrap it in a function of your own"
+            f"skill {name}: cannot read the signature of {thing!r}: wrap it in a function of your "
+            "own"
         ) from None
     hints = _hints(call)
     first = parameters[0] if parameters else None
@@ -327,6 +328,6 @@ def _made_plain(value: Any) -> Any:
         return made_plain(value)
     except TypeError:
         raise TypeError(
-            f"a result of {type(value).__name__} cannot travel: add a function that returns what "
-            "matters of it"
+            f"a result of type {type(value).__name__} cannot be serialised: add a function that "
+            "returns the parts that you need as plain values"
         ) from None

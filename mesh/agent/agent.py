@@ -89,11 +89,16 @@ class Skill:
             self.target = _duration("target", target)
             self._terms = _terms_of(rate, cache, reserve, repeats)
             if is_workflow and reserve:
-                raise ValueError("a workflow reserves in its steps: `async with ctx.reserve(…)`")
+                raise ValueError(
+                    "a workflow cannot use reserve=: reserve around its steps with "
+                    "`async with ctx.reserve(…)`"
+                )
         except (TypeError, ValueError) as error:
             raise type(error)(f"skill {name}: {error}") from None
         if not name or "@" in name:
-            raise ValueError(f"{name!r} cannot name a skill")
+            raise ValueError(
+                f"{name!r} is not a valid skill name: it must not be empty or contain @"
+            )
         if slots < 1:
             raise ValueError(f"skill {name}: slots must be at least 1")
         if retries < 0:
@@ -118,8 +123,8 @@ class Skill:
         self.is_strict = typed("strict", is_strict, bool)
         if is_workflow and not self.is_async:
             raise TypeError(
-                f"workflow {name}: write `async def`, for it awaits its steps; a plain function "
-                "can be one of them: `await ctx.step(function, …)`"
+                f"workflow {name}: write `async def`, because a workflow awaits its steps; to run "
+                "a plain function as a step, use `await ctx.step(function, …)`"
             )
 
     @cached_property
@@ -418,7 +423,7 @@ class Agent:
         """
         called = name or name_of(thing)
         if not called:
-            raise TypeError(f"say what the skill of {thing!r} is called: name=")
+            raise TypeError(f"cannot derive a skill name from {thing!r}: pass name=")
         handler = handler_of(thing, called, loop=self.loop, method=method, argument=argument)
         if description is None:
             description = description_of(thing)
@@ -535,7 +540,7 @@ def _duration(name: str, seconds: float | None) -> float | None:
         return None
     seconds = checked_seconds(name, typed(name, seconds, float))
     if not seconds:
-        raise ValueError(f"{name} is a number of seconds above zero, or None")
+        raise ValueError(f"{name} must be a number of seconds above zero, or None")
     return seconds
 
 
@@ -553,8 +558,8 @@ def _refuse_method(skill: str, function: Any) -> None:
     takes_object = code is not None and code.co_varnames[: min(1, code.co_argcount)] == ("self",)
     if takes_object or isinstance(function, classmethod):
         raise TypeError(
-            f"skill {skill}: {kind}.{name} is a method, and nobody would give it its object: "
-            f"leave the decorator out, and after the class write agent.add({kind}().{name})"
+            f"skill {skill}: {kind}.{name} is a method, so it needs an instance to be called on: "
+            f"remove the decorator, and after the class write agent.add({kind}().{name})"
         )
 
 

@@ -97,9 +97,9 @@ class Causes:
         for deed in self._deeds_after(after):
             if deed.effect:
                 return [], (
-                    f"after the failure that ended the run its handler went on to {deed.effect} "
-                    f"(place {deed.places[0]}), which may have undone its work, so going on would "
-                    "give a wrong result: submit it anew"
+                    f"after the failure that ended the run, its handler went on to {deed.effect} "
+                    f"(place {deed.places[0]}), which may have undone its work, so continuing "
+                    "could give a wrong result: submit it as a new task"
                 )
             places |= dict.fromkeys(deed.places)
         return list(places)[:CAUSES_LIMIT], ""

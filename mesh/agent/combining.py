@@ -152,7 +152,10 @@ async def _best(ctx: "Context", answers: list[Answer], how: Best) -> Any:
     )
     if type(place) is not int or not 0 <= place < len(answers):
         name, _ = skill_named(how.judge)
-        raise ValueError(f"{name} judges which of {len(answers)} is the best: {place!r} is none")
+        raise ValueError(
+            f"the judge {name} must return the index of the best of {len(answers)} answers, but "
+            f"it returned {place!r}"
+        )
     return answers[place].value
 
 
@@ -204,7 +207,7 @@ async def _note(ctx: "Context", of: str, by: str, has_won: bool) -> None:
 
 async def _deliberate(ctx: "Context", answers: list[Answer], how: Deliberate) -> Any:
     if not how.agents or not 1 <= how.rounds <= ROUNDS_LIMIT:
-        raise ValueError(f"a deliberation has agents, and 1 to {ROUNDS_LIMIT} rounds")
+        raise ValueError(f"a deliberation needs at least one agent, and 1 to {ROUNDS_LIMIT} rounds")
     question = made_plain(how.question, GIVEN)
     names = [skill_named(agent)[0] for agent in how.agents]
     for _ in range(how.rounds):

@@ -216,8 +216,8 @@ class Context(Spending):
         if self._journal is not None:
             self._journal.scheduler.close(
                 Cancelled(
-                    f"the attempt is being stopped ({reason}): what is cleaned up now may use "
-                    "nothing of ctx. To undo work, register it with `ctx.compensate`"
+                    f"the attempt is being stopped ({reason}), so cleanup code cannot use ctx. To "
+                    "undo work, register it with `ctx.compensate`"
                 )
             )
 
@@ -276,7 +276,9 @@ class Context(Spending):
                 by position.
         """
         if changes.get("principal"):
-            raise TypeError("a handler names no principal: its calls are those of its own")
+            raise TypeError(
+                "a handler cannot set principal=: its calls use the principal of its own task"
+            )
         return self._with_options(self._options.changed(changes))
 
     async def call(self, skill: SkillLike, /, **inputs: Any) -> Any:

@@ -86,7 +86,9 @@ def end_with_value(
             status="rejected",
             elapsed_us=elapsed_us,
             error_kind="SecretInResult",
-            error_message=f"the result holds {found}, and results are written down",
+            error_message=(
+                f"the result holds {found}, which is not allowed because results are stored"
+            ),
         )
     if context is not None and context.missing:
         gaps = redactor.clean("missing " + "; ".join(context.missing))

@@ -163,7 +163,8 @@ class History:
                 self.differs(
                     f"{request} at place {place} begins later than it did the first time, so the "
                     "handler may see its steps end in another order: it waits for something that "
-                    "is no step, such as `asyncio.sleep`; use `ctx.sleep` or `ctx.step` for that"
+                    "is not a step, such as `asyncio.sleep`; use `ctx.sleep` or `ctx.step` for "
+                    "that"
                 )
         return step
 
@@ -283,10 +284,10 @@ class History:
 
     def _changed(self, difference: str) -> WorkflowChanged:
         return WorkflowChanged(
-            f"{difference}. If the code has changed, put it back, give what is new another "
-            f"version, and `mesh redrive {self._task}`; otherwise the handler depends on something "
-            "that differs between attempts, and has to get it from a step. What a step changes in "
-            "its arguments is not replayed: have it return the change"
+            f"{difference}. If the code has changed, restore the old code, give the new code "
+            f"another version, and run `mesh redrive {self._task}`. Otherwise the handler depends "
+            "on something that differs between attempts, and has to get it from a step. Changes "
+            "that a step makes to its arguments are not replayed, so have the step return them"
         )
 
 

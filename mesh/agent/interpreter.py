@@ -40,12 +40,13 @@ def wanted(target: str) -> str:
     if any(not isinstance(python, str) for python in found):
         raise BadAgentFile(
             f"{path}: python= of an agent is read before the file is imported, so it must be a "
-            "plain text"
+            "string literal"
         )
     choices = sorted({resolved(str(python), path) for python in found if python})
     if len(choices) > 1:
         raise BadAgentFile(
-            f"{path}: its agents share a process, and ask for {' and '.join(choices)}"
+            f"{path}: its agents share a process, but ask for different interpreters: "
+            f"{' and '.join(choices)}"
         )
     return choices[0] if choices else ""
 

@@ -208,9 +208,9 @@ class Journal:
         if branch.under_way:
             raise Refused(
                 "Concurrent",
-                f"{what} begins while {branch.under_way} is under way, and another time either "
-                "may come first: write `await ctx.gather(…)`, or give each a name, "
-                '`ctx.options(name="…")`',
+                f"{what} begins while {branch.under_way} is still running, so a replay could "
+                "start them in a different order: write `await ctx.gather(…)`, or give each a "
+                'name with `ctx.options(name="…")`',
             )
         branch.count += 1
         branch.under_way = what
@@ -232,14 +232,14 @@ class Journal:
             raise self.scheduler.error
         if self.asking.is_cancelled:
             raise Cancelled(
-                f"{what} begins in a branch that was cancelled: what is cleaned up there may use "
-                "nothing of ctx"
+                f"{what} begins in a branch that was cancelled, and cleanup code there cannot use "
+                "ctx"
             )
         if STEP.get():
             raise Refused(
                 "InStep",
-                f"{what} begins in a function that is a step itself, and would not be asked "
-                "for again when that answers from record: do it in the handler",
+                f"{what} begins in a function that is a step itself, so a replay would skip it "
+                "when it returns that step's recorded result: do it in the handler",
             )
 
     # What is on record.
@@ -342,8 +342,8 @@ class Journal:
         if step is None and is_limited and seconds >= time_until(self.host.deadline()):
             raise Refused(
                 "LoopTimeout",
-                f"a cancel scope with a deadline is around {request}, and would begin again "
-                f"whenever the workflow is replayed: {INSTEAD}",
+                f"{request} is inside a cancel scope with a deadline, and that deadline would "
+                f"restart whenever the workflow is replayed: {INSTEAD}",
             )
 
         async def work(wait: Wait) -> None:
@@ -389,7 +389,7 @@ class Journal:
         if request.place in self.abandoned:
             raise Refused(
                 "KeyConflict",
-                f"{request} was cancelled, and cannot be taken up again by its key: give each try "
+                f"{request} was cancelled, and cannot be resumed with the same key: give each try "
                 "a key of its own, or `ctx.submit` it once and wait for that handle again",
             )
 
@@ -509,7 +509,8 @@ class Journal:
         if self.job.workflow is None:
             raise Refused(
                 "NoSteps",
-                f"{what} needs a newer release at the peer that keeps this task, and at this one",
+                f"{what} needs a newer release, both on this peer and on the peer that leads this "
+                "task",
             )
 
     # Withdrawing.
@@ -677,9 +678,9 @@ class Journal:
             waits = [wait for wait in scheduler.waits if wait.is_withdrawn]
             self.revived = [place for wait in waits for place in wait.places]
             self.failure = WorkflowChanged(
-                f"the workflow waits for the step at place {self.revived[0]}, "
-                "which it cancelled the first time: decide races with `ctx.first`. "
-                f"`mesh redrive {self.job.task}` takes the step up again"
+                f"the workflow waits for the step at place {self.revived[0]}, which it cancelled "
+                f"the first time: decide races with `ctx.first`. `mesh redrive {self.job.task}` "
+                "resumes the step"
             )
             scheduler.close(self.failure, wakes=True)
 
@@ -694,11 +695,14 @@ class Journal:
 
     def _limits_apply(self) -> None:
         """A time limit of the event loop runs while the handler waits for a step."""
-        said = "the workflow sets a time limit of the event loop around a step"
+        said = "the workflow sets an event loop timeout around a step"
         if self.history.is_strict:
-            self.fail(Refused("LoopTimeout", f"{said}, which a strict one may not: {INSTEAD}"))
+            self.fail(
+                Refused("LoopTimeout", f"{said}, which a strict workflow must not do: {INSTEAD}")
+            )
         self.history.warn(
-            f"{said}, which cannot be tested in a LocalMesh or limit one try: {INSTEAD}"
+            f"{said}, which cannot be tested in a LocalMesh and cannot limit a single try: "
+            f"{INSTEAD}"
         )
         timers, self._timeouts.running = self._timeouts.running, {}
         for timer in timers if self.job.workflow is not None else ():

@@ -222,7 +222,10 @@ def _load_module(file: Path, root: Path, own_process: bool) -> ModuleType:
         package = importlib.import_module(".".join(names[:end]))
         here = str(root.joinpath(*names[:end]))
         if here not in map(os.path.realpath, package.__path__):
-            raise BadAgentFile(f"{file} is in a package {package.__name__}, and so is another file")
+            raise BadAgentFile(
+                f"cannot import {file}: the name of its package {package.__name__} is already "
+                "used by a package in another folder"
+            )
     module = ".".join(names)
     # A package may have imported it already.
     return sys.modules.get(module) or _run(module, file)

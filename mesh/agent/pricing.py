@@ -35,7 +35,7 @@ class Bid(msgspec.Struct, frozen=True):
             ValueError: a number is out of its range.
         """
         if not (0 <= self.seconds < float("inf") and 0 <= self.cost < float("inf")):
-            raise ValueError("seconds and cost of a Bid are numbers from 0")
+            raise ValueError("seconds and cost of a Bid must be finite numbers, 0 or greater")
         if not 0 <= self.confidence <= 1:
             raise ValueError(f"confidence {self.confidence} is not between 0 and 1")
 
@@ -71,9 +71,11 @@ def asked(what: str, function: Callable[..., Any], every: float, timeout: float)
         ValueError: a time makes no sense.
     """
     if not EVERY_LEAST_S <= every <= EVERY_MOST_S:
-        raise ValueError(f"{what}: every is between {EVERY_LEAST_S} and {EVERY_MOST_S:g} seconds")
+        raise ValueError(
+            f"{what}: every must be between {EVERY_LEAST_S} and {EVERY_MOST_S:g} seconds"
+        )
     if not 0 < timeout <= EVERY_MOST_S:
-        raise ValueError(f"{what}: timeout is above 0, and at most {EVERY_MOST_S:g} seconds")
+        raise ValueError(f"{what}: timeout must be above 0 and at most {EVERY_MOST_S:g} seconds")
     return Handler(function, every, timeout)
 
 

@@ -79,7 +79,9 @@ def question_of(
     found = redactor.found_in(raw_about, but_inputs=True)
     if found:
         raise Refused(
-            "SecretInQuestion", f"what the question is about holds {found}, and others read it"
+            "SecretInQuestion",
+            f"the subject of the question holds {found}, which is not allowed because other "
+            "people can read it",
         )
     return Question(
         asked,

@@ -134,8 +134,8 @@ def refuse_secrets(skill: str, key: str, inputs: Iterable[bytes | memoryview]) -
         if found:
             raise Refused(
                 "SecretInInput",
-                f"what {skill} is to be given holds {found}, and inputs are written down: let its "
-                "handler ask for the secret by itself",
+                f"the input for {skill} holds {found}, which is not allowed because inputs are "
+                "stored: let its handler read the secret itself",
             )
 
 

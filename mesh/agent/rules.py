@@ -30,7 +30,7 @@ def least_loaded(loads: Mapping[K, float], rng: random.Random, draws: int = 2) -
         ValueError: there is nothing to choose from.
     """
     if not loads or draws < 1:
-        raise ValueError("at least one to choose from, and one to draw")
+        raise ValueError("loads must not be empty, and draws must be at least 1")
     drawn = rng.sample(list(loads), min(draws, len(loads)))
     return min(drawn, key=lambda each: loads[each])
 
@@ -47,9 +47,9 @@ def follow_marks(marks: Mapping[K, float], rng: random.Random, *, explore: float
         ValueError: there is nothing to choose from, or a mark is below 0.
     """
     if not marks:
-        raise ValueError("at least one to choose from")
+        raise ValueError("marks must not be empty")
     if min(marks.values()) < 0:
-        raise ValueError("a mark is not below 0")
+        raise ValueError("a mark must not be below 0")
     each = list(marks)
     if not any(marks.values()) or rng.random() < explore:
         return rng.choice(each)

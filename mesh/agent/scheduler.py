@@ -687,8 +687,8 @@ class Scheduler:
         self.awaited = list(dict.fromkeys(places))
         self.close(
             Cancelled(
-                "the workflow is suspended, and runs from its top again later: what is cleaned up "
-                "now may use nothing of ctx. To undo work, register it with `ctx.compensate`"
+                "the workflow is suspended and will be replayed later, so cleanup code cannot use "
+                "ctx. To undo work, register it with `ctx.compensate`"
             )
         )
         if self._host.leave is not None:

@@ -245,7 +245,7 @@ class Spending(Steps):
     def from_thread(self, wait: Waiting, instead: str) -> None:
         """Runs `wait` on the worker's event loop, and blocks this thread meanwhile. Internal."""
         if self._port.is_on_loop:
-            raise TypeError(f"this would stop the loop that it waits for: write `{instead}`")
+            raise TypeError(f"this blocking call would deadlock the event loop: write `{instead}`")
         self._port.run_on_loop(self._job.job, wait)
 
     # Inside.

@@ -487,7 +487,7 @@ class Steps(Shared):
         if not self._job.steps:
             raise Refused(
                 "NoSteps",
-                "the peer that keeps this task is of an older release: it keeps no steps",
+                "the peer that leads this task runs an older release, which cannot record steps",
             )
         host = Host(
             self._port.parking(self._job.job), self._clock, self._spawn, self._checkpoint,
@@ -612,7 +612,9 @@ class Steps(Shared):
             if not retry.is_worth(last) or misses == NOT_FOUND_TRIES:
                 break
             if tries == 1:
-                text = redactor.clean(f"the step {label} waits, and is tried again: {last}")
+                text = redactor.clean(
+                    f"the step {label} could not complete yet and will be retried: {last}"
+                )
                 self._port.send(Log(job=self._job.job, level="warning", text=text, fields=NIL))
             async with journal.host.parking.waiting():
                 await self._pause(max(0, min(PAUSES.pause(tries), ends - self._clock())))

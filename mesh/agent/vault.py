@@ -68,9 +68,9 @@ def read_sources(path: Path) -> dict[str, Source]:
         raise BadSecrets(f"{path} is not TOML: {error}") from None
     for name, source in sources.items():
         if _NAME.fullmatch(name) is None:
-            raise BadSecrets(f"{path}: {name!r} cannot name a secret")
+            raise BadSecrets(f"{path}: {name!r} is not a valid secret name")
         if sum(map(bool, (source.env, source.file, source.command))) != 1:
-            raise BadSecrets(f"{path}: {name} has one of env, file and command")
+            raise BadSecrets(f"{path}: {name} must have exactly one of env, file and command")
     return sources
 
 
@@ -95,7 +95,7 @@ class Vault:
             NoSecret: it cannot be had here.
         """
         if _NAME.fullmatch(name) is None:
-            raise NoSecret(f"{name!r} cannot name a secret")
+            raise NoSecret(f"{name!r} is not a valid secret name")
         with self._lock:
             value, until = self._kept.get(name, ("", 0.0))
             if time.monotonic() < until:
@@ -103,8 +103,8 @@ class Vault:
             value = self._resolved(name)
             if not VALUE_LEAST <= len(value) <= VALUE_LIMIT:
                 raise NoSecret(
-                    f"secret {name} has {len(value)} characters: those of under {VALUE_LEAST} or "
-                    f"over {VALUE_LIMIT} cannot be kept out of logs and errors"
+                    f"secret {name} has {len(value)} characters, but must have {VALUE_LEAST} to "
+                    f"{VALUE_LIMIT} so that it can be redacted from logs and errors"
                 )
             redactor.keep_out(value, name)
             self._kept[name] = (value, time.monotonic() + KEPT_S)

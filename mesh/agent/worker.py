@@ -235,8 +235,9 @@ class Worker:
         for job in list(self._on_loop.values()):
             if job.task == task:
                 raise RuntimeError(
-                    f"a coroutine waits for {job.skill} with a Client, and stops the very loop in "
-                    f"which {job.skill} is to run: write `await ctx.call({job.skill!r}, …)`"
+                    f"a coroutine waits for {job.skill} with a blocking Client, which blocks the "
+                    f"event loop that has to run {job.skill}: write "
+                    f"`await ctx.call({job.skill!r}, …)`"
                 )
 
     def _context(self, job: LocalJob) -> Context:
@@ -413,8 +414,8 @@ def _check_interpreter(agent: Agent, target: str, chosen: str) -> None:
         python = interpreter.resolved(agent.python, split_target(target)[0])
         if python != chosen and not interpreter.is_running(python):
             raise BadAgentFile(
-                f"agent {agent.name} asks for {python}, but not in {target} itself, where it would "
-                "be read"
+                f"agent {agent.name} asks for the interpreter {python}, but python= is only read "
+                f"from {target} itself: define the agent in that file"
             )
 
 

@@ -65,9 +65,11 @@ class _Parts:
         try:
             raw = self._signature.write_output([part])
         except InvalidOutput as error:
-            raise NoRetry(f"part {number} does not fit: {error}") from None
+            raise NoRetry(f"part {number} does not match the declared type: {error}") from None
         if found := redactor.found_in(raw, but_inputs=self._signature.may_return_inputs):
-            raise NoRetry(f"part {number} holds {found}, and results are written down")
+            raise NoRetry(
+                f"part {number} holds {found}, which is not allowed because results are stored"
+            )
         self._size += len(raw)
         if self._size > INPUT_LIMIT:
             raise NoRetry(f"its parts are over {INPUT_LIMIT} bytes together: yield ids of blobs")

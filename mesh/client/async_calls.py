@@ -243,7 +243,10 @@ class AsyncCalls:
         changes = {name: value for name, value in locals().items() if name != "self"}
         options, home = self._options.changed(changes), self._transport.welcome
         if options.terms is not None and home is not None and not home.terms:
-            text = f"{home.name} is of a release that knows no budgets and delays: restart it"
+            text = (
+                f"{home.name} runs an older release that does not support budgets and delays: "
+                "restart it with the current release"
+            )
             raise Refused("OlderPeer", text)
         return self._under(options)
 
@@ -684,7 +687,10 @@ class AsyncCalls:
         tasks = [each["task"] for each in await self._existing(name)]
         for task in tasks:
             if not await self.cancel(task, "the schedule was removed"):
-                raise Refused("Unreachable", f"whoever keeps {name!r} has not answered: try again")
+                raise Refused(
+                    "Unreachable",
+                    f"the peer that manages the schedule {name!r} has not answered: try again",
+                )
         with contextlib.suppress(Refused):  # the next of that name takes the key over
             await self.ask("schedule.owner", {"name": name, "release": tasks})
 
@@ -766,7 +772,9 @@ class AsyncCalls:
         """As `_scheduled`, but refuses a name that no schedule has."""
         tasks = await self._scheduled(name)
         if not tasks:
-            text = f"no peer that is there keeps a schedule {name!r}: `mesh schedule ls` shows them"
+            text = (
+                f"no reachable peer has a schedule {name!r}: `mesh schedule ls` lists the schedules"
+            )
             raise Refused("UnknownSchedule", text)
         return tasks
 
@@ -778,7 +786,7 @@ class AsyncCalls:
             text = f"a partition that may have a schedule {name!r} has not answered: try again"
             raise Refused("Unreachable", text)
         if told["silent"] and not found:
-            text = f"{', '.join(told['silent'])} may keep a schedule {name!r}, and said nothing"
+            text = f"{', '.join(told['silent'])} may have a schedule {name!r}, but did not answer"
             raise Refused("Unreachable", f"{text}: try again")
         return found
 
@@ -1144,4 +1152,6 @@ def _refuse_unnamed(args: tuple[Any, ...]) -> None:
         TypeError: there are some.
     """
     if args:
-        raise TypeError(f"inputs are given by name: {args[0]!r} has none")
+        raise TypeError(
+            f"inputs must be passed as keyword arguments, but {args[0]!r} is positional"
+        )

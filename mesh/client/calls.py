@@ -240,7 +240,10 @@ class Calls:
         changes = {name: value for name, value in locals().items() if name != "self"}
         options, home = self._options.changed(changes), self._transport.welcome
         if options.terms is not None and home is not None and not home.terms:
-            text = f"{home.name} is of a release that knows no budgets and delays: restart it"
+            text = (
+                f"{home.name} runs an older release that does not support budgets and delays: "
+                "restart it with the current release"
+            )
             raise Refused("OlderPeer", text)
         return self._under(options)
 
@@ -680,7 +683,10 @@ class Calls:
         tasks = [each["task"] for each in self._existing(name)]
         for task in tasks:
             if not self.cancel(task, "the schedule was removed"):
-                raise Refused("Unreachable", f"whoever keeps {name!r} has not answered: try again")
+                raise Refused(
+                    "Unreachable",
+                    f"the peer that manages the schedule {name!r} has not answered: try again",
+                )
         with contextlib.suppress(Refused):  # the next of that name takes the key over
             self.ask("schedule.owner", {"name": name, "release": tasks})
 
@@ -762,7 +768,9 @@ class Calls:
         """As `_scheduled`, but refuses a name that no schedule has."""
         tasks = self._scheduled(name)
         if not tasks:
-            text = f"no peer that is there keeps a schedule {name!r}: `mesh schedule ls` shows them"
+            text = (
+                f"no reachable peer has a schedule {name!r}: `mesh schedule ls` lists the schedules"
+            )
             raise Refused("UnknownSchedule", text)
         return tasks
 
@@ -774,7 +782,7 @@ class Calls:
             text = f"a partition that may have a schedule {name!r} has not answered: try again"
             raise Refused("Unreachable", text)
         if told["silent"] and not found:
-            text = f"{', '.join(told['silent'])} may keep a schedule {name!r}, and said nothing"
+            text = f"{', '.join(told['silent'])} may have a schedule {name!r}, but did not answer"
             raise Refused("Unreachable", f"{text}: try again")
         return found
 
@@ -1138,4 +1146,6 @@ def _refuse_unnamed(args: tuple[Any, ...]) -> None:
         TypeError: there are some.
     """
     if args:
-        raise TypeError(f"inputs are given by name: {args[0]!r} has none")
+        raise TypeError(
+            f"inputs must be passed as keyword arguments, but {args[0]!r} is positional"
+        )

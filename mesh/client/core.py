@@ -48,8 +48,8 @@ CHUNK = 256
 CHUNK_BYTES = 1024 * 1024
 """Bytes of inputs in one submission, above which another one begins."""
 UNKNOWN = (
-    "the connection broke before the answer came: it may have been done, or not; "
-    "read what is there before it is done again"
+    "the connection broke before the answer came, so the request may or may not have taken "
+    "effect; check the current state before you repeat it"
 )
 DRAINING = "Draining"
 """Why a peer that is being replaced refuses tasks: another one takes them."""

@@ -47,7 +47,7 @@ class MapWindow:
                 '[{"n": 1}, {"n": 2}]; for a single task there is `call`'
             )
         if window < 1:
-            raise ValueError("a window holds at least one input")
+            raise ValueError("window must be at least 1")
         self.outstanding: dict[int, ClientTask] = {}
         self.is_slow = False
         """The last inputs took their time to come: others may, too."""

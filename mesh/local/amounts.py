@@ -28,7 +28,7 @@ def amounts_of(given: Mapping[str, Any], absent: int = 0) -> tuple[int, ...]:
     found = dict.fromkeys(UNITS, absent)
     for unit, value in given.items():
         if unit not in UNITS:
-            raise ValueError(f"{unit!r} is no unit of a budget: there are {', '.join(UNITS)}")
+            raise ValueError(f"{unit!r} is not a budget unit: the units are {', '.join(UNITS)}")
         if isinstance(value, bool) or not hasattr(value, "__float__"):
             raise TypeError(f"{unit}={value!r}: a number is wanted, not {type(value).__name__}")
         most = AMOUNT_LIMIT // UNITS[unit] - 1
@@ -99,6 +99,6 @@ def rate_of(text: str) -> Rate:
         if rate.most and 0 < window_ms <= DURATION_LIMIT_MS:
             return rate
     raise ValueError(
-        f'{text!r} is no rate: write a whole number above 0 per s, min, h or day, as "60/min", '
-        '"5/10s" or "90000 tokens/min"'
+        f"{text!r} is not a valid rate: write a whole number above 0 per s, min, h or day, such "
+        'as "60/min", "5/10s" or "90000 tokens/min"'
     )

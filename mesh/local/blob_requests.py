@@ -174,8 +174,8 @@ def _fetched(ref: BlobRef, until: float, wait: float, progress: Progress | None)
             return answer["size"]
         if left <= 0:
             raise TimeoutError(
-                f"blob {ref.blob[:16]}… has not come within {wait:g} s "
-                f"({answer['have']} of {answer['size'] or 'unknown'} bytes); asking again goes on"
+                f"blob {ref.blob[:16]}… did not arrive within {wait:g} s ({answer['have']} of "
+                f"{answer['size'] or 'unknown'} bytes); ask again to continue the download"
             )
 
 

@@ -168,7 +168,7 @@ def _put(
 ) -> dict[str, Any]:
     vector = b"" if embedding is None else packed(embedding)
     if embedding is not None and not vector:
-        raise ValueError("an embedding has 1 to 4096 numbers, not none")
+        raise ValueError("an embedding must have 1 to 4096 numbers, but this one is empty")
     return _edit(key, "put", value, type=type, ttl_ms=_ms(ttl), embedding=vector)
 
 
@@ -177,8 +177,8 @@ def _ms(seconds: float | None) -> int:
         return 0
     if not 0 < seconds <= SECONDS_LIMIT:  # no number is neither
         raise ValueError(
-            f"a time to live, or a half-life, is a number of seconds above zero, {SECONDS_LIMIT} "
-            f"at most, and not {seconds}"
+            f"a time to live or a half-life must be above zero and at most {SECONDS_LIMIT} "
+            f"seconds, not {seconds}"
         )
     return milliseconds(seconds)
 
@@ -281,7 +281,7 @@ def sql_asked(
 
     def read(answer: Any) -> Answer:
         if everywhere and "silent" not in answer:
-            text = "this peer is of a release that asks no others; update it"
+            text = "this peer runs an older release that cannot query other peers; update it"
             raise Refused("UnknownArgument", text)
         missing = answer.get("silent", []), answer.get("left", 0), answer.get("unavailable", [])
         return Answer(answer["columns"], answer["rows"], answer["cut"], *missing)
@@ -407,7 +407,7 @@ class Edits:
             case "pheromone":
                 self.deposit(key, min(entry.value, DEPOSIT_MOST), half_life=entry.half_life)
             case _:
-                raise ValueError(f"{entry.key} is of no type that there is: {entry.type!r}")
+                raise ValueError(f"{entry.key} has an unknown type: {entry.type!r}")
         if entry.expires is not None and entry.type != "pheromone":
             for edit in self.edits[first + 1 :]:
                 edit["expires_ms"] = round(entry.expires * 1000)
@@ -470,7 +470,9 @@ def typed(entry: Entry, schema: type[T] | None) -> T:
     try:
         return _converted(entry.value, schema)
     except msgspec.ValidationError as error:
-        raise msgspec.ValidationError(f"{entry.key} is no {_name(schema)}: {error}") from None
+        raise msgspec.ValidationError(
+            f"{entry.key} is not a valid {_name(schema)}: {error}"
+        ) from None
 
 
 def _converted(plain: Any, schema: type[T]) -> T:

@@ -11,7 +11,7 @@ from mesh.local.errors import PeerFull
 
 AGAIN_S = 0.02
 """Between two tries where the line is full."""
-LINE_IS_FULL = "too many wait to be connected"
+LINE_IS_FULL = "too many clients are waiting to connect"
 
 
 def open_socket() -> socket.socket:

@@ -240,7 +240,7 @@ def find_folder(
         return running[0]
     if running:
         listed = "".join(f"\n  --dir {shlex.quote(str(folder))}" for folder in running)
-        raise NoMesh(f"say which mesh you mean, by --dir or $MESH_DIR; these run:{listed}")
+        raise NoMesh(f"choose a mesh with --dir or $MESH_DIR; these meshes are running:{listed}")
     raise NoMesh(
         f"there is no {MESH_FOLDER} in {here} or above it, and no mesh of this user runs: "
         "start one with `mesh up`, or name its folder by --dir or $MESH_DIR"

@@ -37,7 +37,7 @@ def packed(vector: Vector) -> bytes:
     try:
         numbers = array("f", vector)
     except TypeError as error:
-        text = f"a vector is a list of numbers, or float32 as bytes, and not this: {error}"
+        text = f"a vector must be a list of numbers, or float32 values as bytes: {error}"
         raise TypeError(text) from None
     if sys.byteorder == "big":
         numbers.byteswap()
@@ -87,8 +87,8 @@ def embedder_of(given: Embedder | None) -> Embedder:
     target = os.environ.get(EMBEDDER, "")
     if not target:
         text = (
-            f"text is searched by its vector, and nothing makes one: set {EMBEDDER} to "
-            "package.module:function, or give embed=, or a vector instead of text"
+            f"searching by text needs an embedding function, and none is set: set {EMBEDDER} to "
+            "package.module:function, pass embed=, or pass a vector instead of text"
         )
         raise Refused("NoEmbedder", text)
     return load_embedder(target)

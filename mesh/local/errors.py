@@ -37,8 +37,8 @@ class NoPeer(MeshError):
 
 
 NOBODY_ANSWERS = (
-    "`mesh peers` shows which run; `mesh up` starts those that are missing, and "
-    "`mesh resume PEER` lets one go on that is paused"
+    "`mesh peers` shows which peers are running; `mesh up` starts those that are missing, and "
+    "`mesh resume PEER` resumes a paused one"
 )
 """What to try where no peer answers."""
 NOT_RUNNING, SILENT = "not running", "no answer"

@@ -35,8 +35,8 @@ def model_schema(kind: Any) -> dict[str, Any]:
     describe = getattr(kind, "model_json_schema", None)
     if describe is None:
         raise TypeError(
-            f"{getattr(kind, '__qualname__', kind)} cannot travel: use plain types, a dataclass, "
-            "a TypedDict or a pydantic model"
+            f"{getattr(kind, '__qualname__', kind)} cannot be serialised: use plain types, a "
+            "dataclass, a TypedDict or a pydantic model"
         )
     for model in _models(kind, {}):
         for name, field in model.model_fields.items():
@@ -107,7 +107,7 @@ def read_model(kind: Any, value: Any) -> Any:
             raise ValueError(f"Expected a {what} as text, got {type(value).__name__}")
         return kind(value.encode() if _is_secret_text(kind, "SecretBytes") else value)
     if not hasattr(kind, "model_validate"):
-        raise TypeError(f"{getattr(kind, '__qualname__', kind)} cannot travel")
+        raise TypeError(f"{getattr(kind, '__qualname__', kind)} cannot be serialised")
     try:
         return kind.model_validate(value)
     except ValueError as error:

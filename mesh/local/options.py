@@ -234,8 +234,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         if self.backoff is not None:
             if self.backoff.errors:
                 raise ValueError(
-                    "backoff: errors= belongs to the skill, at @agent.skill(backoff=…): whoever "
-                    "calls it sees its errors when all attempts have been made"
+                    "backoff: errors= can only be set on the skill, with @agent.skill(backoff=…), "
+                    "because a caller sees the skill's errors only after the last attempt"
                 )
             fields["backoff"] = self.backoff.numbers()
         return fields
@@ -264,7 +264,7 @@ def _moment_of(given: datetime | str | float) -> float:
         moment = datetime.fromisoformat(given) if isinstance(given, str) else given
         seconds = moment.timestamp() if isinstance(moment, datetime) else typed("at", moment, float)
     except (TypeError, ValueError) as error:
-        raise type(error)(f"at={given!r} is no time: {advice}") from None
+        raise type(error)(f"at={given!r} is not a valid time: {advice}") from None
     if not 0 < seconds * 1000 <= LATEST_MS:
         raise ValueError(f"at={given!r} is not between 1970 and 2100: {advice}")
     return seconds
@@ -347,8 +347,8 @@ def exclusive_key(given: bool | str) -> str | None:
         return "" if given else None
     if not 0 < len(given.encode()) <= EXCLUSIVE_LIMIT:
         raise ValueError(
-            f"exclusive={given!r}: a key of 1 to {EXCLUSIVE_LIMIT} bytes, or True for the task's "
-            "own"
+            f"exclusive={given!r}: pass a key of 1 to {EXCLUSIVE_LIMIT} bytes, or True to use the "
+            "task's own key"
         )
     return given
 
@@ -365,7 +365,8 @@ def labels(given: str | Iterable[str]) -> tuple[str, ...]:
     for label in found:
         if not 0 < len(label) <= LABEL_LIMIT or re.search(r"[\s,]", label):
             raise ValueError(
-                f"{label!r} is no label: 1 to {LABEL_LIMIT} characters, without blanks and commas"
+                f"{label!r} is not a valid label: use 1 to {LABEL_LIMIT} characters, without "
+                "spaces or commas"
             )
     return tuple(found)
 
@@ -379,7 +380,7 @@ def checked_seconds(name: str, seconds: float) -> float:
     if seconds < 0:
         raise ValueError(f"{name} must not be below zero")
     if not seconds <= SECONDS_LIMIT:  # no number is neither
-        raise ValueError(f"{name}={seconds}: a number of seconds, {SECONDS_LIMIT} at most")
+        raise ValueError(f"{name}={seconds}: must be a number of seconds, {SECONDS_LIMIT} at most")
     return seconds
 
 

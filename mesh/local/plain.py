@@ -154,7 +154,7 @@ def _of_single(value: Any, style: Style) -> Any:
     try:
         plain = msgspec.to_builtins(value)
     except TypeError:
-        raise TypeError(f"a value of type {type(value).__name__} cannot travel") from None
+        raise TypeError(f"a value of type {type(value).__name__} cannot be serialised") from None
     if style.check_scalar is not None:
         style.check_scalar(plain)
     return plain
@@ -165,8 +165,8 @@ def _of_secret(secret: Any, style: Style) -> Any:
         return SECRET_MASK
     if style.secrets == "refuse":
         raise HoldsSecret(
-            f"a {type(secret).__name__} cannot go where people would read it: declare its type in "
-            "the annotation of a skill's input or result, or give .get_secret_value()"
+            f"a {type(secret).__name__} cannot be sent where people could read it: declare its "
+            "type in the annotation of a skill's input or result, or pass .get_secret_value()"
         )
     revealed = secret.get_secret_value()
     if not isinstance(revealed, bytes):
@@ -174,7 +174,9 @@ def _of_secret(secret: Any, style: Style) -> Any:
     try:
         return revealed.decode()  # pydantic reads bytes from text, not from base64
     except UnicodeDecodeError:
-        raise TypeError("secret bytes that are not UTF-8 cannot travel: encode them") from None
+        raise TypeError(
+            "secret bytes that are not UTF-8 cannot be serialised: encode them"
+        ) from None
 
 
 def _of_collection(values: Iterable[Any], style: Style) -> list[Any]:
@@ -230,7 +232,7 @@ def _key(key: Any, style: Style) -> Any:
             simpler = _of_single(simpler, style)
         (text,) = msgspec.to_builtins({simpler: None}, str_keys=True)
     except (TypeError, ValueError):
-        unfit = f"a key of type {type(key).__name__} cannot travel: keys are text"
+        unfit = f"a key of type {type(key).__name__} cannot be serialised: keys must be strings"
         raise TypeError(unfit) from None
     if style.check_scalar is not None:
         style.check_scalar(text)
@@ -335,7 +337,8 @@ def _simplified(value: Any) -> Any:
         return list(value)
     if hasattr(kind, "dtypes") and hasattr(kind, "to_dict"):
         raise TypeError(
-            f'a {kind.__name__} cannot travel: give its rows, as .to_dict("records") has them'
+            f"a {kind.__name__} cannot be serialised: pass its rows, for example with "
+            '.to_dict("records")'
         )
     return value
 

@@ -80,7 +80,7 @@ def _checked(**timing: str) -> dict[str, Any]:
     next_after(given.get("cron", "@daily"), given.get("zone", "UTC"), 0)
     for name, choices in (("missed", MISSED), ("overlap", OVERLAPS)):
         if name in given and given[name] not in choices:
-            raise ValueError(f"{name}={given[name]!r}: there are {', '.join(choices)}")
+            raise ValueError(f"{name}={given[name]!r}: the choices are {', '.join(choices)}")
     return given
 
 

@@ -79,8 +79,8 @@ def not_text(line: int, byte: int, encoding: str = "utf-8") -> str:
     """What is wrong with a text in another encoding, and how to convert it."""
     name = encoding.removesuffix("-sig").upper()
     return (
-        f"line {line}: the byte 0x{byte:02x} is no {name}: save it as UTF-8, or convert it, as by "
-        "`iconv -f WINDOWS-1252 -t UTF-8`"
+        f"line {line}: the byte 0x{byte:02x} is not valid {name}: save it as UTF-8, or convert "
+        "it, for example with `iconv -f WINDOWS-1252 -t UTF-8`"
     )
 
 
@@ -121,7 +121,7 @@ def cause(text: str, error: json.JSONDecodeError) -> str:
     if not text.strip():
         return "it is empty"
     if rest[:1] and rest[0] in _CURLY:
-        return f'{rest[0]} is no quotation mark of JSON: write "'
+        return f'{rest[0]} is not a JSON quotation mark: write "'
     if found := _DECIMAL_COMMA.fullmatch(text):
         whole, part = found.groups()
         other = f"{whole}{part} without it" if len(part) == 3 else f"[{whole},{part}] for a list"
@@ -133,8 +133,8 @@ def cause(text: str, error: json.JSONDecodeError) -> str:
     if error.msg.startswith("Expecting property name") and rest[:1].isidentifier():
         name = shortened(re.split(r"[:,}]", rest)[0])
         return (
-            f'no quotes round {name}: write {{"name": …}}; a shell takes them away unless all of '
-            "it stands in single quotes"
+            f'no quotes around {name}: write {{"name": …}}; a shell removes them unless the whole '
+            "value is in single quotes"
         )
     if text.strip()[0] not in '{["':
         return f"{shortened(text.strip().splitlines()[0])!r} is a text without quotes"
@@ -192,14 +192,12 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 def _float(text: str) -> float:
     number = float(text)
     if number in (float("inf"), float("-inf")):
-        raise ValueError(
-            f"{shortened(text)} is beyond all numbers that can be kept: give it as text"
-        )
+        raise ValueError(f"{shortened(text)} is too large for a float: pass it as a string")
     return number
 
 
 def _constant(word: str) -> None:
-    raise ValueError(f'{word} is no number of JSON: write null, or "{word}" as text')
+    raise ValueError(f'{word} is not a JSON number: write null, or "{word}" as a string')
 
 
 decoder = json.JSONDecoder(object_pairs_hook=_object, parse_float=_float, parse_constant=_constant)

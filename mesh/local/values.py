@@ -112,7 +112,7 @@ def value_of_done(end: SettledTask, read: ReadValue | None) -> Any:
             end.task,
             end.state,
             "InvalidOutput",
-            f"the result is not what the function here returns: {error}. "
-            "Do the peers run another version of it?",
+            f"the result does not match the return type of the local function: {error}. Do the "
+            "peers run another version of it?",
             end.attempts,
         ) from None

@@ -62,8 +62,8 @@ def check_time(moment: time) -> None:
     offset = moment.utcoffset()
     if moment.tzinfo is not None and (offset is None or offset % _MINUTE):
         raise TypeError(
-            f"a time of day in the zone {moment.tzinfo} cannot travel, because it has no fixed "
-            "offset in minutes: give a datetime, or the zone's name beside the time"
+            f"a time of day in the zone {moment.tzinfo} cannot be serialised, because it has no "
+            "fixed offset in minutes: give a datetime, or the zone's name beside the time"
         )
 
 

@@ -82,7 +82,7 @@ class Answer:
         if error := chunk.error or choice.error or (chunk.object == "error" and data):
             raise reported_failure("the endpoint sent no chat completion and", error)
         if (chunk.choices, chunk.usage) == (None, None) and chunk.object != "chat.completion.chunk":
-            raise Failure(f"what came is no chat completion: {excerpt(data)}")
+            raise Failure(f"the response is not a chat completion: {excerpt(data)}")
 
         self.counts = _counts_in(chunk.usage or {}) or self.counts
         self.has_begun |= bool(chunk.choices)

@@ -27,9 +27,9 @@ def check(folder: Path, name: str) -> None:
     if config.get("model_type") != "llama":
         obstacle = f"its architecture is {config.get('model_type')}"
     elif _rope(config).get("rope_type", "default") != "default" or config.get("rope_scaling"):
-        obstacle = "its positions are scaled"
+        obstacle = "it uses RoPE scaling"
     elif [split["type"] for split in splits] != ["Digits", "ByteLevel"]:
-        obstacle = "its tokenizer is another"
+        obstacle = "it uses a different tokenizer"
     else:
         return
     raise NoModel(

@@ -28,8 +28,8 @@ BYTES_A_TOKEN = 4
 USUAL_ANSWER_TOKENS = 512
 """What a rate limit counts for an answer whose length is open."""
 _NO_BUDGET_HOLDS = (
-    "the endpoint does not keep to the limit on an answer's length, so a budget cannot hold. "
-    "Use another endpoint, or run this without a budget of tokens or usd"
+    "the endpoint ignores the limit on an answer's length, so a budget cannot be enforced. Use "
+    "another endpoint, or run this without a budget of tokens or usd"
 )
 
 

@@ -8,8 +8,8 @@ REASON_LIMIT = 500
 """How many characters of an endpoint's error are quoted."""
 _HINTS = {
     401: "Check the key, which `secret=` names",
-    403: "Check what the key may do",
-    404: "Check the model's name, and the URL, which mostly ends in /v1",
+    403: "Check the key's permissions",
+    404: "Check the model's name, and the URL, which usually ends in /v1",
 }
 _STATUS_OF_CODE = {
     "context_length_exceeded": 400,

@@ -255,7 +255,7 @@ class Model:
     def _run_sync(self, exchange: Exchange) -> Generator[str]:
         if _is_between_steps():
             raise TypeError(
-                "a workflow that blocks on a model would ask it again in each replay: write "
+                "a blocking model call in a workflow would be repeated in each replay: write "
                 "`await model.ask(…)`, which is a step"
             )
         context, server = exchange.context, self._server()
@@ -332,9 +332,12 @@ def _messages_of(prompt: object) -> list[dict[str, Any]]:
 def _host_of(url: str) -> str:
     parts = urlsplit(typed("url", url, str))
     if "@" in parts.netloc:
-        raise ValueError("a URL is shown in errors, so it holds no password: name a secret")
+        raise ValueError(
+            "the URL must not contain a user name or password, because it is shown in errors: use "
+            "secret= instead"
+        )
     if parts.scheme not in ("http", "https") or not parts.hostname:
-        raise ValueError(f"{url!r} is no URL of an endpoint, such as http://localhost:11434/v1")
+        raise ValueError(f"{url!r} is not an endpoint URL, such as http://localhost:11434/v1")
     return f"{parts.hostname}:{parts.port}" if parts.port else parts.hostname
 
 
@@ -349,9 +352,9 @@ def _are_prices(prices: object) -> bool:
 def _checked(settings: dict[str, Any]) -> dict[str, Any]:
     for name, value in settings.items():
         if name in _NO_SETTINGS:
-            raise TypeError(f"{name} is no setting here: {_NO_SETTINGS[name]}")
+            raise TypeError(f"{name} is not accepted as a setting: {_NO_SETTINGS[name]}")
         if name in LENGTHS and value is not None and typed(name, value, int) < 1:
-            raise ValueError(f"{name} is 1 at least, not {value}")
+            raise ValueError(f"{name} must be at least 1, not {value}")
         if name in _EXTRAS and value is not None and not isinstance(value, Mapping):
             raise TypeError(f"{name} must be a mapping, not {type(value).__name__}")
     if body := settings.get("extra_body"):

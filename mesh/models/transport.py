@@ -147,4 +147,4 @@ def _failures(client: Any, to: Endpoint) -> Iterator[None]:
                 f"{to.url} cannot be reached ({reason}). Check the URL, and that its server runs",
                 is_free=True,
             ) from None
-        raise Failure(f"{to.url} gave no whole answer ({reason})") from None
+        raise Failure(f"{to.url} did not send a complete response ({reason})") from None

@@ -185,8 +185,8 @@ class VirtualTransport:
         if timeout is not None:
             return False
         raise TimeoutError(
-            f"waited for {self._patience:g} virtual seconds, and it has not happened: give "
-            "`result` a timeout, or LocalMesh more patience"
+            f"timed out after {self._patience:g} virtual seconds: give `result` a timeout, or "
+            "raise patience= of LocalMesh"
         )
 
     def _wait_for(self, done: Callable[[], object], timeout: float | None) -> bool:

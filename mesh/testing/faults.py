@@ -77,7 +77,7 @@ class Faults:
     def slow(self, peer: str, factor: float) -> None:
         """Makes handlers at a peer take `factor` times their usual duration (see `takes`)."""
         if factor <= 0:
-            raise ValueError("a factor is above zero")
+            raise ValueError("factor must be above zero")
         self._strike(peer).speed = 1 / factor
 
     # The network.
@@ -188,7 +188,7 @@ class Faults:
 
 def _probability(share: float) -> float:
     if not 0 <= share <= 1:
-        raise ValueError(f"{share} is no probability")
+        raise ValueError(f"{share} is not a probability between 0 and 1")
     return share
 
 

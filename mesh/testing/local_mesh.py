@@ -77,7 +77,7 @@ class LocalMesh(Faults):
         if peers < 1:
             raise ValueError("a mesh has at least one peer")
         if record is not None and replay is not None:
-            raise ValueError("a test records, or it replays")
+            raise ValueError("pass record= or replay=, not both")
         self.seed = _seed() if seed is None else seed
         self._invariants = Invariants()
         self._targets = Targets()
@@ -148,7 +148,7 @@ class LocalMesh(Faults):
     @property
     def client(self) -> Client:
         """The default client, which is connected to ``peer-1`` for as long as that peer runs."""
-        assert self._client is not None, "a LocalMesh is used in a with block"
+        assert self._client is not None, "a LocalMesh must be used in a with block"
         return self._client
 
     def connect(self, home: str = "") -> Client:
@@ -253,7 +253,7 @@ class LocalMesh(Faults):
         done = what if not isinstance(what, Handle) else lambda: what.state != "accepted"
         limit = self._patience if timeout is None else timeout
         if not self._advance(done, limit, is_patience=timeout is None):
-            raise TimeoutError(f"it has not happened within {limit:g} virtual seconds")
+            raise TimeoutError(f"the condition was not met within {limit:g} virtual seconds")
 
     def _advance(
         self, done: Callable[[], object], seconds: float, *, is_patience: bool = False

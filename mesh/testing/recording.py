@@ -168,7 +168,7 @@ class Recording:
             ends = calls[place].ends
             return ends[min(self._ended.get((asked.key, place), 0), len(ends) - 1)]
         raise NotRecorded(
-            f"of skill {asked.skill} {self._path} has {problem}: record the test again with "
+            f"for skill {asked.skill}, {self._path} has {problem}: record the test again with "
             "LocalMesh(record=…)"
         )
 

@@ -159,8 +159,8 @@ class StepFunctions:
             inputs = made_plain({"args": list(call.args), **call.keywords})
         except (TypeError, Refused) as error:
             raise BadRecording(
-                f"{name} is called with what cannot be written down ({text_of(error)}): give it "
-                "plain values, dataclasses or models"
+                f"{name} is called with arguments that cannot be recorded ({text_of(error)}): "
+                "give it plain values, dataclasses or models"
             ) from None
         return Asked(name, self._skill.version, inputs, (self._call, STEP.get()))
 

@@ -259,13 +259,13 @@ def test_a_confidence_is_kept() -> None:
 @pytest.mark.parametrize(
     ("thing", "options", "error"),
     [
-        (Crew, {"name": "crew"}, "is a class: add an object of it"),
-        (Pipeline(), {}, "what the skill of .* is called"),
+        (Crew, {"name": "crew"}, "is a class: add an instance of it"),
+        (Pipeline(), {}, "cannot derive a skill name from .*: pass name="),
         (object(), {"name": "x"}, "cannot be called"),
         (Crew(), {"method": "launch"}, "has no method launch"),
         (len, {}, "cannot be given by keyword"),
-        ("a {b}".format_map, {}, "is not known: wrap it in a function"),
-        (lambda x: x, {}, "what the skill of .* is called"),
+        ("a {b}".format_map, {}, "signature of .*: wrap it in a function"),
+        (lambda x: x, {}, "cannot derive a skill name from .*: pass name="),
     ],
 )
 def test_what_cannot_be_a_skill_is_told_at_once(
@@ -279,7 +279,7 @@ def test_a_result_that_cannot_travel_is_told() -> None:
     agent = Agent("a")
     agent.add(lambda: Image(), name="image")
     agent.add(Runnable(lambda _: Image()), name="graph")
-    with pytest.raises(TypeError, match="a result of Image cannot travel"):
+    with pytest.raises(TypeError, match="a result of type Image cannot be serialised"):
         run(agent, "graph")
 
 

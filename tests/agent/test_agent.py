@@ -39,11 +39,11 @@ def test_limits_that_make_no_sense_are_refused(limits: dict[str, int]) -> None:
 @pytest.mark.parametrize(
     ("bounds", "said"),
     [
-        ({"rate": "often"}, "is no rate"),
+        ({"rate": "often"}, "is not a valid rate"),
         ({"rate": "5 tokens/s"}, "for tokens write ctx.limit"),
         ({"cache": 0}, "above zero"),
         ({"cache": True}, "float is wanted"),
-        ({"reserve": {"euro": 1}}, "no unit of a budget"),
+        ({"reserve": {"euro": 1}}, "not a budget unit"),
         ({"repeats": 0}, "from 1 to"),
     ],
 )

@@ -159,9 +159,9 @@ def test_what_is_no_answer_is_a_sickness(agent: Agent, answer: object) -> None:
 @pytest.mark.parametrize(
     ("fields", "word"),
     [
-        ({"seconds": -1}, "numbers from 0"),
-        ({"cost": float("inf")}, "numbers from 0"),
-        ({"seconds": float("nan")}, "numbers from 0"),
+        ({"seconds": -1}, "numbers, 0 or greater"),
+        ({"cost": float("inf")}, "numbers, 0 or greater"),
+        ({"seconds": float("nan")}, "numbers, 0 or greater"),
         ({"confidence": 1.1}, "not between 0 and 1"),
     ],
 )
@@ -177,7 +177,7 @@ def test_an_agent_has_one_handler_of_each_kind(agent: Agent) -> None:
         agent.bid(lambda offer: None)
     with pytest.raises(ValueError, match="has a health handler already"):
         agent.health(lambda: None)
-    with pytest.raises(ValueError, match="every is between"):
+    with pytest.raises(ValueError, match="every must be between"):
         Agent("hasty").bid(every=0.001)(lambda offer: None)
 
 

@@ -128,7 +128,10 @@ def test_whose_answers_had_won_counts_for_more(mesh: LocalMesh) -> None:
 
 @pytest.mark.parametrize(
     ("how", "why"),
-    [("lost", "lost judges which of 3 is the best: 3 is none"), ("!votes", "there is no answer")],
+    [
+        ("lost", "judge lost must return the index of the best of 3 answers, but it returned 3"),
+        ("!votes", "there is no answer"),
+    ],
 )
 def test_what_cannot_be_combined_says_why(mesh: LocalMesh, how: str, why: str) -> None:
     with pytest.raises(TaskFailed, match=why):

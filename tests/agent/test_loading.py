@@ -140,5 +140,5 @@ def test_two_packages_of_one_name_in_one_process_are_told_apart(
     write_agent(project, "shop/agent.py", "from .prices import P")
     write_agent(other, "agent.py", "from . import agent; P = 1")
     assert price(str(project / "shop/agent.py"), own_process=False) == 5
-    with pytest.raises(BadAgentFile, match="in a package shop, and so is another file"):
+    with pytest.raises(BadAgentFile, match="package shop is already used by a package in another"):
         load_agents(str(other / "agent.py"), own_process=False)

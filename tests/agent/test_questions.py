@@ -64,5 +64,5 @@ def test_what_is_at_the_limits_can_be_asked() -> None:
 def test_no_secret_is_shown_to_people() -> None:
     redactor.keep_out("hunter2-hunter2", "press")
     assert "hunter2" not in asked("Is hunter2-hunter2 right?").text
-    with pytest.raises(Refused, match=r"holds \[secret press\], and others read it"):
+    with pytest.raises(Refused, match=r"holds \[secret press\], .* other people can read it"):
         asked(about={"key": "hunter2-hunter2"})

@@ -17,7 +17,7 @@ def test_of_two_drawn_the_less_loaded_is_taken_and_the_busiest_never() -> None:
 
 def test_a_single_one_is_taken_and_of_none_there_is_no_choice() -> None:
     assert least_loaded({"only": 7}, random.Random(1)) == "only"
-    with pytest.raises(ValueError, match="at least one"):
+    with pytest.raises(ValueError, match="must not be empty"):
         least_loaded({}, random.Random(1))
 
 
@@ -35,7 +35,7 @@ def test_without_any_mark_all_are_as_likely() -> None:
     assert set(Counter(follow_marks({"a": 0.0, "b": 0.0}, rng) for _ in range(50))) == {"a", "b"}
     with pytest.raises(ValueError, match="below 0"):
         follow_marks({"a": -1.0}, rng)
-    with pytest.raises(ValueError, match="at least one"):
+    with pytest.raises(ValueError, match="must not be empty"):
         follow_marks({}, rng)
 
 

@@ -38,7 +38,7 @@ def test_a_variable_is_named_after_the_secret() -> None:
     ("name", "environ", "word"),
     [
         ("absent", {}, "MESH_SECRET_ABSENT is not set"),
-        ("no name", {}, "cannot name a secret"),
+        ("no name", {}, "is not a valid secret name"),
         ("short", {"MESH_SECRET_SHORT": "12345"}, "has 5 characters"),
         ("x", {SECRETS_FILE: "/nowhere/secrets.toml"}, "cannot read"),
     ],
@@ -62,10 +62,10 @@ def test_a_variable_that_a_file_names_and_that_is_not_set_says_so(tmp_path: Path
     [
         ("x = ", "is not TOML"),
         ('x = "value"', "a line is name ="),
-        ('x = { env = "A", file = "b" }', "has one of env, file and command"),
-        ("x = {}", "has one of env, file and command"),
+        ('x = { env = "A", file = "b" }', "must have exactly one of env, file and command"),
+        ("x = {}", "must have exactly one of env, file and command"),
         ('x = { key = "A" }', "a line is name ="),
-        ('"a b" = { env = "A" }', "cannot name a secret"),
+        ('"a b" = { env = "A" }', "is not a valid secret name"),
     ],
 )
 def test_a_file_of_secrets_that_makes_no_sense_is_refused(

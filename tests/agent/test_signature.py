@@ -224,7 +224,9 @@ def test_a_numpy_mean_is_the_number_that_was_promised() -> None:
 def test_an_unfit_result_is_told_by_place_and_type() -> None:
     def rows() -> Any: ...
 
-    with pytest.raises(InvalidOutput, match=r"type complex cannot travel - at `\$.rows\[0\]`"):
+    with pytest.raises(
+        InvalidOutput, match=r"type complex cannot be serialised - at `\$.rows\[0\]`"
+    ):
         write(rows, {"rows": [1j]})
     with pytest.raises(InvalidOutput, match=r"cannot be written as UTF-8 - at `\$.text`"):
         write(rows, {"text": "cut \ud83d"})

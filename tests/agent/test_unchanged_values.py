@@ -269,7 +269,11 @@ def test_a_value_arrives_unchanged(way, value, hint):
         (visited(), Mixed, r"would arrive changed.*\._visits`"),
         (Taxed(cents=1), Taxed, r"would arrive changed, because a validator.*\.cents`"),
         (Reject(note="no"), Approve | Reject, "fits Approve and Reject equally well"),
-        (datetime.time(9, tzinfo=BERLIN), datetime.time, "in the zone Europe/Berlin cannot travel"),
+        (
+            datetime.time(9, tzinfo=BERLIN),
+            datetime.time,
+            "in the zone Europe/Berlin cannot be serialised",
+        ),
     ],
 )
 def test_a_value_that_would_change_is_refused_by_name(way, value, hint, said):
@@ -447,7 +451,9 @@ def test_the_secret_of_a_step_is_kept_out_of_texts(redactor):
     ],
 )
 def test_a_secret_is_refused_where_it_could_not_be_masked(way, value, hint):
-    with pytest.raises(REFUSALS, match=r"a SecretStr cannot go where people would read it.* - at"):
+    with pytest.raises(
+        REFUSALS, match=r"a SecretStr cannot be sent where people could read it.* - at"
+    ):
         way(value, hint)
 
 

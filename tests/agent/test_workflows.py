@@ -234,7 +234,7 @@ async def test_a_question_puts_the_handler_away_until_it_is_answered() -> None:
     custody = Custody(publish, one=1)
     end = await custody.attempt()
     assert (end.status, decode(end.value)) == ("away", ["1"])
-    assert "use nothing of ctx" in cleaned[0]
+    assert "cleanup code cannot use ctx" in cleaned[0]
     custody.end("1", "yes")
     assert await custody.value() == "yes"
     assert custody.told == ["asks", "goes on"]

@@ -240,7 +240,7 @@ def test_a_principals_runs_share_one_budget_at_all_peers_until_it_is_reset(mesh)
     [
         (20, "a dict is wanted"),
         ({}, "at least one of tokens"),
-        ({"token": 5}, "no unit of a budget"),
+        ({"token": 5}, "not a budget unit"),
         ({"usd": -1}, "from 0 to"),
         ({"usd": float("nan")}, "from 0 to"),
         ({"tokens": "5"}, "a number is wanted"),

@@ -51,7 +51,7 @@ def test_a_task_begins_at_the_time_that_it_was_given_or_at_once_where_that_is_ov
     ("options", "said"),
     [
         ({"delay": -1}, "below zero"),
-        ({"at": "tomorrow"}, "is no time"),
+        ({"at": "tomorrow"}, "is not a valid time"),
         ({"at": 1.8e12}, "not between 1970"),
         ({"delay": 9, "deadline": 5}, "longer than the delay"),
     ],
@@ -106,7 +106,7 @@ def test_what_could_never_fire_is_refused_when_it_is_added(mesh):
     for cron, skill, inputs, zone, said in (
         ("0 25 * * *", "tick", {}, "UTC", "bad hour"),
         ("0 8 31 2 *", "tick", {}, "UTC", "bad day-of-month"),
-        ("@daily", "tick", {}, "../Berlin", "no time zone"),
+        ("@daily", "tick", {}, "../Berlin", "not a known time zone"),
         (5, "tick", {}, "UTC", "cron=5"),
         ("@daily", "tick", {}, None, "zone=None"),
         ("@daily", "tock", {}, "UTC", "did you mean tick"),

@@ -128,7 +128,7 @@ def test_rates_as_people_write_them():
     assert rate_of("60/min") == rate_of("60 Requests per minute") == (60, "requests", 60_000)
     assert rate_of("90_000 tokens / 2 hours") == (90_000, "tokens", 7_200_000)
     for text in ("60", 60, "0/min", "1.5/s", "1,5/s", "5/0s", "5/ms", "5 apples/min"):
-        with pytest.raises(ValueError, match="is no rate"):
+        with pytest.raises(ValueError, match="is not a valid rate"):
             rate_of(text)
 
 

@@ -152,7 +152,7 @@ def test_an_edit_that_could_never_fire_changes_nothing(mesh):
         ("edit", [1], "not fields of a schedule"),
         ("edit", {"colour": 1}, "unknown field"),
         ("edit", {"name": "other"}, "cannot be renamed"),
-        ("edit", {"zone": "Mars"}, "no time zone"),
+        ("edit", {"zone": "Mars"}, "not a known time zone"),
         ("edit", {"skill": "mesh.schedule"}, "submits no schedules"),
     ):
         with pytest.raises(Refused, match=said):

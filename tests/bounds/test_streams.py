@@ -67,7 +67,7 @@ def test_parts_come_as_they_are_yielded(mesh, skill):
 def test_the_result_is_the_list_of_parts_as_the_annotation_has_them(mesh):
     assert mesh.client.call(lines) == list(mesh.client.stream(lines)) == [Line(1), Line(2)]
     assert mesh.now < 0.5
-    with pytest.raises(TaskFailed, match="part 1 does not fit"):
+    with pytest.raises(TaskFailed, match="part 1 does not match the declared type"):
         mesh.client.call(lines, wrong=True)
 
 

@@ -71,7 +71,7 @@ def test_stdin_is_read_and_left_open(monkeypatch):
     ("data", "word"),
     [
         ('{"a": 1}\n{"a": 1,}\n', r"line 2: not JSON: write \{\"a\": 1\}"),
-        ('{"a": 1}\n\n{"a": NaN}\n', "line 3: not JSON: NaN is no number"),
+        ('{"a": 1}\n\n{"a": NaN}\n', "line 3: not JSON: NaN is not a JSON number"),
         ('{"a": 1}\n{"a": 1, "a": 2}', "line 2: not JSON: the key 'a' comes twice"),
         ('{"a": 1}\n[1]\n', "line 2: not an object of keyword inputs"),
         ('"hello"\n', "line 1: not an object of keyword inputs"),
@@ -80,7 +80,7 @@ def test_stdin_is_read_and_left_open(monkeypatch):
         ('[{"a": 1},\n{"a": 1}', "line 2: the array has no end"),
         ('[{"a": 1}]\n[{"a": 1}]', "line 1: something follows the end of the array"),
         ('[{"a": 1}, "b"]', "line 1: not an object of keyword inputs"),
-        ('{"a": 1}\n{"a": "café"}\n'.encode("latin-1"), "line 2: the byte 0xe9 is no UTF-8"),
+        ('{"a": 1}\n{"a": "café"}\n'.encode("latin-1"), "line 2: the byte 0xe9 is not valid UTF-8"),
         (gzip.compress(b'{"a": 1}\n' * 1000, mtime=0)[:-20], "is damaged"),
         (b"PK\x03\x04....", "a workbook or a ZIP archive: save the sheet as CSV"),
         (b'{"a": ' + b"[" * 50_000, "nested too deep"),

@@ -19,7 +19,7 @@ def test_words_become_one_object():
     [
         ("a:=1,5", "a number with a comma: write 1.5, or [1,5] for a list; for a text write a=1,5"),
         ("text:=hello", "'hello' is a text without quotes; for a text write text=hello"),
-        ("t:=“hi”", "“ is no quotation mark of JSON: write \"; for a text write 't=“hi”'"),
+        ("t:=“hi”", "“ is not a JSON quotation mark: write \"; for a text write 't=“hi”'"),
         ("t:=it is", "for a text write 't=it is'"),
     ],
 )

@@ -83,7 +83,7 @@ def test_a_value_that_is_not_what_the_function_returns_is_an_error(tmp_path: Pat
         outcome = client.submit(stations.older_tide, place="Brest").outcome()
         assert (outcome.state, outcome.value) == ("done", None)
         assert isinstance(outcome.error, TaskFailed)
-        with pytest.raises(TypeError, match="by name"):
+        with pytest.raises(TypeError, match="as keyword arguments"):
             client.call(stations.tide, "Brest")
 
 

@@ -236,7 +236,7 @@ class Driver:
         while True:
             answer = self.mesh.client.redrive(task)
             refusal = "".join(each["reason"] for each in answer["refused"])
-            if answer["redriven"] or "submit it anew" in refusal:
+            if answer["redriven"] or "submit it as a new task" in refusal:
                 run.refusal = refusal
                 return not refusal
             assert self.mesh.now < PATIENCE_S, answer

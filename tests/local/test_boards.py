@@ -42,25 +42,29 @@ def test_models_are_values_and_schemas_as_they_are_of_tasks() -> None:
 
 def test_an_entry_that_is_not_of_the_type_is_named() -> None:
     told = {"key": "tides/brest", "type": "register", "value": {"at": "2026-01-02"}}
-    with pytest.raises(msgspec.ValidationError, match=r"^tides/brest is no Reading: .*metres"):
+    with pytest.raises(
+        msgspec.ValidationError, match=r"^tides/brest is not a valid Reading: .*metres"
+    ):
         answered(told).prefix("tides", Reading).get("brest")
-    with pytest.raises(msgspec.ValidationError, match=r"^tides/brest is no Reading: .*metres"):
+    with pytest.raises(
+        msgspec.ValidationError, match=r"^tides/brest is not a valid Reading: .*metres"
+    ):
         list(answered([told]).prefix("tides", Reading).ls())
 
 
 def test_what_cannot_travel_is_told_by_its_type() -> None:
-    with pytest.raises(TypeError, match="a value of type object cannot travel"):
+    with pytest.raises(TypeError, match="a value of type object cannot be serialised"):
         Edits().put("x", object())
 
 
 @pytest.mark.parametrize("wrong", ["abc", [[0.5, 1.0]], [None], 7])
 def test_what_is_no_vector_is_told_as_such(wrong: Any) -> None:
-    with pytest.raises(TypeError, match=r"a vector is a list of numbers, .* not "):
+    with pytest.raises(TypeError, match=r"a vector must be a list of numbers, .* as bytes: .+"):
         packed(wrong)
 
 
 def test_an_embedding_without_numbers_is_not_taken_for_none() -> None:
-    with pytest.raises(ValueError, match="an embedding has"):
+    with pytest.raises(ValueError, match="an embedding must have"):
         Edits().put("x", "text", embedding=[])
 
 
@@ -102,7 +106,7 @@ def test_the_largest_deposit_is_the_blackboards() -> None:
 
 @pytest.mark.parametrize("ttl", [0, -1, 1e15, float("nan")])
 def test_a_time_to_live_that_cannot_be_says_what_can(ttl: float) -> None:
-    with pytest.raises(ValueError, match=rf"seconds above zero, 1000000000 at most, and not {ttl}"):
+    with pytest.raises(ValueError, match=rf"above zero and at most 1000000000 seconds, not {ttl}"):
         Edits().put("a", 1, ttl=ttl)
 
 

@@ -25,7 +25,7 @@ def test_a_text_is_the_same_in_every_encoding_that_can_be_told(data):
 
 
 def test_bytes_of_another_encoding_are_named_with_their_line():
-    with pytest.raises(ValueError, match=r"^line 2: the byte 0xe9 is no UTF-8: .*iconv"):
+    with pytest.raises(ValueError, match=r"^line 2: the byte 0xe9 is not valid UTF-8: .*iconv"):
         text_of("first\ncafé\n".encode("latin-1"))
 
 
@@ -46,22 +46,22 @@ def test_a_text_that_does_not_end_is_refused_at_the_limit():
         ("1,5", r"a number with a comma: write 1\.5, or \[1,5\] for a list"),
         ("1,000", r"write 1\.000, or 1000 without it"),
         ("hello", "'hello' is a text without quotes"),
-        ("“hello”", '“ is no quotation mark of JSON: write "'),
-        ('{"a": «b»}', '« is no quotation mark of JSON: write "'),
+        ("“hello”", '“ is not a JSON quotation mark: write "'),
+        ('{"a": «b»}', '« is not a JSON quotation mark: write "'),
         ("{'a': True}", 'write {"a": true}'),
         ("None", "write null"),
         ('{"text": "last",}', 'write {"text": "last"}'),
         ('{"text": true,}', "a comma before } at column 15"),
-        ("{a: 1}", "no quotes round a: .*single quotes"),
+        ("{a: 1}", "no quotes around a: .*single quotes"),
         ("", "it is empty"),
         ('{"text": "c\n', "it is cut off within a text, at column 12"),
         ('{"text": "a\nb"}', r"a text holds a control character at column 12: write \\n"),
         ('{"a": 1\n"b": 2}', "^line 2: "),
         ('{"a": 1, "b": 2, "a": 1}', "the key 'a' comes twice in one object"),
         ('[{"x": {"a": 1, "a": 2}}]', "the key 'a' comes twice"),
-        ("NaN", "NaN is no number of JSON"),
-        ('{"max": -Infinity}', "-Infinity is no number of JSON"),
-        ("1e400", "1e400 is beyond all numbers that can be kept"),
+        ("NaN", "NaN is not a JSON number"),
+        ('{"max": -Infinity}', "-Infinity is not a JSON number"),
+        ("1e400", "1e400 is too large for a float"),
         ("[" * 100_000, "nested too deep"),
         ("\n\n[" + "9" * 4301 + "]\n1", "a whole number of more than 4300 digits"),
     ],

@@ -145,12 +145,18 @@ def test_numbers_that_are_none_and_infinity_arrive_as_they_are() -> None:
     [
         (
             {"rows": [1, {"at": 1j}]},
-            r"a value of type complex cannot travel - at `\$.rows\[1\].at`",
+            r"a value of type complex cannot be serialised - at `\$.rows\[1\].at`",
         ),
-        ([Row(np.int8(1), object())], r"a value of type object cannot travel - at `\$\[0\].of`"),
-        ({"a": {None: 1}}, r"a key of type NoneType cannot travel: keys are text - at `\$.a`"),
-        ((n for n in "ab"), "a value of type generator cannot travel"),
-        (DataFrame(), r'DataFrame cannot travel: give its rows, as .to_dict\("records"\) has them'),
+        (
+            [Row(np.int8(1), object())],
+            r"a value of type object cannot be serialised - at `\$\[0\].of`",
+        ),
+        (
+            {"a": {None: 1}},
+            r"a key of type NoneType cannot be serialised: keys must be strings - at `\$.a`",
+        ),
+        ((n for n in "ab"), "a value of type generator cannot be serialised"),
+        (DataFrame(), r'DataFrame cannot be serialised: pass its rows, .* .to_dict\("records"\)'),
         (np.zeros(ARRAY_LIMIT + 1), "ndarray of 100,001 items is too large .* blob"),
         (range(10**15), "too large"),
     ],

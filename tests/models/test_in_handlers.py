@@ -106,7 +106,7 @@ def test_an_endpoint_that_ignores_the_limit_is_not_asked_again_under_a_budget(cl
     with endpoint_that("neither", None) as server:
         first, second = client.options(budget={"tokens": 99_000}).call("insisting", url=server.url)
     assert "9000 tokens where 4096 were allowed" in first
-    assert "a budget cannot hold" in second
+    assert "a budget cannot be enforced" in second
     assert len(server.requests) == 1
 
 

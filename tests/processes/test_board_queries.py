@@ -175,7 +175,7 @@ def test_wrong_questions_have_clear_answers_in_the_shell(mesh: LocalMesh) -> Non
     wrong = mesh.cli("board", "search", "[1, 2, 3]", expect=2)
     assert "a vector of 3 numbers, and the embeddings here have 2" in wrong.err
     wrong = mesh.cli("board", "put", "v", "text", "--embedding", "[]", expect=2)
-    assert "an embedding has 1 to 4096 numbers" in wrong.err
+    assert "an embedding must have 1 to 4096 numbers" in wrong.err
     wrong = mesh.cli("board", "events", "--kind", "nonsense", expect=2)
     assert "the groups are: agent, auction" in wrong.err
     wrong = mesh.cli("board", "put", "v", "text", "--type", "foo", expect=2)

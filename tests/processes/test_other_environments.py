@@ -136,11 +136,11 @@ def test_agents_for_trio_are_told_where_there_is_none(tmp_path: Path, equipped: 
 
 def test_agents_that_ask_for_several_interpreters_or_none_plainly_are_told(tmp_path: Path) -> None:
     two = "Agent('a', python='x/python')\nAgent('b', python='y/python')\n"
-    assert "share a process, and ask for" in refusal(tmp_path, two)
+    assert "share a process, but ask for" in refusal(tmp_path, two)
     computed = "import sys\nAgent('a', python=sys.executable + '3')\n"
-    assert "must be a plain text" in refusal(tmp_path, computed)
+    assert "must be a string literal" in refusal(tmp_path, computed)
     elsewhere = "made = Agent\na = made('a', python='x/python')\n"
-    assert "but not in" in refusal(tmp_path, elsewhere)
+    assert "but python= is only read from" in refusal(tmp_path, elsewhere)
     missing = "Agent('a', python='x/python')\n"
     assert f"cannot run {tmp_path}/x/python: No such file" in refusal(tmp_path, missing)
 

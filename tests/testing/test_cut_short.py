@@ -164,7 +164,7 @@ def test_undo_steps_behind_a_fresh_call_and_an_undo_step_that_cannot_start_all_r
         run = mesh.client.submit(trip)
         until_suspended(mesh, run)
         run.cancel()
-        assert "cannot travel" in ended(mesh, run)["error"]["message"]
+        assert "cannot be serialised" in ended(mesh, run)["error"]["message"]
         assert effects() == ["book", "unbook"]
 
 

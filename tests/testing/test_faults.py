@@ -156,7 +156,7 @@ def test_a_peer_that_is_not_there_cannot_suffer() -> None:
         for fault in (mesh.kill, mesh.restart):
             with pytest.raises(ValueError, match="the peers are peer-1, peer-2"):
                 fault("peer-3")
-        with pytest.raises(ValueError, match="no probability"):
+        with pytest.raises(ValueError, match="not a probability"):
             mesh.loss(20)
         with pytest.raises(ValueError, match="above zero"):
             mesh.slow("peer-1", 0)

@@ -113,7 +113,7 @@ def test_attempts_that_faults_add_get_the_same_answers(tmp_path: Path) -> None:
 def test_a_call_that_was_not_recorded_ends_the_test(tmp_path: Path) -> None:
     tape = tmp_path / "tape.json"
     review(Model(), ["a"], record=tape)
-    with pytest.raises(NotRecorded, match=r'skill ask .* 0 calls with inputs \{"prompt": "c"\}'):
+    with pytest.raises(NotRecorded, match=r'skill ask, .* 0 calls with inputs \{"prompt": "c"\}'):
         review(Model(), ["c"], replay=tape)
     with pytest.raises(NotRecorded, match=r"1 calls .* this is call 2"):
         review(Model(), ["a", "a"], replay=tape)
@@ -218,5 +218,5 @@ def test_a_recording_that_is_none_is_refused(tmp_path: Path) -> None:
     (tmp_path / "new.json").write_text('{"mesh_recording": 2, "entries": []}')
     with pytest.raises(BadRecording, match="format 2"):
         LocalMesh(agents=agent, replay=tmp_path / "new.json")
-    with pytest.raises(ValueError, match="records, or it replays"):
+    with pytest.raises(ValueError, match="record= or replay=, not both"):
         LocalMesh(agents=agent, replay=tmp_path / "a", record=tmp_path / "b")
