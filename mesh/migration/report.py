@@ -61,8 +61,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
             )
         elif self.export is not None:
             lines.append(
-                f"wrote {self.export}: copy it to the host that founds the partitions, and name it "
-                "in `mesh migrate FILE...` there"
+                f"wrote {self.export}: copy it to the host that will create the partitions, and "
+                "pass it to `mesh migrate FILE...` there"
             )
         elif self.migrated:
             lines.append(f"the partitions exist already, so {', '.join(self.peers)} will join them")

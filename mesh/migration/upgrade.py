@@ -137,8 +137,8 @@ def _found(
     founders = [peer for peer in peers if peer.can_start and peer.id not in whole.revoked]
     if not founders:
         raise ConfigurationError(
-            f"no peer of {folder.path} can start, so it cannot found the partitions: run `mesh "
-            "migrate --export FILE` here, and found them on another host"
+            f"no peer of {folder.path} can start, so the partitions cannot be created here: run "
+            "`mesh migrate --export FILE` here, and migrate with that file on another host"
         )
     rows, report = whole.rows(settings.partitions, Now(0, time.time_ns()), progress)
 
@@ -180,7 +180,7 @@ def _read(
             states.append(peer.read())
         except StorageCorrupt as error:
             if not Member(peer.id, peer.name).is_named_by(without):
-                advice = f"`mesh migrate --without {peer.name}` goes on without this peer"
+                advice = f"To migrate without this peer, run `mesh migrate --without {peer.name}`"
                 raise StorageCorrupt(f"{error}. {advice}") from None
             damaged.append(peer)
     return states, damaged

@@ -307,8 +307,8 @@ class Driver:
             self._journal.append(records)
         except (sqlite3.Error, OSError, MeshError) as error:
             self._failure = JournalFailed(
-                f"the journal did not take a record ({error}); this peer stops, and nothing "
-                "that waited for the record has left it. Check the disk, then start it again"
+                f"could not write a record to the journal ({error}), so this peer is stopping; "
+                "nothing that depends on the record was sent. Check the disk, then start it again"
             )
             raise self._failure from error
         self._core.recorded(records[-1].number)

@@ -56,7 +56,8 @@ def check_kind(kind: str) -> None:
     if group in GROUPS:
         names = sorted(each for each in KINDS if each.startswith(f"{group}."))
         raise Refused(
-            "InvalidInput", f"no event {kind[:64]!r}; of {group} there are: {', '.join(names)}"
+            "InvalidInput",
+            f"no event {kind[:64]!r}; the events in the group {group} are: {', '.join(names)}",
         )
     raise Refused(
         "InvalidInput",

@@ -61,14 +61,16 @@ def teller_of(target: str) -> Tell:
     """
     if url := _URL.match(target):
         if url[1].lower() not in SCHEMES:
-            raise ConfigurationError(f"questions are told to http:// or https://, not {url[1]}://")
+            raise ConfigurationError(
+                f"a notification URL must start with http:// or https://, not {url[1]}://"
+            )
         return partial(_post, *_split_credentials(target))
     try:
         words = shlex.split(target)
     except ValueError as error:
-        raise ConfigurationError(f"{target!r} is no command: {error}") from None
+        raise ConfigurationError(f"{target!r} is not a valid command: {error}") from None
     if not words:
-        raise ConfigurationError("questions are told to a command or a URL, and this is neither")
+        raise ConfigurationError("the notification target is empty: give a command or a URL")
     return partial(_run, words)
 
 
@@ -175,7 +177,7 @@ async def _run(words: list[str], body: bytes) -> None:
                     deliver_cancel=_kill,
                 )
         except trio.TooSlowError:
-            raise NotTold(f"{words[0]} had not ended after {PATIENCE_S:g} s") from None
+            raise NotTold(f"{words[0]} timed out after {PATIENCE_S:g} s") from None
         except (OSError, ValueError) as error:
             raise NotTold(f"{words[0]} cannot be run: {error}") from None
         if ended.returncode:

@@ -65,8 +65,8 @@ def root(folder: MeshFolder, path: Path | None = None) -> Authority:
     place = path or folder.root_key
     if not place.exists():
         raise ConfigurationError(
-            f"only the mesh's root may do this, and {place} is not there: run it where the mesh "
-            "was founded, or name the file of the root's key by --root-key"
+            f"this command needs the mesh's root key, but {place} does not exist: run it where "
+            "the mesh was created, or give the key file with --root-key"
         )
     return Authority(Ed25519Keyring(load_key(place, "root-key"), mesh), mesh)
 
@@ -104,8 +104,9 @@ def issuer(folder: MeshFolder, named: Iterable[dict[str, Any]]) -> Authority:
             signed = msgspec.msgpack.decode(row["credential"], type=SignedCredential)
             return Authority(Ed25519Keyring(keys.seed, mesh), mesh, signed)
     raise ConfigurationError(
-        f"no issuer's key is in {folder.path}, and no peer of it was named one: run this where "
-        "the mesh was founded, or let the root's holder `mesh issuer add` a peer of this folder"
+        f"{folder.path} has no issuer key, and none of its peers is an issuer: run this where the "
+        "mesh was created, or ask whoever has the root key to run `mesh issuer add` for a peer "
+        "of this folder"
     )
 
 

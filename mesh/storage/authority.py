@@ -218,16 +218,19 @@ def load_peer(folder: MeshFolder, peer_name: str) -> PeerMaterial:
         encoded = place.credential.read_bytes()
     except OSError as error:
         raise ConfigurationError(
-            f"cannot read the credential {place.credential}: {error.strerror}; let an issuer of "
-            "the mesh sign a new one"
+            f"cannot read the credential {place.credential}: {error.strerror}; ask an issuer of "
+            "the mesh to sign a new one"
         ) from None
     try:
         credential = verify_founded(encoded, root, time.time_ns(), Ed25519Keyring(keys.seed, root))
     except CredentialRefused as error:
-        remedy = "docs/how-to/many-hosts.md says how to go on"
+        remedy = (
+            "check this host's clock; if it is right, get a token with `mesh invite` at an "
+            "issuer, and run `mesh join` with it in a new folder"
+        )
         if error.kind in OVER:
             remedy = _readmission(folder, peer_name)
-        why = f"the credential {place.credential} admits nobody: {error.message}"
+        why = f"the credential {place.credential} is not valid: {error.message}"
         raise NotAdmitted(error.kind, why, remedy) from None
     if credential.subject != keys.peer or credential.curve != keys.curve_public:
         raise ConfigurationError(
@@ -241,11 +244,12 @@ def _readmission(folder: MeshFolder, peer_name: str) -> str:
     """What to do for a peer whose credential has ended."""
     if folder.issuer_key.exists():
         return (
-            f"`mesh up` renews it by the issuer's key here; while it runs, `mesh renew {peer_name}`"
+            "`mesh up` renews it with the issuer key in this folder; if the peer is running, use "
+            f"`mesh renew {peer_name}`"
         )
     return (
-        "`mesh invite` where an issuer is, and here `mesh join TOKEN --dir "
-        f"{folder.path} --name {peer_name}` readmits it with the keys that it has"
+        f"run `mesh invite` at an issuer, then run `mesh join TOKEN --dir {folder.path} --name "
+        f"{peer_name}` here to readmit the peer with its existing keys"
     )
 
 

@@ -46,9 +46,9 @@ def present_root(folder: MeshFolder, place: Path | None = None) -> Root:
     roots = list(shown(successions, signer.mesh, {signer.mesh: None}, signer.keyring))
     if roots[-1] != signer.keyring.peer:
         raise ConfigurationError(
-            f"{place or folder.root_key} is not the present root's key, as far as this folder "
-            f"knows, in which the root was succeeded {len(successions)} times: electors are named "
-            "where `mesh root rotate` was run, or name that key by --root-key"
+            f"{place or folder.root_key} is not the current root key (this folder knows of "
+            f"{len(successions)} root rotations): run this where `mesh root rotate` was last run, "
+            "or give the current key with --root-key"
         )
     return Root(signer.mesh, signer.keyring, successions)
 

@@ -47,7 +47,7 @@ class Cursor(msgspec.Struct, frozen=True):
         file, _, offset = text.partition(":")
         if not (file.isalnum() and offset.isascii() and offset.isdigit() and len(offset) < 16):
             raise CursorRefused(
-                f"{text[:64]!r} is no cursor: give one that an answer held, or none"
+                f"{text[:64]!r} is not a valid cursor: use one from an earlier response, or omit it"
             )
         return cls(file, int(offset))
 

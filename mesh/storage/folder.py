@@ -189,8 +189,8 @@ class MeshFolder:
         """
         if NAME_PATTERN.fullmatch(name) is None:
             raise ConfigurationError(
-                f"{name!r} cannot name a peer: use up to 48 letters, digits, dots, dashes and "
-                "underscores, a letter or digit first"
+                f"{name!r} is not a valid peer name: use up to 48 letters, digits, dots, dashes "
+                "and underscores, starting with a letter or digit"
             )
         return PeerFolder(self.path / PEERS / name)
 
@@ -384,7 +384,7 @@ def _refuse_shared(folder: Path) -> None:
         raise ConfigurationError(f"{folder} is not a folder: remove it, or set XDG_RUNTIME_DIR")
     if status.st_uid != os.geteuid():
         raise ConfigurationError(
-            f"{folder} belongs to user {status.st_uid}, and sockets there could be tapped: set "
+            f"{folder} belongs to user {status.st_uid}, who could intercept sockets there: set "
             "XDG_RUNTIME_DIR to a folder of your own"
         )
     if status.st_mode & 0o077:

@@ -72,7 +72,7 @@ def _read_settings(folder: MeshFolder) -> FoundingSettings:
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise ConfigurationError(
             f"cannot read {folder.founding}: {error}; no peer of this mesh has run yet, so delete "
-            f"{folder.path} and found it again"
+            f"{folder.path} and create the mesh again"
         ) from None
 
 

@@ -52,8 +52,8 @@ JOURNAL = FileKind(
         ),
         (),  # The same tables, without records of shards. Only `mesh.migration` makes this step.
     ),
-    damage_advice="Do not go on with it: restore it from a backup, or take this peer out of the "
-    "mesh for good and add one under a new key; replicated tasks are safe in their partitions",
+    damage_advice="Do not keep using it: restore it from a backup, or remove this peer from the "
+    "mesh permanently and add one with a new key; replicated tasks are safe in their partitions",
 )
 
 _INSERT_GROUP = "INSERT INTO journal VALUES (?, ?)"
@@ -166,7 +166,7 @@ class Journal:
             self._execute(_SET_META, (self.boot + 1, "boot"))
             self._set_sync(self._always_sync)
         except (sqlite3.Error, OSError) as error:
-            raise self._database.fail("count a start in", error) from error
+            raise self._database.fail("record the peer's start in", error) from error
         self.boot += 1
         return self.boot
 

@@ -57,8 +57,8 @@ class Settling:
         if not folder.exists():
             if folder.root_key.exists():
                 raise ConfigurationError(
-                    f"{folder.path} has the root key of a mesh that was being founded: choose "
-                    "another folder by --dir"
+                    f"{folder.path} contains the root key of a mesh whose creation did not "
+                    "finish: choose another folder with --dir"
                 )
             return
         mesh = folder.read()
@@ -101,8 +101,8 @@ class Settling:
             create_key(folder.root_public, "root-public", self._mesh)
         if load_key(folder.root_public, "root-public") != self._mesh:
             raise ConfigurationError(
-                f"{folder.root_public} is of another mesh than the token: choose another folder "
-                "by --dir"
+                f"{folder.root_public} belongs to a different mesh than the token: choose another "
+                "folder with --dir"
             )
         write_atomically(folder.peer_folder(self._name).credential, credential)
         if not folder.exists():

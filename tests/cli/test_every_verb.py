@@ -156,4 +156,4 @@ def test_a_peer_that_does_not_run_gets_no_signal(
 ) -> None:
     status, text = said(*verb.split(), *words, "--dir", str(stopped))
     assert status == FAILED
-    assert "peer-1 does not run: `mesh up` starts it" in text
+    assert "peer-1 is not running: start it with `mesh up`" in text

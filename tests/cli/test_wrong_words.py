@@ -103,7 +103,7 @@ def test_a_folder_of_which_all_peers_were_revoked_is_not_waited_for(
 def test_an_empty_name_is_not_taken_for_none(said: Said, tmp_path: Path) -> None:
     status, told = said("init", "--dir", str(tmp_path / "new"), "--name", "")
     assert status == USAGE
-    assert "'' cannot name a peer" in told
+    assert "'' is not a valid peer name" in told
     assert not (tmp_path / "new").exists()
 
 

@@ -136,7 +136,7 @@ def test_only_so_many_old_workers_drain(rig: Rig, monkeypatch: pytest.MonkeyPatc
         client.submit("hold")
         until(lambda: rig.peer.driver.running.get("hold"))
         assert rig.reload()["replaced"]
-        assert "still finish what they run" in rig.reload()["error"]
+        assert "are still finishing their tasks" in rig.reload()["error"]
         rig.gate.touch()
         until(lambda: len(rig.pids()) == 1)
         assert rig.reload()["replaced"]

@@ -43,5 +43,8 @@ def test_a_host_with_a_shut_port_is_dead_to_others_and_they_to_it_and_the_port_i
         until(lambda: anna.mesh.state_of("bert", "anna") == "dead", "anna to miss bert", MISSED_S)
         until(lambda: bert.mesh.state_of("anna", "bert") == "dead", "bert to miss anna", MISSED_S)
         told = told_of(anna, "bert")
-        assert f"its door answers, and its data port tcp://{bert.address}:{DATA} does not" in told
+        assert (
+            f"its handshake port answers, but its data port tcp://{bert.address}:{DATA} does not"
+            in told
+        )
         assert "firewall" in told

@@ -82,7 +82,7 @@ def test_what_is_over_the_limit_is_refused_and_leaves_nothing(mesh: LocalMesh) -
         with pytest.raises(Refused, match="at most 64 MiB"):
             client.ask("blob.put", {"size": LIMIT + 1, "data": b"x"})
         begun = client.ask("blob.put", {"data": b"x"})
-        with pytest.raises(Refused, match="1 bytes of this blob are here"):
+        with pytest.raises(Refused, match="this peer has 1 bytes of the blob"):
             client.ask("blob.put", {"upload": begun["upload"], "offset": 7, "data": b"y"})
         with pytest.raises(Refused, match="at most 64 MiB"):
             client.ask("blob.put", {"upload": begun["upload"], "offset": 1, "size": LIMIT + 1})

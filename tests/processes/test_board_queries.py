@@ -116,7 +116,7 @@ def test_search_finds_what_is_nearest_at_every_peer(mesh: LocalMesh) -> None:
         near.board.delete("ways/between")
         until(lambda: far.board.get("ways/between") is None, "the deletion to arrive")
         assert [each.value for each in far.board.search([0.9, 1.0], 1, "ways/")] == ["north"]
-        with pytest.raises(Refused, match="a vector of 3 numbers"):
+        with pytest.raises(Refused, match="the query vector has 3 numbers"):
             far.board.search([1, 2, 3], 2, "ways/")
         in_plain_numbers = far.ask("board.search", {"vector": [1, 0], "count": 1})
         assert [found["key"] for found in in_plain_numbers] == ["ways/east"]
@@ -173,7 +173,7 @@ def test_a_watch_goes_on_at_another_peer_and_events_tell_of_a_task(mesh: LocalMe
 def test_wrong_questions_have_clear_answers_in_the_shell(mesh: LocalMesh) -> None:
     mesh.cli("board", "put", "v", "text", "--embedding", "[1, 2]")
     wrong = mesh.cli("board", "search", "[1, 2, 3]", expect=2)
-    assert "a vector of 3 numbers, and the embeddings here have 2" in wrong.err
+    assert "the query vector has 3 numbers, but the embeddings here have 2" in wrong.err
     wrong = mesh.cli("board", "put", "v", "text", "--embedding", "[]", expect=2)
     assert "an embedding must have 1 to 4096 numbers" in wrong.err
     wrong = mesh.cli("board", "events", "--kind", "nonsense", expect=2)

@@ -462,7 +462,7 @@ def test_agents_are_placed_on_the_peers_that_are_named(tmp_path: Path) -> None:
         up = ["up", "-n", "2", "--detach", "--agents"]
         assert "no agent file" in mesh.cli(*up, "no-such.py", expect=USAGE).err
         assert "no peer" in mesh.cli(*up, f"{CREW}@peer-7", expect=USAGE).err
-        assert "names of peers" in mesh.cli(*up, f"{CREW}@", expect=USAGE).err
+        assert "followed by peer names" in mesh.cli(*up, f"{CREW}@", expect=USAGE).err
         assert not mesh.path.exists(), "a mesh that never came up is not there to be found"
         mesh.cli(*up, f"{CREW}@peer-2")
         rows = mesh.cli("peers").rows

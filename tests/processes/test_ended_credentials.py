@@ -62,8 +62,8 @@ def test_a_peer_whose_credential_ended_while_it_was_down_is_readmitted_with_its_
     bert.kill("bert")
     sign_old_one(anna, bert, -1, monkeypatch)
     told = bert.cli("up", "--detach", expect=USAGE).err
-    assert "admits nobody: it ended 30" in told
-    assert f"`mesh join TOKEN --dir {bert.path} --name bert` readmits it" in told
+    assert "is not valid: it ended 30" in told
+    assert f"`mesh join TOKEN --dir {bert.path} --name bert` here to readmit the peer" in told
     assert "mesh join TOKEN" in bert.cli("doctor", expect=FAILED).out
 
     readmit(anna, bert)
@@ -94,7 +94,7 @@ def test_a_peer_whose_credential_ends_while_it_runs_is_told_why_and_comes_back_w
     shown = finish(start_cli("peers", "--dir", str(bert.path))).out
     assert "bert: its credential has expired, so other peers ignore it; run `mesh doctor`" in shown
     told = bert.cli("renew", "bert", expect=FAILED).err
-    assert "the credential of this peer has ended" in told
+    assert "the credential of this peer has expired" in told
     (seen,) = [row for row in anna.cli("doctor", expect=None).rows if row.get("subject") == "bert"]
     assert "its credential has expired" in seen["found"]
     assert "mesh join TOKEN --name bert" in seen["remedy"]

@@ -273,7 +273,7 @@ def test_a_founded_folder_is_not_founded_twice(tmp_path: Path) -> None:
     assert set(first) == {"mesh", "name", "id", "dir"}
     assert "holds a mesh already" in mesh("init", "--dir", str(place), expect=USAGE).err
     assert (
-        "cannot name a peer"
+        "is not a valid peer name"
         in mesh("init", "--dir", str(tmp_path / "no"), "--name", "a/b", expect=USAGE).err
     )
     assert not (tmp_path / "no").exists()

@@ -245,7 +245,11 @@ for line in sys.stdin:
         ("true ${secret:till}", {}, "put secrets into env="),
         ("true", {"headers": {"A": "b"}}, "a command takes env="),
         ([sys.executable, "-c", ENDLESS], {}, "over 100 pages"),
-        (SERVER, {"tools": "prize"}, "'prize', which is no tool here; there are price, label"),
+        (
+            SERVER,
+            {"tools": "prize"},
+            "'prize', which is not one of the tools; the tools are: price, label",
+        ),
     ],
 )
 def test_what_cannot_work_says_why(server, how, text):

@@ -224,4 +224,4 @@ def test_a_question_is_answered_though_the_peer_that_accepted_its_task_is_away(
 
 def test_whom_to_tell_must_be_a_command_or_a_url(mesh: LocalMesh, tmp_path: Path) -> None:
     refused = mesh.cli("up", "--notify", "ftp://127.0.0.1/", "--detach", expect=2)
-    assert "--notify: questions are told to http:// or https://" in refused.err
+    assert "--notify: a notification URL must start with http:// or https://" in refused.err

@@ -120,7 +120,7 @@ def test_a_new_root_is_believed_by_all_by_who_was_down_and_by_who_comes_later(
     assert {each["epoch"] for each in anna.cli("electors", "ls").rows} == {4}
     assert anna.cli("electors", "remove", "bert").row["epoch"] == 5
     refused = carl.cli("root", "rotate", expect=2)
-    assert "only the mesh's root may do this" in refused.err
+    assert "this command needs the mesh's root key" in refused.err
 
 
 @pytest.mark.slow

@@ -289,7 +289,7 @@ async def test_a_door_of_another_peer_is_not_taken_for_the_one_dialled() -> None
         contacts[PEER] = Contact(PEER, bert.door, bert.keys.public)
         anna.transport.transmit(PEER, (pack(1),))
         await eventually(lambda: bool(anna.transport.links.last_failure(PEER)))
-        assert "another peer's door" in anna.transport.links.last_failure(PEER)
+        assert "handshake port of another peer" in anna.transport.links.last_failure(PEER)
         assert bert.core.heard == []
         assert not any(isinstance(event, LinkOpened) for event in anna.core.link_events)
 

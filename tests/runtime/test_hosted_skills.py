@@ -47,7 +47,7 @@ def test_a_skill_whose_schema_would_hold_up_its_callers_is_refused_where_it_is_d
     twice = {f"a{n}": {"allOf": [{"$ref": f"#/$defs/a{n + 1}"}] * 2} for n in range(30)}
     schema = json.dumps({"$ref": "#/$defs/a0", "$defs": twice | {"a30": {}}})
     hosted = HostedSkills()
-    with pytest.raises(SkillConflict, match=r"slow@1 would hold up.*more than 65,536 steps"):
+    with pytest.raises(SkillConflict, match=r"slow@1 .* too expensive.*more than 65,536 steps"):
         hosted.add("link", None, "agent", [SkillDeclaration(name="slow", input_schema=schema)])
     assert hosted.changed() == HostSkills(())
 

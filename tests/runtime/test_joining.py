@@ -91,7 +91,7 @@ async def test_whoever_has_not_the_doors_key_hears_nothing() -> None:
     async with anna.up():
         failed = await failure(token(anna, key=new_curve_keys().public))
         assert failed.kind == "nobody-answers"
-        assert "not the door that the token names" in failed.message
+        assert "not the peer that the token names" in failed.message
         assert failed.is_certain
         assert anna.transport.counters().handshakes.welcomed == 0
 
@@ -107,7 +107,7 @@ async def test_where_nobody_listens_each_address_is_named_with_its_reason() -> N
 async def test_a_token_that_ended_long_ago_says_so_where_nobody_answers() -> None:
     wanted = token(other(), ELSEWHERE)
     failed = await failure(wanted, lambda: (wanted.not_after_s + 7200) * SECOND_NS)
-    assert "the token ended 7200 s ago" in failed.message
+    assert "the token expired 7200 s ago" in failed.message
 
 
 async def test_a_door_that_falls_silent_leaves_it_uncertain(mock_clock: MockClock) -> None:

@@ -209,7 +209,7 @@ async def test_whose_credential_has_ended_is_told_that_this_is_why() -> None:
 
     told, _ = await renewed(Core(1), Signer(None), door, Membership(ended=True))
     assert isinstance(told, str)
-    assert told.startswith("the credential of this peer has ended")
+    assert told.startswith("the credential of this peer has expired")
     assert "peer-1: expired: it ended 301 s ago" in told
 
 

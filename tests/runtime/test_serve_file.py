@@ -97,7 +97,10 @@ def test_what_is_left_out_is_as_with_up(tmp_path: Path) -> None:
         ('dir = "."\nlisten = 7400', "listen: Expected `object`, got `int`"),
         ('dir = "."\ndurability = "ram"', "durability: Invalid enum value 'ram'"),
         ('dir = "."\nblobs = "lots"', "blobs: 'lots' is not an amount of memory"),
-        ('dir = "."\nnotify = "ftp://x"', "notify: questions are told to http:// or https://"),
+        (
+            'dir = "."\nnotify = "ftp://x"',
+            "notify: a notification URL must start with http:// or https://",
+        ),
         ('dir = "."\nmemory = "lots"', "memory: 'lots' is not an amount of memory"),
         ('dir = "."\n[[seeds]]\nid = "a"\ndoor = "x"\ncurve = "b"', "seeds[0]: a seed has `id`"),
     ],
@@ -122,9 +125,9 @@ def test_who_listens_everywhere_must_say_what_others_dial(tmp_path: Path) -> Non
 @pytest.mark.parametrize("host", ["tcp://here", "here:7400", "[::1]", "two words"])
 def test_what_is_no_host_is_told(tmp_path: Path, host: str) -> None:
     found = read_serve_file(write(tmp_path, 'dir = "."'))
-    with pytest.raises(ConfigurationError, match="is no host"):
+    with pytest.raises(ConfigurationError, match="is not a valid host"):
         with_hosts(found, host, "")
-    with pytest.raises(ConfigurationError, match="is no host"):
+    with pytest.raises(ConfigurationError, match="is not a valid host"):
         with_hosts(found, "", host)
     assert with_hosts(found, "::1", "").serving().host == "::1"
 

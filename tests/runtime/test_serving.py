@@ -89,4 +89,4 @@ def test_a_systemd_that_is_gone_stops_no_peer(
 ) -> None:
     monkeypatch.setenv("NOTIFY_SOCKET", "/no/such/socket")
     tell_ready(CARD)
-    assert "systemd was not told" in capsys.readouterr().err
+    assert "could not notify systemd" in capsys.readouterr().err

@@ -139,14 +139,14 @@ def test_a_question_can_only_read(database: SideDatabase, tmp_path: Path, sql: s
 @pytest.mark.parametrize(
     ("sql", "says"),
     [
-        ("select * from entrys", "no such table: entrys; there are the views entries, tasks, "),
-        ("select :key", "give the values with it: `params` in a program, `--param NAME=TEXT` of"),
-        ("select name from entries", r"no such column: name; ask for \* with limit 1"),
+        ("select * from entrys", "no such table: entrys; the available views are entries, tasks, "),
+        ("select :key", "of the parameters with `params` in a program, or `--param NAME=TEXT` on"),
+        ("select name from entries", r"no such column: name; to see .* for \* with limit 1"),
         (
             "select key from entries, json_each('[1]')",
-            "ambiguous column name: key: say whose, such",
+            "ambiguous column name: key: qualify it with its table, such",
         ),
-        ("select json_extract('tea', '$.a')", "malformed JSON: give .* the column json"),
+        ("select json_extract('tea', '$.a')", "malformed JSON: pass the column json to JSON"),
     ],
 )
 def test_a_wrong_name_is_answered_with_where_the_right_ones_are(
@@ -197,7 +197,7 @@ def test_a_pattern_is_short_as_a_comparison_with_it_is_not_interrupted(
 ) -> None:
     letters = "select printf('%.*c', 100000, 'a') like '%{}b%' as found"
     assert ask(database, letters.format("a" * 100)).rows == [[0]]
-    with pytest.raises(Refused, match="pattern too complex: it has at most 200 bytes"):
+    with pytest.raises(Refused, match="pattern too complex: a pattern may have at most 200 bytes"):
         ask(database, letters.format("a" * 1000))
 
 

@@ -92,7 +92,7 @@ async def test_a_command_that_reads_nothing_is_told_all_the_same(tmp_path: Path)
 async def test_a_command_that_hangs_is_ended(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
-    with pytest.raises(NotTold, match="had not ended after 30 s"):
+    with pytest.raises(NotTold, match="timed out after 30 s"):
         await teller_of(command(tmp_path, "import time; time.sleep(3600)"))(b"{}")
 
 

@@ -188,7 +188,10 @@ async def test_a_peer_whose_data_port_alone_is_shut_is_not_taken_for_gone() -> N
             anna.say(bert, pack(1))
             await eventually(lambda: bool(anna.transport.links.last_failure(bert.id)))
             failure = anna.transport.links.last_failure(bert.id)
-            assert f"its door answers, and its data port tcp://{HOST}:{shut} does not" in failure
+            assert (
+                f"its handshake port answers, but its data port tcp://{HOST}:{shut} does not"
+                in failure
+            )
             assert anna.core.link_events == []
 
 
@@ -199,7 +202,9 @@ async def test_whose_door_is_at_an_address_is_told_by_its_key() -> None:
         async with carl.up():
             found = await anna.transport.who_is_at(carl.door, known)
             assert found == Contact(carl.id, carl.door, carl.keys.public)
-        with pytest.raises(DialFailed, match="not the door of a member that is known here"):
+        with pytest.raises(
+            DialFailed, match="not the handshake port of any member that this peer knows"
+        ):
             await anna.transport.who_is_at(anna.door, known)
         with pytest.raises(DialFailed, match="nobody listens at"):
             await anna.transport.who_is_at(carl.door, known)

@@ -65,9 +65,9 @@ def test_a_vector_of_a_length_that_nothing_has_is_refused_and_told_which_there_a
     index = VectorIndex()
     assert keys(index, packed(1, 1)) == [], "nothing is there, of whatever length"
     index.take([("a/two", packed(1, 0)), ("b/three", packed(1, 0, 0))])
-    with pytest.raises(Refused, match="a vector of 1 numbers, and the embeddings here have 2 or 3"):
+    with pytest.raises(Refused, match="vector has 1 numbers, but the embeddings here have 2 or 3"):
         index.nearest(packed(1), 10, "")
-    with pytest.raises(Refused, match="a vector of 2 numbers, and the embeddings under b/ have 3"):
+    with pytest.raises(Refused, match="vector has 2 numbers, but the embeddings under b/ have 3"):
         index.nearest(packed(1, 1), 10, "b/")
     assert keys(index, packed(1, 1), 10, "c/") == []
 

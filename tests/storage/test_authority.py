@@ -116,7 +116,7 @@ def test_another_peers_credential_is_noticed(folder: MeshFolder) -> None:
 def test_damaged_credentials_are_noticed(folder: MeshFolder) -> None:
     enrol(folder, "peer-1")
     folder.peer_folder("peer-1").credential.write_bytes(b"nonsense")
-    with pytest.raises(ConfigurationError, match="admits nobody"):
+    with pytest.raises(ConfigurationError, match=r"credential .* is not valid"):
         load_peer(folder, "peer-1")
     folder.issuer_credential.write_bytes(b"nonsense")
     with pytest.raises(ConfigurationError, match=r"cannot read .*issuer\.credential"):
@@ -135,7 +135,7 @@ def test_an_old_credential_is_due_and_an_expired_one_refused(
         assert renewal_due(material)
         patch.setattr(time, "time_ns", lambda: later_ns + 3600 * 10**9)
         with pytest.raises(
-            ConfigurationError, match=r"admits nobody: it ended 3[0-9]+ s ago: `mesh up` renews"
+            ConfigurationError, match=r"is not valid: it ended 3[0-9]+ s ago: `mesh up` renews"
         ):
             load_peer(folder, "peer-1")
     renewed = renew(folder, "peer-1")

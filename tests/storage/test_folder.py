@@ -97,7 +97,7 @@ def test_a_second_mesh_or_peer_of_one_name_is_refused(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["", "a/b", "..", ".hidden", "-x", "a b", "ä", "x" * 49, "a\n"])
 def test_a_name_that_is_no_file_name_is_refused(tmp_path: Path, name: str) -> None:
-    with pytest.raises(ConfigurationError, match="cannot name a peer"):
+    with pytest.raises(ConfigurationError, match="is not a valid peer name"):
         make(tmp_path / ".mesh").add_peer(name, "id", CURVE)
 
 

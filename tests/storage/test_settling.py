@@ -73,7 +73,7 @@ def test_a_folder_of_another_mesh_is_refused_and_untouched(
     with pytest.raises(ConfigurationError, match="holds another one"):
         Settling(other.path, root(founder), "bert")
     (other.path / "mesh.json").unlink()
-    with pytest.raises(ConfigurationError, match="was being founded"):
+    with pytest.raises(ConfigurationError, match="whose creation did not finish"):
         Settling(other.path, root(founder), "bert")
     before.remove("mesh.json")
     assert sorted(path.name for path in other.path.rglob("*")) == before
@@ -93,7 +93,9 @@ def test_a_peer_whose_credential_has_ended_is_readmitted_with_its_keys(
         ended = sign_peer(founder, first.keys.peer, first.keys.curve_public)
     folder = first.settle(ended, "ours", [])
     folder.update_peer("bert", agents=["librarian.py"])
-    with pytest.raises(NotAdmitted, match=r"`mesh join TOKEN --dir .* --name bert` readmits it"):
+    with pytest.raises(
+        NotAdmitted, match=r"`mesh join TOKEN --dir .* --name bert` here to readmit"
+    ):
         load_peer(folder, "bert")
     Settling(folder.path, root(founder), "bert").give_up()
     again = Settling(folder.path, root(founder), "bert")

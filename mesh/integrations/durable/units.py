@@ -57,7 +57,7 @@ def workflow() -> tuple[Context, Journal]:
     if ctx is None or journal is None or not in_workflow():
         raise Refused(
             "NoWorkflow",
-            "a durable run needs a workflow to keep its steps: give the graph or agent to "
+            "a durable run needs a workflow to record its steps: pass the graph or agent to "
             "`agent.add`, or run it in an `@agent.workflow`, outside of `ctx.step`",
         )
     return ctx, journal

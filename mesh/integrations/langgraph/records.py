@@ -34,8 +34,8 @@ class StrictSerializer(JsonPlusSerializer):
         if found := redactor.found_in(packed, but_inputs=True):
             raise Refused(
                 "SecretInResult",
-                f"the graph's state holds {found}, and checkpoints are written down: keep it in "
-                "the node that uses it",
+                f"the graph's state contains {found}, which a checkpoint would store on disk: "
+                "keep it inside the node that uses it",
             )
         record = b64encode(packed).decode()
         self.load(record)

@@ -141,13 +141,14 @@ def _saver_of(graph: Graph) -> MeshSaver:
     if not isinstance(graph.checkpointer, MeshSaver):
         raise Refused(
             "NotDurable",
-            f"{graph.get_name()} is not kept: compile it with `checkpointer=MeshSaver()`",
+            f"{graph.get_name()} is not durable: compile it with `checkpointer=MeshSaver()`",
         )
     if any(each.interrupt_before_nodes or each.interrupt_after_nodes for each in _graphs_in(graph)):
         raise Refused(
             "NotDurable",
-            f"{graph.get_name()} has `interrupt_before` or `interrupt_after`, which going on "
-            "after a loss would pass unasked: call `interrupt()` in the node",
+            f"{graph.get_name()} has `interrupt_before` or `interrupt_after`, and resuming after "
+            "a crash would skip that interrupt without asking: call `interrupt()` in the node "
+            "instead",
         )
     return graph.checkpointer
 

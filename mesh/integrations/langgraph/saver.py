@@ -139,7 +139,9 @@ class Log:
     async def _keep(self, record: str) -> None:
         noted = units.noted_plain(record)
         if noted.state != DONE:
-            raise Refused(noted.error_kind, f"a checkpoint is not kept: {noted.error_message}")
+            raise Refused(
+                noted.error_kind, f"a checkpoint could not be saved: {noted.error_message}"
+            )
         found = None
         while found != record:  # a write that was cancelled may have taken the place
             step = await self._journal.keep(self._lane.following, NOTE, LABEL, noted.body())
@@ -201,7 +203,7 @@ class Log:
                 self.memory.delete_thread(thread_id)
                 self.latest.pop(thread_id, None)
             case _:
-                raise Refused("InvalidStep", f"step {self._lane.following} is no checkpoint")
+                raise Refused("InvalidStep", f"step {self._lane.following} is not a checkpoint")
         self._lane.count += 1
 
 
@@ -321,8 +323,8 @@ def blocking() -> Refused:
     """The error of a plain call that would wait for the loop that it holds up."""
     return Refused(
         "Blocking",
-        "`invoke` or `stream` in a coroutine holds up the loop that it has to wait for: use "
-        "`ainvoke` or `astream`, or make the node a plain function",
+        "calling `invoke` or `stream` in a coroutine blocks the event loop that the call itself "
+        "needs: use `ainvoke` or `astream`, or make the node a plain function",
     )
 
 
@@ -336,8 +338,8 @@ def current_log() -> Log:
     if log is None:
         raise Refused(
             "NoWorkflow",
-            "a graph with a MeshSaver keeps its checkpoints in a workflow: give it to "
-            "`agent.add`, or `await run_graph(graph, input)` in an `@agent.workflow`",
+            "a graph with a MeshSaver must run in a workflow, which stores its checkpoints: pass "
+            "it to `agent.add`, or `await run_graph(graph, input)` in an `@agent.workflow`",
         )
     return log
 

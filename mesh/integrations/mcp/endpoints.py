@@ -39,7 +39,10 @@ class Command:
 
     def __init__(self, words: Sequence[str], env: Mapping[str, str], cwd: Path) -> None:
         if any(_SECRET.search(word) for word in words):
-            raise ValueError("every user of a host can read a command: put secrets into env=")
+            raise ValueError(
+                "the command contains a secret, and every user of the host can read command "
+                "lines: put secrets into env="
+            )
         self.name = Path(words[0]).name
         self._words = words
         self._env = env

@@ -42,6 +42,6 @@ class OutcomeUnknown(NoRetry):
 
     def __init__(self, tool: str, why: str) -> None:
         super().__init__(
-            f"the tool {tool} may have run, and is not called again: {why}. Look at what it "
-            f"changes; if twice does no harm, say add_mcp(…, idempotent=[{tool!r}])"
+            f"the tool {tool} may have run, and is not called again: {why}. Check whether it had "
+            f"its effect; if it is safe to run twice, use add_mcp(…, idempotent=[{tool!r}])"
         )

@@ -91,7 +91,10 @@ def add_tools(
         usual = {"name": prefix + tool.name, "description": description_of(tool), "slots": SLOTS}
         told: dict[str, Any] = {**usual, **limits, **each.get(tool.name, {})}
         if told.get("inline"):
-            raise ValueError("a tool cannot be inline: its peer would wait for the server")
+            raise ValueError(
+                "an MCP tool cannot be inline, because it would block its peer while it waits "
+                "for the server"
+            )
         call = _calling(connection, tool)
         handler = _repeatedly(call) if tool in repeatable else _at_most_once(call, tool.name)
         handler.__name__ = handler.__qualname__ = told["name"]
@@ -171,14 +174,14 @@ def _endpoint(
 ) -> Command | Url:
     for name, value in {**env, **headers}.items():
         if type(value) is not str:
-            raise TypeError(f"the value of {name} is a text, not {type(value).__name__}")
+            raise TypeError(f"the value of {name} must be a string, not {type(value).__name__}")
     if isinstance(server, str) and server.lower().startswith(("http://", "https://")):
         if env or cwd:
             raise ValueError("env= and cwd= are for a command; a URL takes headers=")
         return Url(server, headers)
     words = shlex.split(server) if isinstance(server, str) else [fspath(word) for word in server]
     if not words or "://" in words[0]:
-        raise ValueError("an MCP server is a command, or a URL with http:// or https://")
+        raise ValueError("an MCP server must be a command, or a URL with http:// or https://")
     if headers:
         raise ValueError("headers= are for a URL; a command takes env=")
     return Command(words, env, _callers_folder() / cwd)
@@ -217,4 +220,6 @@ def _matching(argument: str, patterns: str | Iterable[str], tools: list[Tool]) -
 
 def _no_tool(argument: str, name: str, tools: list[Tool]) -> ValueError:
     there = ", ".join(tool.name for tool in tools) or "none"
-    return ValueError(f"{argument}= names {name!r}, which is no tool here; there are {there}")
+    return ValueError(
+        f"{argument}= names {name!r}, which is not one of the tools; the tools are: {there}"
+    )

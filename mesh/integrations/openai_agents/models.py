@@ -88,8 +88,8 @@ class _Proxy:
         if units.in_run():
             raise Refused(
                 "NotDurable",
-                f"{self._agent} streams, and a stream is not kept: leave out `on_stream` and "
-                "`run_streamed`, or stream in a plain skill",
+                f"{self._agent} uses streaming, which a durable run cannot record: leave out "
+                "`on_stream` and `run_streamed`, or stream in a plain skill",
             )
         meter, request = self._meter({**dict(zip(_PARAMETERS, given, strict=False)), **named})
         usage, is_empty = None, True

@@ -64,8 +64,8 @@ async def run_agent(
     if how.get("session") is not None:
         raise Refused(
             "NotDurable",
-            "each replay would add its items to the session again: pass the conversation as "
-            "input, such as `result.to_input_list()`",
+            "a durable run cannot use a session, because each replay would add its items to the "
+            "session again: pass the conversation as input, such as `result.to_input_list()`",
         )
 
     async def first_input() -> Any:

@@ -77,7 +77,7 @@ def shared_by(distinct: Iterable[str], voters: Iterable[tuple[str, Sequence[str]
         for name, labels in voters:
             own = [label for label in labels if label.startswith(f"{kind}:")]
             if not own:
-                return f"{name} has no label `{kind}:…` that would tell it from other voters"
+                return f"{name} has no label `{kind}:…` to distinguish it from other voters"
             for label in own:
                 if label in first:
                     return f"{first[label]} and {name} both have the label `{label}`"
@@ -272,7 +272,9 @@ class BallotService:
         """
         roll = self._core.voting.electorate
         if roll is None:
-            raise Refused("NoElectorate", "this peer does not know yet who decides: try again")
+            raise Refused(
+                "NoElectorate", "this peer does not know yet who the electors are: try again"
+            )
         return {
             "epoch": roll.epoch,
             "quorum": roll.quorum,
@@ -290,7 +292,9 @@ class BallotService:
         """
         bundle = arguments.get("bundle") if isinstance(arguments, dict) else None
         if not isinstance(bundle, bytes) or len(bundle) > BUNDLE_LIMIT:
-            raise Refused("InvalidInput", "`bundle` is the electorate as the root has signed it")
+            raise Refused(
+                "InvalidInput", "`bundle` must be the list of electors, signed by the root key"
+            )
         self._driver.submit(ProposeElectorate(bundle))
         self._driver.flush()
         return {}

@@ -240,7 +240,9 @@ class BlobService:
         number, uploading = await self._uploading(wanted)
         if uploading.is_busy or wanted.offset != uploading.taken:
             raise Refused(
-                "WrongOffset", f"{uploading.taken} bytes of this blob are here: go on from there"
+                "WrongOffset",
+                f"wrong upload offset: this peer has {uploading.taken} bytes of the blob, so "
+                "continue from there",
             )
         size = max(wanted.size, uploading.taken + len(data))
         uploading.is_busy = True
@@ -262,12 +264,17 @@ class BlobService:
         if wanted.upload:
             known = self._uploads.get(wanted.upload)
             if known is None:
-                raise Refused("UnknownUpload", "no such blob is being put here: begin again")
+                raise Refused(
+                    "UnknownUpload",
+                    "this peer has no such blob upload in progress: start the upload again",
+                )
             return wanted.upload, known
         self._core.blobs.refuse_unfit(wanted.size)
         # Those that wait for the disk are counted too: else many could come at once.
         if len(self._uploads) + self._beginning >= UPLOADS_LIMIT:
-            text = f"{UPLOADS_LIMIT} blobs are being put here already"
+            text = (
+                f"this peer already has {UPLOADS_LIMIT} blob uploads in progress: try again later"
+            )
             raise Refused("Busy", text, BUSY_RETRY_NS)
         self._beginning += 1
         try:
@@ -390,11 +397,14 @@ class BlobService:
         blob = _name(wanted.blob)
         index = self._core.blobs.index(blob)
         if index is None:
-            raise Refused("UnknownBlob", "this peer does not hold it: fetch it first")
+            raise Refused("UnknownBlob", "this peer does not have the blob: fetch it first")
         data = await self._disk(lambda: self._store.piece(blob, index, wanted.offset, wanted.bytes))
         if data is None:
             self._driver.submit(commands.BlobRotten(blob))
-            raise Refused("Damaged", "its file is not what it was, and is dropped: fetch it again")
+            raise Refused(
+                "Damaged",
+                "this peer's copy of the blob is damaged and is being discarded: fetch it again",
+            )
         return {"data": data, "size": index.size}
 
     # Listing and removing.
@@ -427,7 +437,7 @@ class BlobService:
         try:
             return await self._disk_queue.do(act)
         except OSError as error:
-            raise Refused("DiskFault", f"the disk does not take it: {error}") from None
+            raise Refused("DiskFault", f"a disk operation on the blob failed: {error}") from None
 
 
 def _name(text: str) -> bytes:
@@ -436,7 +446,10 @@ def _name(text: str) -> bytes:
     except ValueError:
         blob = b""
     if len(blob) != HASH_BYTES:
-        raise Refused("InvalidInput", f"{text[:80]!r} is no blob's name: 64 hexadecimal digits")
+        raise Refused(
+            "InvalidInput",
+            f"{text[:80]!r} is not a valid blob name: expected 64 hexadecimal digits",
+        )
     return blob
 
 

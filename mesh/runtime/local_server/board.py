@@ -222,7 +222,9 @@ class BoardService:
                     prefix, cursor, wanted.limit, self._wall_ms()
                 )
             except Malformed as error:
-                raise Refused("BadCursor", f"{error}: take one that a change came with") from None
+                raise Refused(
+                    "BadCursor", f"{error}: use a cursor that was returned with a change"
+                ) from None
             left = ends - self._waits.time()
             if found or is_reset or left <= 0:
                 break
@@ -307,7 +309,10 @@ def _cursor(text: str) -> bytes:
         decoded = base64.b64decode(seen, altchars=b"-_", validate=True)
         return decoded + int(position).to_bytes(POSITION_BYTES) if text else b""
     except (binascii.Error, ValueError, OverflowError):
-        raise Refused("BadCursor", f"{text[:40]!r} is no cursor: take a change's") from None
+        raise Refused(
+            "BadCursor",
+            f"{text[:40]!r} is not a valid cursor: use one that was returned with a change",
+        ) from None
 
 
 def _text(cursor: bytes) -> str:

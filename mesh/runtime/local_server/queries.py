@@ -174,7 +174,7 @@ class _Turns:
 
     async def __aenter__(self) -> None:
         if self._lock.statistics().tasks_waiting >= WAITING_LIMIT:
-            text = f"{WAITING_LIMIT} questions of this kind wait already"
+            text = f"{WAITING_LIMIT} queries of this kind are already waiting: try again later"
             raise Refused("Busy", text, RETRY_NS)
         await self._lock.acquire()
 
@@ -307,7 +307,7 @@ class QueryService:
         except BaseException as error:
             self._for_sql.forget()
             if isinstance(error, sqlite3.Error | OSError):
-                text = f"the tables that questions are asked of cannot be written: {error}"
+                text = f"cannot write the tables that SQL queries read: {error}"
                 raise Refused("DiskFault", text) from None
             raise
 

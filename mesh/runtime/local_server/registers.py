@@ -111,7 +111,9 @@ class RegisterService:
             if not swapped.reason:
                 return value
             value = swapped.value
-        raise Refused("Busy", f"others keep changing {key!r}: try again")
+        raise Refused(
+            "Busy", f"could not update {key!r}, because other requests keep changing it: try again"
+        )
 
     async def _swap(
         self, key: str, expected: bytes | None, wanted: bytes | None

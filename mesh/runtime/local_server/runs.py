@@ -78,7 +78,10 @@ class RunService:
         answer = event.answer
         if answer is None and event.unavailable:
             if isinstance(wanted, MoveWanted) and not wanted.is_dry_run:
-                text = f"task {wanted.task} may have been moved or not, because {event.unavailable}"
+                text = (
+                    f"task {wanted.task} may or may not have been moved, because "
+                    f"{event.unavailable}"
+                )
                 raise Refused("OutcomeUnknown", f"{text}; moving it again is safe")
             raise unavailable(f"task {wanted.task}", event.unavailable)
         if answer is None:

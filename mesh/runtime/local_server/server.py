@@ -311,7 +311,7 @@ class LocalServer:
 
     def _receive(self, connection: LocalConnection, message: LocalMessage) -> None:
         if not connection.role and not isinstance(message, Hello):
-            self._expel(connection, "Malformed", "the first message is `hello`")
+            self._expel(connection, "Malformed", "the first message must be `hello`")
             return
         match message:
             case Refused():
@@ -350,7 +350,9 @@ class LocalServer:
             text = f"this peer speaks version {PROTOCOL} of the local protocol"
             self._expel(connection, "ProtocolMismatch", text)
         elif hello.role not in ("client", "worker") or connection.role:
-            self._expel(connection, "Malformed", "one `hello`, as client or as worker")
+            self._expel(
+                connection, "Malformed", "send `hello` only once, with the role client or worker"
+            )
         else:
             connection.role, connection.name, connection.pid = hello.role, hello.name, hello.pid
             hint = self._tasks.first_hint(connection) if hello.role == "client" else ""
@@ -388,7 +390,7 @@ class LocalServer:
         elif answer is not None and self._nursery is not None:
             self._begin(self._nursery, connection, ask, answer, arguments)
         else:
-            text = f"this peer does not know the question {ask.verb!r}"
+            text = f"this peer does not support the request {ask.verb!r}"
             connection.send(Refused(request=ask.request, kind="UnknownVerb", message=text))
 
     def _answer_of_person(self, link: LocalConnection, verb: str) -> Answerer | None:
@@ -431,7 +433,7 @@ class LocalServer:
             await self._answer(link, request, answer, arguments)
         self._reading.get(link, {}).pop(question, None)
         if question.cancelled_caught:
-            text = "whoever asked no longer waits for the answer"
+            text = "the client withdrew the request or disconnected"
             link.send(Refused(request=request, kind="Withdrawn", message=text))
 
     async def _answer(

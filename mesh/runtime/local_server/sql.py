@@ -85,9 +85,11 @@ class Question:
             Refused: InvalidSql: it is too long, or has too many parameters.
         """
         if len(sql.encode(errors="replace")) > SQL_BYTES_LIMIT:
-            raise Refused("InvalidSql", f"a statement has at most {SQL_BYTES_LIMIT} bytes")
+            raise Refused("InvalidSql", f"a SQL statement may have at most {SQL_BYTES_LIMIT} bytes")
         if len(parameters) > PARAMETERS_LIMIT:
-            raise Refused("InvalidSql", f"a statement has at most {PARAMETERS_LIMIT} parameters")
+            raise Refused(
+                "InvalidSql", f"a SQL statement may have at most {PARAMETERS_LIMIT} parameters"
+            )
         self.sql = sql
         self.parameters: Parameters = (
             {name: _bound(value) for name, value in parameters.items()}
@@ -199,7 +201,7 @@ class SideDatabase:
         try:
             cursor = connection.execute(question.sql, question.parameters)
             if cursor.description is None:
-                raise Refused("InvalidSql", "a question is one statement: select …")
+                raise Refused("InvalidSql", "a query must be one statement: select …")
             columns = [each[0] for each in cursor.description]
             rows, is_cut = _fetch(cursor, question.limit)
         except (sqlite3.Error, sqlite3.Warning, OverflowError, UnicodeError) as error:
@@ -255,7 +257,10 @@ def _fill(
 
 def too_late() -> Refused:
     """What a question is told whose time is up."""
-    text = "it was not answered in time, with waiting for others; ask for less, or allow more time"
+    text = (
+        "the query timed out (time spent waiting for other queries counts too); ask for less "
+        "data, or allow more time"
+    )
     return Refused("TimedOut", text)
 
 
@@ -299,21 +304,27 @@ def _fetch(cursor: sqlite3.Cursor, limit: int) -> tuple[list[list[Any]], bool]:
 
 def _explained(error: str) -> str:
     if "not authorized" in error or "prohibited" in error:
-        return f"{error}: a question only reads the views {VIEWS}"
+        return f"{error}: a query can only read the views {VIEWS}"
     if "one statement at a time" in error:
-        return "a question is one statement"
+        return "a query must be one statement"
     if "no such table" in error:
-        return f"{error}; there are the views {VIEWS}"
+        return f"{error}; the available views are {VIEWS}"
     if "pattern too complex" in error:
-        return f"{error}: it has at most {PATTERN_BYTES_LIMIT} bytes"
+        return f"{error}: a pattern may have at most {PATTERN_BYTES_LIMIT} bytes"
     if "no such column" in error:
-        return f"{error}; ask for * with limit 1 to see those of a view"
+        return f"{error}; to see the columns of a view, query it for * with limit 1"
     if "binding" in error:
-        how = "`params` in a program, `--param NAME=TEXT` of the command"
-        return f"{error.rstrip('.')}: give the values with it: {how}"
+        how = "`params` in a program, or `--param NAME=TEXT` on the command line"
+        return f"{error.rstrip('.')}: pass the values of the parameters with {how}"
     if "malformed JSON" in error:
-        return f"{error}: give the functions of JSON the column json, where value may be plain text"
+        return (
+            f"{error}: pass the column json to JSON functions, because the column value may be "
+            "plain text"
+        )
     if "ambiguous column name" in error:
         column = error.rpartition(" ")[2]
-        return f"{error}: say whose, such as entries.{column} (json_each has key, value and type)"
+        return (
+            f"{error}: qualify it with its table, such as entries.{column} (json_each also has "
+            "key, value and type)"
+        )
     return error

@@ -114,8 +114,8 @@ class StrongService:
         if any(result.reason == UNKNOWN for result in waiting.done.results):
             raise Refused(
                 "Unknown",
-                "it may have been carried out, and may not: too few electors remember what came "
-                "of it. Read before you ask again",
+                "the request may or may not have been applied: too few electors remember its "
+                "result. Read the current value before you retry",
             )
         return [_told(result, waiting.done.time_ms) for result in waiting.done.results]
 

@@ -175,7 +175,9 @@ class TaskService:
     def submit(self, connection: Link, message: Submit) -> None:
         """Turns a submission into a command; it is answered when the tasks are on disk."""
         if connection.unanswered >= UNANSWERED_LIMIT:
-            text = f"{UNANSWERED_LIMIT} requests of this connection wait already"
+            text = (
+                f"this connection already has {UNANSWERED_LIMIT} requests waiting: try again later"
+            )
             self._refuse(connection, message.request, "Busy", text, BUSY_RETRY_MS)
             return
         number = self._next()
@@ -338,7 +340,7 @@ class TaskService:
         try:
             wanted = checked(arguments or {}, _Redrive)
             if bool(wanted.tasks) + bool(wanted.skill) + wanted.all != 1:
-                raise Refused("InvalidInput", "give tasks, or a skill, or all")
+                raise Refused("InvalidInput", "specify exactly one of `tasks`, `skill` and `all`")
         except Refused as error:
             self._refused(connection, request, error)
             return
@@ -537,10 +539,13 @@ class TaskService:
         count = len(message.inputs)
         each = (message.keys, message.weights_us, message.places, message.fingerprints)
         if any(len(given) not in (0, count) for given in each):
-            text = "keys, weights, places and fingerprints are empty, or one per input"
+            text = (
+                "keys, weights, places and fingerprints must each be empty or have one item per "
+                "input"
+            )
             raise Refused("InvalidSubmission", text)
         if not count:
-            raise Refused("InvalidSubmission", "a submission holds at least one input")
+            raise Refused("InvalidSubmission", "a submission must have at least one input")
         try:
             to = self._peer_id(message.to) if message.to else b""
         except Refused:
@@ -627,7 +632,7 @@ class TaskService:
         try:
             value = encode_value(make())
         except (msgspec.MsgspecError, RecursionError, ValueError, TypeError) as error:
-            text = f"what is known of it cannot be shown: {error}"
+            text = f"the task information could not be encoded for the reply: {error}"
             self._refuse(connection, request, "Unshowable", text)
         else:
             connection.send(Answer(request=request, value=value))

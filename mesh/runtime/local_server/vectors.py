@@ -133,7 +133,9 @@ class VectorIndex:
         numpy = load_numpy()
         wanted = _unit(numpy, embedding)
         if wanted is None:
-            raise Refused("BadVector", "a vector has 1 to 4096 finite numbers, not all of them 0")
+            raise Refused(
+                "BadVector", "a vector must have 1 to 4096 finite numbers, not all of them 0"
+            )
         space = self._spaces.get(len(wanted))
         if space is None or not space.keys:
             self._check_length(len(wanted), prefixes)
@@ -166,7 +168,9 @@ class VectorIndex:
         if there:
             lengths = " or ".join(map(str, there[:LENGTHS_TOLD]))
             where = f"under {prefixes[0]}" if prefixes[0] else "here"
-            text = f"a vector of {wanted} numbers, and the embeddings {where} have {lengths}"
+            text = (
+                f"the query vector has {wanted} numbers, but the embeddings {where} have {lengths}"
+            )
             raise Refused("BadVector", text)
 
     def _is_full(self, dimensions: int) -> bool:

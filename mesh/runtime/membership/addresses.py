@@ -102,8 +102,8 @@ class MemberAddresses:
         except DialFailed as failed:
             raise Refused(
                 "NotMet",
-                f"{failed.reason}. Name the door of a member that runs, as `mesh peers` shows it "
-                "on its host",
+                f"{failed.reason}. Give the handshake address of a running member, as "
+                "`mesh peers` shows it on that member's host",
             ) from None
         self._told.pop(found.peer, None)
         self._told[found.peer] = (found, self._core.contact(found.peer))

@@ -68,7 +68,7 @@ class Draining:
         """
         if not self._ordered.is_set():
             if not self._is_last and (why := self._departures.why_blocked(self._core.peer)):
-                raise Refused("NoMajority", f"it does not drain: {why}")
+                raise Refused("NoMajority", f"cannot drain this peer: {why}")
             self._ordered.set()
             self.begin()
             self._evacuate()

@@ -33,7 +33,7 @@ NO_ISSUER = (
     "where the mesh was founded (`mesh invite --dir` there)"
 )
 OUTCAST = TurnedAway(
-    "revoked", "this peer's key was revoked: remove its folder and join anew, with another key"
+    "revoked", "this peer's key was revoked: remove its folder and join again with a new key"
 )
 
 Reply = Callable[[Welcome | TurnedAway], None]
@@ -123,7 +123,9 @@ class InvitationService:
         """Why the machine is not even asked."""
         now = self._now().monotonic_ns
         if len(self._verified_at) == JOINS_LIMIT and now - self._verified_at[0] < JOINS_WINDOW_NS:
-            return TurnedAway("busy", "too many want to join at this moment: try again soon")
+            return TurnedAway(
+                "busy", "too many peers are trying to join at the moment: try again soon"
+            )
         if not self._issuer.may_issue():
             return TurnedAway("no-issuer", NO_ISSUER)
         try:

@@ -77,7 +77,9 @@ class Issuer:
             CredentialRefused: ``no-issuer``.
         """
         if not self.may_issue():
-            raise CredentialRefused("no-issuer", "this peer signs no credentials: ask another")
+            raise CredentialRefused(
+                "no-issuer", "this peer cannot sign credentials: ask a peer that is an issuer"
+            )
         try:
             return self.sign(credential.subject, credential.curve, credential.roles)
         except ConfigurationError as error:

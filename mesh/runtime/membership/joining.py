@@ -120,18 +120,19 @@ async def _first_answer(
             failures.append(f"{address}: {_why(failed)}")
             is_certain = is_certain and not visit.has_spoken
     left_s = token.not_after_s - wall_ns // SECOND_NS
-    ended = "" if left_s > 0 else f"; by this host's clock the token ended {-left_s} s ago"
+    ended = "" if left_s > 0 else f"; by this host's clock the token expired {-left_s} s ago"
     raise JoinFailed(
         "nobody-answers",
-        f"no door of the token answers ({'; '.join(failures)}): does the peer that invited run, "
-        f"and do the network and its firewall let this host reach it?{ended}",
+        f"none of the handshake addresses in the token answered ({'; '.join(failures)}): check "
+        "that the inviting peer is running, and that the network and its firewall let this host "
+        f"reach it{ended}",
         is_certain,
     )
 
 
 def _why(failed: DialFailed) -> str:
     if failed.failure is Failure.UNREACHABLE and "handshake" in failed.reason:
-        return "no handshake: nothing answers there, or it is not the door that the token names"
+        return "no handshake: nothing answers there, or it is not the peer that the token names"
     return failed.reason
 
 
@@ -162,7 +163,7 @@ class _Visit:
             except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
                 raise JoinFailed(
                     "bad-answer",
-                    f"{self._address} answered what no door says: use the same release of "
+                    f"{self._address} sent an invalid handshake reply: use the same release of "
                     "stigmesh on both hosts",
                 ) from None
         raise DialFailed(Failure.UNREACHABLE, f"no answer within {DOOR_TIMEOUT_S:g} s")
@@ -189,8 +190,9 @@ def _verified(token: Token, keys: PeerKeys, answer: Welcome, wall_ns: int) -> Cr
         credential = verify_founded(answer.credential, token.mesh, wall_ns, keyring)
     except CredentialRefused as refused:
         raise JoinFailed(
-            refused.kind, f"the credential that the door gave admits nobody: {refused.message}"
+            refused.kind,
+            f"the inviting peer returned a credential that is not valid: {refused.message}",
         ) from None
     if credential.subject != keys.peer or credential.curve != keys.curve_public:
-        raise JoinFailed("bad-answer", "the credential that the door gave is for other keys")
+        raise JoinFailed("bad-answer", "the inviting peer returned a credential for other keys")
     return credential

@@ -119,7 +119,10 @@ class Membership:
             self.ended = f"this peer, {text_id(me)}, was revoked{why}: {NEEDS_NEW_KEYS}"
             write_atomically(self._place.revoked, self.ended.encode())
         elif refusal is not None and not self._is_replaced():
-            self.ended = f"{refusal.message}: docs/how-to/many-hosts.md says how"
+            self.ended = (
+                f"{refusal.message}. To rejoin, get a token with `mesh invite` at an issuer, and "
+                "run `mesh join` with it in a new folder"
+            )
 
     def _is_replaced(self) -> bool:
         """Whether an issuer's key is here that is good still, and has signed for this peer."""

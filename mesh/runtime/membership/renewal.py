@@ -39,8 +39,8 @@ PAUSE_S = 3600.0
 DOORS_LIMIT = 16
 """Peers that are asked in one attempt."""
 HAS_ENDED = (
-    "the credential of this peer has ended, so nobody listens to it: `mesh doctor` here says what "
-    "to do"
+    "the credential of this peer has expired, so the other peers ignore it: run `mesh doctor` on "
+    "this host to see what to do"
 )
 
 Ask = Callable[[Contact, bytes], Awaitable[Answer]]
@@ -127,18 +127,19 @@ class Renewal:
             return kept
         roles = tuple(dict.fromkeys((*mine.roles, *more)))
         if len(roles) > ROLES_LIMIT:
-            raise Refused("InvalidInput", f"a credential has at most {ROLES_LIMIT} roles")
+            raise Refused("InvalidInput", f"a credential may have at most {ROLES_LIMIT} roles")
         if self._issuer.may_issue():
             try:
                 return self._taken(self._issuer.sign(mine.subject, mine.curve, roles))
             except (ConfigurationError, CredentialRefused) as error:
-                said.append(f"the issuer's key here: {error}")
+                said.append(f"signing with the local issuer key failed: {error}")
         if roles != mine.roles:
             raise Refused(
                 "NotAnIssuer",
                 "; ".join(said)
-                or "this peer signs no credentials, and another would give it no more roles than "
-                "it has: have an issuer's host invite it with --role, as another peer",
+                or "this peer cannot sign credentials, and a renewal by another peer cannot add "
+                "roles: run `mesh invite` with --role on an issuer's host, and join as a new "
+                "peer",
             )
         for name, contact in self._doors():
             try:
@@ -149,11 +150,13 @@ class Renewal:
                     said.append(f"{name}: {answer.kind}: {answer.reason}")
             except (DialFailed, CredentialRefused) as error:
                 said.append(f"{name}: {error}")
-        why = "; ".join(said) or "no peer that is alive signs credentials"
+        why = "; ".join(said) or "no live peer can sign credentials"
         if self._membership.has_ended():
             raise Refused("NotRenewed", f"{HAS_ENDED} ({why})")
         raise Refused(
-            "NotRenewed", f"{why}: start a peer where an issuer's key is, or name another issuer"
+            "NotRenewed",
+            f"{why}: start a peer in a folder that has an issuer key, or appoint another issuer "
+            "with `mesh issuer add`",
         )
 
     def _kept(self, said: list[str]) -> tuple[Credential, bytes] | None:
@@ -161,7 +164,7 @@ class Renewal:
         try:
             newer = self._membership.take_kept()
         except (OSError, CredentialRefused) as error:
-            said.append(f"the folder's: {error}")
+            said.append(f"the credential in the peer's folder cannot be used: {error}")
             return None
         return (
             None if newer is None else (newer, decode_chain(self._membership.credential)[1].subject)

@@ -60,11 +60,11 @@ def wait_converged(
     started = {*runs, *expected} - away
     if left and not started:
         raise ConfigurationError(
-            f"{', '.join(sorted(left))} drained and left: `mesh down`, then `mesh up`"
+            f"{', '.join(sorted(left))} drained and left the mesh: run `mesh down`, then `mesh up`"
         )
     if paused and not started:
         raise ConfigurationError(
-            f"{', '.join(sorted(paused))} are paused: `mesh resume PEER` lets one go on"
+            f"{', '.join(sorted(paused))} are paused: run `mesh resume PEER` to resume one"
         )
     entries = [entry for entry in folder.peers() if entry.name not in away]
     asked = list(entries)

@@ -120,12 +120,14 @@ def _prepare(
     present = folder.peers()
     wanted = count if count is not None else len(present) or 3
     if not 1 <= wanted <= PEERS_LIMIT:
-        raise ConfigurationError(f"between 1 and {PEERS_LIMIT} peers, not {wanted}")
+        raise ConfigurationError(
+            f"the number of peers must be between 1 and {PEERS_LIMIT}, not {wanted}"
+        )
     if wanted < len(present) and count is not None:
         others = " ".join(entry.name for entry in present[wanted:])
         raise ConfigurationError(
-            f"{folder.path} has {len(present)} peers already: `mesh remove {others}` takes these "
-            "out for good, or use another --dir for a smaller mesh"
+            f"{folder.path} has {len(present)} peers already: run `mesh remove {others}` to "
+            "remove the extra peers permanently, or use another --dir for a smaller mesh"
         )
     names = {entry.name for entry in present}
     fresh = [peer for peer in (f"peer-{n}" for n in range(1, wanted + 1)) if peer not in names]
@@ -165,7 +167,8 @@ def place_agents(agents: Sequence[str], names: Sequence[str]) -> dict[str, list[
             file, where = text, ""
         elif not where:
             raise ConfigurationError(
-                f"--agents {text}: after @ come the names of peers; there are {', '.join(names)}"
+                f"--agents {text}: @ must be followed by peer names; the peers are "
+                f"{', '.join(names)}"
             )
         try:
             targets = targets_of(file)
@@ -277,7 +280,7 @@ def send_signal(folder: MeshFolder, name: str, number: signal.Signals) -> int:
     entry = folder.peer(name)
     pid = folder.peer_folder(entry.name).running_pid()
     if not pid:
-        raise ConfigurationError(f"{name} does not run: `mesh up` starts it")
+        raise ConfigurationError(f"{name} is not running: start it with `mesh up`")
     os.kill(pid, number)
     return pid
 

@@ -109,7 +109,9 @@ MEGABYTE = 1024 * 1024
 def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
     """Runs one peer until it is stopped; gives the exit status. Errors go to stderr."""
     if not __debug__:
-        sys.stderr.write("mesh: a peer does not run under python -O: its assertions guard it\n")
+        sys.stderr.write(
+            "mesh: a peer cannot run under python -O, because it relies on assertions for safety\n"
+        )
         return FAILED_STATUS
     print_anything()
     status = 0
@@ -663,7 +665,9 @@ def tell_ready(status: dict[str, Any]) -> None:
             notify.connect("\0" + place[1:] if place.startswith("@") else place)
             notify.sendall(f"READY=1\nSTATUS=serving at {status['address']}\n".encode())
         except OSError as error:
-            sys.stderr.write(f"mesh: systemd was not told that {status['name']} is up: {error}\n")
+            sys.stderr.write(
+                f"mesh: could not notify systemd that {status['name']} is up: {error}\n"
+            )
 
 
 @contextlib.contextmanager

@@ -156,13 +156,13 @@ def with_hosts(found: ServeFile, host: str, advertised: str) -> ServeFile:
     for told in (listen.host, advertise.host):
         if told not in ANY_HOSTS and (told.count(":") == 1 or _NO_HOST.search(told)):
             raise ConfigurationError(
-                f"{told!r} is no host: a name or an address, without a scheme; ports are keys of "
-                "their own"
+                f"{told!r} is not a valid host: give a name or an address, without a scheme or a "
+                "port (ports have their own settings)"
             )
     if listen.host in ANY_HOSTS and not advertise.host:
         raise ConfigurationError(
-            f"{listen.host} is every address of this machine, and others must know which one to "
-            "dial: set advertise.host, or --advertise"
+            f"{listen.host} means every address of this machine, so other peers cannot know which "
+            "one to connect to: set advertise.host, or --advertise"
         )
     return msgspec.structs.replace(found, listen=listen, advertise=advertise)
 

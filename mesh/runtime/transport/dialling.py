@@ -269,7 +269,10 @@ class Dialler:
                 self._hear(answer.statement)
             raise DialFailed(Failure.TURNED_AWAY, f"{answer.kind}: {answer.reason}")
         if not isinstance(answer, handshake.Accepted):
-            raise DialFailed(Failure.IMPOSTOR, f"{address} answered another question")
+            raise DialFailed(
+                Failure.IMPOSTOR,
+                f"{address} sent a reply that does not match the handshake request",
+            )
         return answer
 
     async def _exchange(self, contact: Contact, address: Address, said: bytes) -> handshake.Answer:
@@ -289,7 +292,9 @@ class Dialler:
         try:
             return handshake.decode_answer(data)
         except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
-            raise DialFailed(Failure.IMPOSTOR, f"{address} answered what no door says") from None
+            raise DialFailed(
+                Failure.IMPOSTOR, f"{address} sent an invalid handshake reply"
+            ) from None
 
     def _is_introduced(self, contact: Contact) -> bool:
         """Whether gossip has shown of a peer what its door would, and that is still good."""
@@ -310,7 +315,9 @@ class Dialler:
                 Failure.IMPOSTOR, f"{contact.door} shows a bad credential: {refusal}"
             ) from None
         if other.subject != contact.peer or other.curve != contact.curve:
-            raise DialFailed(Failure.IMPOSTOR, f"{contact.door} is another peer's door")
+            raise DialFailed(
+                Failure.IMPOSTOR, f"{contact.door} is the handshake port of another peer"
+            )
 
     def _remember(self, contact: Contact, credential: bytes) -> None:
         self.credentials.pop(contact.curve, None)
@@ -356,7 +363,8 @@ class Dialler:
                     nursery.start_soon(try_key, contact)
         if not found:
             raise DialFailed(
-                Failure.UNREACHABLE, f"{at} is not the door of a member that is known here"
+                Failure.UNREACHABLE,
+                f"{at} is not the handshake port of any member that this peer knows",
             )
         return found[0]
 
@@ -383,7 +391,8 @@ def _data_address_of(accepted: handshake.Accepted, door_address: Address) -> Add
 
 def _shut(data: Address, why: str) -> DialFailed:
     return DialFailed(
-        Failure.DATA_PORT_SHUT, f"its door answers, and its data port {data} does not: {why}"
+        Failure.DATA_PORT_SHUT,
+        f"its handshake port answers, but its data port {data} does not: {why}",
     )
 
 

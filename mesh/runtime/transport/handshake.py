@@ -289,7 +289,7 @@ class HandshakeServer:
     def _renew(self, key: str, asked: Renew) -> Renewed | TurnedAway:
         """Gives a peer a newer credential, where this one can."""
         if self._take_renewal is None:
-            return TurnedAway(NO_ISSUER, "this peer signs no credentials")
+            return TurnedAway(NO_ISSUER, "this peer cannot sign credentials")
         try:
             return Renewed(self._take_renewal(self._checked(key, asked.credential)))
         except CredentialRefused as refusal:
@@ -318,7 +318,7 @@ class HandshakeServer:
             self._answer(sender, said)
 
         if self._take_join is None:
-            answer(TurnedAway(NO_ISSUER, "this peer takes no newcomers"))
+            answer(TurnedAway(NO_ISSUER, "this peer does not accept join requests"))
         else:
             self._take_join(bytes.fromhex(key), join, answer)
 
@@ -346,7 +346,7 @@ class HandshakeServer:
                 f"of the two releases on both{MIGRATE if hello.newest < OLDEST_VERSION else ''}",
             )
         if not self._let_in(credential, hello.credential, introduced=False):
-            raise CredentialRefused("full", "this peer has as many neighbours as it can take")
+            raise CredentialRefused("full", "this peer has reached its limit of connected peers")
         common = tuple(feature for feature in FEATURES if feature in hello.features)
         return Accepted(self._data_address, version, common, self._credential())
 

@@ -80,7 +80,7 @@ class AgentReports:
             for (_, agent), priced in self._priced.items():
                 if priced.prices and now >= priced.holds_until:
                     priced.prices = {}
-                    self._failed(agent, priced, "its worker has said nothing more")
+                    self._failed(agent, priced, "its worker has stopped reporting prices")
             self._tell()
 
     def _health(self, worker: WorkerLink, message: Health) -> None:

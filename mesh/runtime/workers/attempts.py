@@ -82,7 +82,7 @@ class WorkerLink:
             return ""
         others = f"; {len(self.jobs)} attempts ran in it" if len(self.jobs) > 1 else ""
         return (
-            f"the worker of {process.path.name} held {shown(process.overfull[1])}, over its limit "
+            f"the worker of {process.path.name} used {shown(process.overfull[1])}, over its limit "
             f"of {shown(process.memory)}, and was killed{others}. Give its agent more memory, or "
             "less to do at once"
         )
@@ -137,11 +137,19 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
     _, task, attempt = job.id
     status, value, kind, message = end.status, end.value, end.error_kind, end.error_message
     if status not in STATUSES:
-        status, kind, message = "failed", "ProtocolError", f"a worker said {status!r}"
+        status, kind, message = (
+            "failed",
+            "ProtocolError",
+            f"the worker reported an unknown status {status!r}",
+        )
     if status == SPENT and not job.keeps_steps:
         status = "failed"  # a custodian of an older release knows no other word for it
     if memoryview(value).nbytes > INPUT_LIMIT:
-        status, kind, message = "rejected", "TooLarge", f"a result of over {INPUT_LIMIT} bytes"
+        status, kind, message = (
+            "rejected",
+            "TooLarge",
+            f"the result is over the limit of {INPUT_LIMIT} bytes",
+        )
     confidence = end.confidence if -1 <= end.confidence <= 1_000_000 else -1
     return Outcome(
         task,

@@ -226,7 +226,8 @@ class HostedSkills(Generic[L]):
                 compile_schema(schema)
             except TooMuchWork as error:
                 raise SkillConflict(
-                    f"{skill.name}@{skill.version} would hold up whoever calls it: {error}"
+                    f"{skill.name}@{skill.version} has a schema that is too expensive to check: "
+                    f"{error}"
                 ) from None
             except ValueError:
                 continue  # it harms nobody, and whoever calls the skill is told

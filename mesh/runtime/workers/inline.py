@@ -115,7 +115,7 @@ class InlinePort:
 
     def secret(self, name: str) -> str:
         """Refuses: the peer's process holds no secrets, and writes more than a worker does."""
-        raise RuntimeError("an inline handler has no secrets: leave inline=True out")
+        raise RuntimeError("an inline handler cannot read secrets: remove inline=True")
 
     def run_on_loop(self, job: int, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Refuses: a plain inline handler would stop the loop that its child needs."""
@@ -126,8 +126,8 @@ class InlinePort:
     def wait_in_thread(self, job: int) -> NoReturn:
         """Refuses: the peer cannot answer whoever stops its loop."""
         raise RuntimeError(
-            "an inline handler runs in the peer's own loop, which a Client would stop: make it "
-            "async and write `await ctx.call(…)`, or leave inline=True out"
+            "an inline handler runs in the peer's own event loop, which a Client would block: "
+            "make it async and write `await ctx.call(…)`, or remove inline=True"
         )
 
     def wait_on_loop(self, job: int) -> AbstractAsyncContextManager[None]:

@@ -105,7 +105,9 @@ class Replacements:
         replacement = _Replacement(old)
         draining = self._host.draining(old.target)
         if draining >= DRAINING_LIMIT:
-            replacement.settle(f"{draining} older workers of it still finish what they run")
+            replacement.settle(
+                f"{draining} older workers of this agent are still finishing their tasks"
+            )
         elif any(other.old is old for other in self._under_way.values()):
             replacement.settle("it is being replaced already")
         else:

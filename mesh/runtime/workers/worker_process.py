@@ -245,7 +245,10 @@ class WorkerProcess:
             log.seek(min(self._log_begins, log.seek(0, os.SEEK_END)))
             text = log.read().decode(errors="replace")
         if self.overfull[1]:
-            text = f"it held {shown(self.overfull[1])}, over its limit of {shown(self.memory)}"
+            text = (
+                f"it used {shown(self.overfull[1])} of memory, over its limit of "
+                f"{shown(self.memory)}"
+            )
         self.error = text[-ERROR_TAIL:].strip() or f"it ended with status {status}"
         self.state = "failed"
         self._log.error("worker-failed", target=self.target, error=self.error)

@@ -139,7 +139,7 @@ class StoreWriter:
 
         In the meantime only the inode numbers are noted, so a power cut at any moment is harmless.
         """
-        with self._reporting("note a start in"):
+        with self._reporting("record the peer's start in"):
             self._commit([(PUT_META, ("stamp", self._stamp.read_inodes()))], sync=True)
             self._stamp.renew()
             self._commit([(PUT_META, ("stamp", self._stamp.read()))], sync=True)

@@ -369,7 +369,7 @@ def test_what_cannot_be_kept_is_refused_with_what_to_do():
         asyncio.run(run_graph(beside(asks_twice), {}))
     with pytest.raises(Refused, match="run_graph"):
         beside(asks_twice).invoke({}, {"configurable": {"thread_id": "t"}})
-    with pytest.raises(Refused, match="checkpoint is not kept"):
+    with pytest.raises(Refused, match="checkpoint could not be saved"):
         workflow_of(beside(lambda state: {"said": [bytes(9 << 20)]})).run()
 
 

@@ -199,5 +199,5 @@ def test_a_session_is_refused():
 def test_a_stream_is_refused():
     inner = Agent("b", model=Calling())
     tool = inner.as_tool("b", "", on_stream=lambda event: None, failure_error_function=None)
-    with pytest.raises(Exception, match="a stream is not kept"):
+    with pytest.raises(Exception, match="streaming, which a durable run cannot record"):
         workflow_of(Agent("a", model=Calling(("b", {"input": "x"})), tools=[tool])).run()
