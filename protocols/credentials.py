@@ -179,7 +179,8 @@ def verify_chain(
         raise CredentialRefused("other-mesh", "the credential was issued for another mesh")
     if chain.issuer.signer not in known:
         raise CredentialRefused(
-            "unknown-root", "it goes back to a key that is no root of this mesh, as far as known"
+            "unknown-root",
+            "its chain of signatures starts at a key that is not a known root key of this mesh",
         )
     if ROLE_ISSUER not in issuer.roles or chain.peer.signer != issuer.subject:
         raise CredentialRefused("not-an-issuer", "its signer is not an issuer of this mesh")
@@ -193,7 +194,8 @@ def verify_chain(
     retires_s = known[chain.issuer.signer]
     if retires_s is not None and wall_ns // 1_000_000_000 > retires_s + CLOCK_TOLERANCE_S:
         raise CredentialRefused(
-            "root-retired", "the root it goes back to has retired: let an issuer sign a new one"
+            "root-retired",
+            "the root key behind it has been retired: have an issuer sign a new credential",
         )
     return peer
 
@@ -203,11 +205,12 @@ def _check_time(credential: Credential, wall_ns: int) -> None:
     if wall_s > credential.not_after_s + CLOCK_TOLERANCE_S:
         raise CredentialRefused(
             "expired",
-            f"it ended {_long(wall_s - credential.not_after_s)} ago",
+            f"it expired {_long(wall_s - credential.not_after_s)} ago",
         )
     if wall_s < credential.not_before_s - CLOCK_TOLERANCE_S:
         raise CredentialRefused(
-            "not-yet-valid", f"it begins in {credential.not_before_s - wall_s} s; check the clocks"
+            "not-yet-valid",
+            f"it only becomes valid in {credential.not_before_s - wall_s} s; check the clocks",
         )
 
 

@@ -105,7 +105,11 @@ class Issuer:
             if not command.units:
                 return
             if len(self._demands) >= DEMANDS_LIMIT:
-                raise Refused("TooManyDemands", f"{DEMANDS_LIMIT} skills are sought already")
+                raise Refused(
+                    "TooManyDemands",
+                    f"this peer is already seeking slots for {DEMANDS_LIMIT} skills, which is the "
+                    "limit",
+                )
             demand = self._demands[key] = Demand(key)
         demand.units = command.units
         demand.estimate_us = command.estimate_us

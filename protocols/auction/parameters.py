@@ -102,11 +102,15 @@ class AuctionParameters(msgspec.Struct, frozen=True, kw_only=True):
         if self.units_per_lot > UNITS_PER_BID_LIMIT:
             raise ConfigurationError(f"auction.units_per_lot is above {UNITS_PER_BID_LIMIT}")
         if max(self.window_ns, self.reveal_window_ns) > WINDOW_MOST_NS:
-            raise ConfigurationError("auction windows are above the second that bidders honour")
+            raise ConfigurationError(
+                "auction.window_ns and auction.reveal_window_ns must be at most 1 s, because "
+                "bidders do not wait longer"
+            )
         if not LEASE_LEAST_NS <= self.lease_ns <= LEASE_MOST_NS:
             raise ConfigurationError("auction.lease_ns is outside 0.1 to 60 s")
         line = LINE_BYTES_MOST + self.units_per_lot * UNIT_BYTES_MOST
         if self.candidates * line > MESSAGE_LIMIT:
             raise ConfigurationError(
-                "auction.candidates × auction.units_per_lot make awards over the message limit"
+                "auction.candidates × auction.units_per_lot is too large, so an award could "
+                "exceed the message limit; lower one of them"
             )

@@ -168,7 +168,10 @@ class Supply:
         if price == SetPrice(*key):
             self._prices.pop(key, None)
         elif key not in self._prices and len(self._prices) >= PRICES_LIMIT:
-            raise Refused("TooManyPrices", f"{PRICES_LIMIT} skills have a price already")
+            raise Refused(
+                "TooManyPrices",
+                f"this peer already has prices for {PRICES_LIMIT} skills, which is the limit",
+            )
         else:
             self._prices[key] = price
         hosted = self.exact(*key)

@@ -158,7 +158,7 @@ class OpBuilder:
             wanted = self._rule.new_type(edit.action, types)
         if wanted not in types:
             raise Refused(
-                "WrongType", f"{edit.action} makes {' or '.join(types)}, never a {wanted}"
+                "WrongType", f"{edit.action} works on a {' or '.join(types)}, not on a {wanted}"
             )
         if present and present != wanted:
             raise Refused(
@@ -207,7 +207,10 @@ class OpBuilder:
             self._add(key, type_, field, DELETE, b"")
             return
         if not self._to_supersede(key, type_, field) and self._count_cells(key) >= CELLS_LIMIT:
-            raise Refused("TooLarge", f"{key} holds {CELLS_LIMIT} parts already: use several keys")
+            raise Refused(
+                "TooLarge",
+                f"{key} already has {CELLS_LIMIT} parts, which is the limit: use several keys",
+            )
         value = b"\xc0" if type_ == SET else edit.value
         _check_value(value)
         if self._rule is not None:
@@ -340,20 +343,23 @@ class OpBuilder:
         if len(self.ops) >= LEAVES_LIMIT:
             raise Refused(
                 "TooLarge",
-                f"one request makes at most {LEAVES_LIMIT} changes, one for each part of a key "
-                "that it deletes; parts of peers without a role that the prefix's policy asks "
-                "for do not count",
+                f"one request can make at most {LEAVES_LIMIT} changes, and each deleted part of a "
+                "key counts as one, unless its writer lacks a role that the prefix's policy "
+                "requires: split the request",
             )
         context = context_of(sources)
         ttl_ms, embedding = (edit.ttl_ms, edit.embedding) if edit is not None else (0, b"")
         if not 0 <= ttl_ms <= limits.DURATION_LIMIT_MS:
             raise Refused(
                 "BadValue",
-                f"a time to live is from 1 to {limits.DURATION_LIMIT_MS} ms, not {ttl_ms}",
+                f"a time to live must be from 1 to {limits.DURATION_LIMIT_MS} ms, not {ttl_ms}",
             )
         if embedding and not is_vector(embedding):
             most = EMBEDDING_BYTES_LIMIT // 4
-            raise Refused("BadValue", f"an embedding has 1 to {most} finite numbers, not all 0")
+            raise Refused(
+                "BadValue",
+                f"an embedding must have 1 to {most} finite numbers, and they must not all be 0",
+            )
         ends_ms = self._wall_ms + ttl_ms if ttl_ms else 0
         if type_ == PHEROMONE and action == PUT:
             # What has evaporated takes no memory, and whoever follows it hears of it.
@@ -384,8 +390,8 @@ class OpBuilder:
         if not op.is_tombstone and held + grown > rule.policy.quota_bytes:
             raise Refused(
                 "OverQuota",
-                f"this peer would hold {held + grown} bytes under {rule.prefix}, "
-                f"more than {rule.policy.quota_bytes}: delete some of it first",
+                f"this peer would hold {held + grown} bytes under {rule.prefix}, which is over "
+                f"its quota of {rule.policy.quota_bytes}: delete some of it first",
             )
         self._grown[rule.prefix] = grown
 
@@ -407,7 +413,7 @@ def _canonical(value: bytes) -> bytes:
     try:
         return _deterministic.encode(msgspec.msgpack.decode(value))
     except (TypeError, ValueError, RecursionError) as error:
-        raise Refused("BadValue", f"not an element of a set: {error}") from None
+        raise Refused("BadValue", f"this value cannot be an element of a set: {error}") from None
 
 
 def _check_value(value: bytes) -> None:
@@ -419,15 +425,15 @@ def _check_value(value: bytes) -> None:
     if len(value) > VALUE_BYTES_LIMIT:
         raise Refused(
             "TooLarge",
-            f"a value of {len(value)} bytes is over {VALUE_BYTES_LIMIT}: "
-            "split it over several keys, or write where it is kept",
+            f"a value of {len(value)} bytes is over the limit of {VALUE_BYTES_LIMIT}: split it "
+            "over several keys, or store it as a blob and write the reference",
         )
     try:
         limits.check_value(value)
     except limits.NotAValue as error:
         raise Refused("BadValue", str(error)) from None
     if not is_value(value):
-        raise Refused("BadValue", "not a value in MessagePack")
+        raise Refused("BadValue", "the value is not valid MessagePack")
 
 
 def _whole(value: bytes, least: int, most: int, what: str) -> int:
@@ -439,9 +445,9 @@ def _whole(value: bytes, least: int, most: int, what: str) -> int:
     try:
         number = msgspec.msgpack.decode(value, type=int)
     except (msgspec.MsgspecError, RecursionError):
-        raise Refused("BadValue", f"{what} is a whole number") from None
+        raise Refused("BadValue", f"{what} must be a whole number") from None
     if not least <= number <= most:
-        raise Refused("BadValue", f"{what} is from {least} to {most}, not {number}")
+        raise Refused("BadValue", f"{what} must be from {least} to {most}, not {number}")
     return number
 
 
@@ -454,7 +460,9 @@ def _check_readable(encoded: bytes) -> None:
     try:
         decode_op(encoded)
     except Malformed as error:
-        raise Refused("BadValue", f"nobody could read it back: {error}") from None
+        raise Refused(
+            "BadValue", f"the change was not written, because peers could not decode it: {error}"
+        ) from None
 
 
 def _update(cells: dict[Cell, None], op: Op) -> None:

@@ -61,6 +61,6 @@ def full_key(text: str) -> str:
     example = meant if meant != text and is_key(meant) else "default/findings/1"
     raise Refused(
         "BadKey",
-        f"{text[:80]!r} is no key: it takes printable text of at most {KEY_BYTES_LIMIT} bytes, "
-        f"with a name before and after its first slash, such as {example}",
+        f"{text[:80]!r} is not a valid key: a key is printable text of at most {KEY_BYTES_LIMIT} "
+        f"bytes, with a name before and after its first slash, such as {example}",
     )

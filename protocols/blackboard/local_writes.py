@@ -180,15 +180,17 @@ class LocalWrites:
             assert self._ready_at is not None, "board-number-once: unsure without an end"
             raise Refused(
                 "Starting",
-                "this peer asks its neighbours what it wrote before it started: try again",
+                "this peer has just started, and is still asking other peers for its own earlier "
+                "writes: try again shortly",
                 retry_after_ns=max(1, self._ready_at - now.monotonic_ns),
             )
         if not 0 < len(command.edits) <= EDITS_LIMIT:
-            raise Refused("TooLarge", f"one request makes 1 to {EDITS_LIMIT} changes")
+            raise Refused("TooLarge", f"one request must make 1 to {EDITS_LIMIT} changes")
         if len(self._waiting) >= WRITES_WAITING_LIMIT:
             raise Refused(
                 "OverFull",
-                f"{WRITES_WAITING_LIMIT} requests wait to be stored by another peer",
+                f"{WRITES_WAITING_LIMIT} writes are already waiting to be replicated to another "
+                "peer: try again shortly",
                 retry_after_ns=100 * MILLISECOND_NS,
             )
         store, me = self._store, self._keyring.peer
@@ -205,8 +207,9 @@ class LocalWrites:
         if size > SEGMENT_BYTES_LIMIT:
             raise Refused(
                 "TooLarge",
-                f"one request changes at most {SEGMENT_BYTES_LIMIT >> 20} MiB; "
-                "a key with long names in many parts is emptied a few parts at a time",
+                f"one request can change at most {SEGMENT_BYTES_LIMIT >> 20} MiB: split the "
+                "request, and delete a key that has many parts with long names a few parts at a "
+                "time",
             )
         if store.replica.bytes + size > self._parameters.total_bytes:
             self._check_room(ops)

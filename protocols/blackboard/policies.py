@@ -75,9 +75,9 @@ class Rule:
             has = ", ".join(roles) or "none"
             raise Refused(
                 "NotAllowed",
-                f"{key} is written by peers with the role {' or '.join(wanted)} alone, and this "
-                f"one has {has}: write through such a peer, or give it the role by "
-                "`mesh renew --role` where an issuer's key is (docs/how-to/share-state.md)",
+                f"only peers with the role {' or '.join(wanted)} may write {key}, and this one "
+                f"has {has}: write through such a peer, or give this one the role by running "
+                "`mesh renew --role` on a host that has an issuer's key",
             )
 
     def new_type(self, action: str, types: tuple[str, ...]) -> str:
@@ -90,8 +90,9 @@ class Rule:
         if wanted and wanted not in types and len(types) > 1:
             raise Refused(
                 "WrongType",
-                f"new keys under {self.prefix} are of type {wanted}, and {action} makes "
-                f"{' or '.join(types)}: use what makes a {wanted}, or say which type it shall be",
+                f"new keys under {self.prefix} must be of type {wanted}, but {action} creates a "
+                f"{' or '.join(types)}: use an operation that creates a {wanted}, or give the "
+                "type explicitly",
             )
         return wanted if wanted in types else types[0]
 
@@ -106,7 +107,7 @@ class Rule:
         try:
             fault = self._check(msgspec.msgpack.decode(value))
         except (TypeError, ValueError, RecursionError) as error:
-            fault = f"not what JSON can say: {error}"
+            fault = f"the value cannot be represented as JSON: {error}"
         if fault is not None:
             raise Refused("SchemaMismatch", f"{key}: {fault[:500]}")
 
@@ -210,14 +211,16 @@ class Policies:
             if any(not part or part != part.strip() or part.endswith("*") for part in parts):
                 raise Refused(
                     "BadValue",
-                    f"{key!r} binds no key that people write: after {POLICIES_PREFIX} comes a "
-                    "prefix of keys, such as rates or rates/tea, which binds all below it: without "
-                    "a star, and without blanks around its parts",
+                    f"the policy {key!r} would not apply to any key: {POLICIES_PREFIX} must be "
+                    "followed by a key prefix such as rates or rates/tea, which covers all keys "
+                    "below it. Do not use a star, an empty part, or spaces around a part",
                 )
             try:
                 self._parse(_prefix_in(key), value)
             except ValueError as error:
-                raise Refused("BadValue", f"{key} would be no policy: {error}") from None
+                raise Refused(
+                    "BadValue", f"the value for {key} is not a valid policy: {error}"
+                ) from None
 
     def _read(self, prefix: str, value: bytes) -> Rule | None:
         if (prefix, value) not in self._rules:
@@ -243,7 +246,7 @@ class Policies:
                 text = schema if isinstance(schema, str | bytes) else json.dumps(schema)
                 check = self._compile(text if isinstance(text, bytes) else text.encode())
             except (TypeError, ValueError, RecursionError) as error:
-                raise ValueError(f"no JSON Schema: {error}") from None
+                raise ValueError(f"its schema is not a valid JSON Schema: {error}") from None
         return Rule(prefix, policy, check)
 
 

@@ -274,7 +274,7 @@ class Blobs:
         index = Index(command.size, command.hashes)
         refuse_too_large(command.size)
         if not index.names(command.blob):
-            raise Refused("InvalidInput", "the name of a blob is the hash of its index")
+            raise Refused("InvalidInput", "the blob's name does not match the hash of its index")
         if not self.has(command.blob):
             self._make_room(command.size)
             self._arrived(command.blob, index, now)
@@ -313,7 +313,7 @@ class Blobs:
             nobody = not fetch.sources and not fetch.writing
             if nobody and fetch.stage in (INDEX_WANTED, CHUNKS_WANTED):
                 if fetch.is_any_silent:
-                    self._give_up(blob, "HolderAway", "those that may have it do not answer")
+                    self._give_up(blob, "HolderAway", "the peers that may have it do not answer")
                 else:
                     self._give_up(blob, "NoHolder", "no peer that was asked has it")
 
@@ -341,7 +341,11 @@ class Blobs:
         if fetch is None or fetch.index is None or fetch.stage != PLACE_WANTED:
             return
         if command.fault or len(command.have) != fetch.index.count:
-            self._give_up(command.blob, "DiskFault", command.fault or "there is no place for it")
+            self._give_up(
+                command.blob,
+                "DiskFault",
+                command.fault or "its file could not be opened on this peer's disk",
+            )
             return
         fetch.begin(command.have)
         self._go_on(command.blob, fetch, now)

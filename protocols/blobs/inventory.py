@@ -50,9 +50,9 @@ class Inventory:
             used, quota = self.bytes + self.reserved, self._parameters.quota_bytes
             raise Refused(
                 "QuotaExceeded",
-                f"a blob of {size} bytes is too much for this peer, which holds {used} of {quota} "
-                f"bytes in {len(self.blobs)} of {self._parameters.shelved} blobs, and none that "
-                "may go make room; `mesh blob rm` removes some",
+                f"this peer has no room for a blob of {size} bytes: it holds {used} of {quota} "
+                f"bytes in {len(self.blobs)} of {self._parameters.shelved} blobs, and evicting "
+                "unused blobs would not free enough; remove some with `mesh blob rm`",
             )
         return going
 
@@ -81,7 +81,10 @@ class Inventory:
         if holder in kept.holders:
             return False
         if len(kept.holders) >= self._parameters.holders:
-            raise Refused("TooLarge", f"{len(kept.holders)} need this blob already")
+            raise Refused(
+                "TooLarge",
+                f"this blob already has {len(kept.holders)} references, which is the limit",
+            )
         kept.holders[holder] = None
         self.unneeded.pop(blob, None)
         return True

@@ -105,10 +105,10 @@ class OwnRecord:
         if why:
             raise Refused(
                 "TooLarge",
-                f"what a peer says of itself must fit {SIGNED_BODY_LIMIT} bytes,"
-                f" {SKILLS_PER_PEER_LIMIT} skills, {LABELS_PER_PEER_LIMIT} labels, and the lengths"
-                f" of names and versions ({why}); host fewer skills here, or shorten what they"
-                " are called",
+                f"this peer's member record is too large ({why}): the limits are "
+                f"{SIGNED_BODY_LIMIT} bytes, {SKILLS_PER_PEER_LIMIT} skills and "
+                f"{LABELS_PER_PEER_LIMIT} labels, and names and versions have a maximum length; "
+                "host fewer skills here, or shorten their names",
             )
 
     def advertise(self, command: Advertise) -> bool:

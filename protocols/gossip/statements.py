@@ -26,9 +26,11 @@ from protocols.trust import REVOKED, Verdict
 from protocols.wire import Signed, encode
 
 WHY_NOT = {
-    Verdict.UNFOUNDED: "its signer is no root and no issuer of this mesh, or not for this",
+    Verdict.UNFOUNDED: (
+        "its signer is not a root or an issuer of this mesh, or may not sign this statement"
+    ),
     Verdict.FORGED: "it contradicts itself: it was not made by a release of stigmesh",
-    Verdict.NO_ROOM: "there is no room for more statements of this author",
+    Verdict.NO_ROOM: "the limit on stored statements from this signer has been reached",
 }
 
 
@@ -84,7 +86,7 @@ class Statements:
             envelope.domain, envelope.author, envelope.body, envelope.signature
         )
         if said is None or not is_signed:
-            raise Refused("NotAuthorised", "this is no signed statement for this mesh")
+            raise Refused("NotAuthorised", "this is not a validly signed statement for this mesh")
         verdict = self._trust.judge(said, envelope.author, self._keyring)
         if verdict not in (Verdict.NEW, Verdict.KNOWN):
             raise Refused("NotAuthorised", WHY_NOT[verdict])

@@ -113,7 +113,9 @@ class Invitations:
 
     def _open(self, command: OpenInvitation, now: Now) -> tuple[Effect, ...]:
         if not LIFE_LEAST_NS <= command.valid_ns <= LIFE_MOST_NS:
-            raise Refused("InvalidInput", "an invitation is valid for a second to 30 days")
+            raise Refused(
+                "InvalidInput", "an invitation must be valid for between 1 second and 30 days"
+            )
         if len(command.roles) >= ROLES_LIMIT:
             raise Refused("InvalidInput", f"a credential has at most {ROLES_LIMIT} roles")
         if command.key in self._known:
@@ -124,7 +126,8 @@ class Invitations:
             first = min(each.ends for each in open_ones) - now.monotonic_ns
             raise Refused(
                 "TooManyInvitations",
-                f"{OPEN_LIMIT} invitations of this peer are open: use them, or wait for one to end",
+                f"this peer already has {OPEN_LIMIT} open invitations: use them, or wait for one "
+                "to expire",
                 retry_after_ns=first,
             )
         ends_wall_ns = now.wall_ns + command.valid_ns
@@ -157,17 +160,22 @@ class Invitations:
         except Malformed as error:
             raise Refused("malformed", str(error)) from None
         if body.mesh != self._mesh:
-            raise Refused("other-mesh", "the token is for another mesh than this door's")
+            raise Refused(
+                "other-mesh", "the token is for another mesh than the one that this peer belongs to"
+            )
         if body.curve != command.curve:
-            raise Refused("wrong-curve-key", "the join names another CURVE key than its sender's")
+            raise Refused(
+                "wrong-curve-key", "the CURVE key in the join request is not the key of its sender"
+            )
         known = self._known.get(body.invitation)
         if known is None:
             raise Refused(
                 "unknown-invitation",
-                "this peer has made no such invitation, or ended it long ago: ask for another one",
+                "this peer did not create this invitation, or it expired long ago: ask for "
+                "another one",
             )
         if not is_proven(command.join, body, self._keyring):
-            raise Refused("bad-proof", "the join was not made with the token's secret")
+            raise Refused("bad-proof", "the join request was not made with the token's secret")
         ahead_s = body.wall_s - now.wall_ns // SECOND_NS
         if abs(ahead_s) > CLOCK_TOLERANCE_S:
             side = "ahead of" if ahead_s > 0 else "behind"
@@ -180,7 +188,7 @@ class Invitations:
             raise Refused("used", "somebody joined with this token already: ask for another one")
         if known.ends <= now.monotonic_ns:
             ago_s = (now.monotonic_ns - known.ends) // SECOND_NS
-            raise Refused("expired", f"the token ended {ago_s} s ago: ask for another one")
+            raise Refused("expired", f"the token expired {ago_s} s ago: ask for another one")
         return body, known
 
     def _forget(self, now: Instant) -> None:

@@ -77,11 +77,13 @@ def decode_token(text: str) -> Token:
         NotAToken: it is none, is damaged, or comes from a newer release.
     """
     if len(text) > TOKEN_LIMIT:
-        raise NotAToken(f"{len(text)} characters are no token: one has about 250")
+        raise NotAToken(
+            f"this is not a token: it has {len(text)} characters, and a token has about 250"
+        )
     found = _SHAPE.fullmatch("".join(text.split()).lower())
     if found is None:
         raise NotAToken(
-            f"this is no token, which is one word that begins with mesh{VERSION}_: copy what "
+            f"this is not a token. A token is one word that begins with mesh{VERSION}_: copy what "
             "`mesh invite` printed"
         )
     if int(found[1]) != VERSION:
@@ -99,7 +101,7 @@ def decode_token(text: str) -> Token:
     try:
         return _decoder.decode(body)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
-        raise NotAToken(f"the token does not read ({error}): ask for another one") from None
+        raise NotAToken(f"the token cannot be decoded ({error}): ask for another one") from None
 
 
 def _check(data: bytes) -> bytes:

@@ -173,7 +173,7 @@ class Ballot:
         self._is_given_up = False
         """Whether the callers were told that nothing will come of it."""
         self.is_silent = False
-        self.ending = "its deadline has passed, and no quorum has settled it"
+        self.ending = "its deadline passed before a quorum reached a decision"
         self.seat: int | None = None
         self.instance: Instance | None = None
         self._passing_on: PassingOn | None = None
@@ -229,9 +229,7 @@ class Ballot:
             soon = max(self.closes, soon) + LEFT_NS
         if self.roll.epoch != epoch and soon < self.ends:
             self.ends = soon
-            self.ending = (
-                "others are electors now, and those it asked have not settled it: ask again"
-            )
+            self.ending = "the electors changed before the ballot was decided: ask again"
 
     def restore(self, record: BallotRecord, now: Now) -> None:
         """Takes close and end from an earlier life, in which it was first seen."""
@@ -435,7 +433,7 @@ class Ballot:
             return
         if self.roll.alive(self._counts_as_dead) < self.roll.quorum or not self.can_settle():
             self._is_given_up = True
-            self.tell_end("so many electors are dead that nothing can be settled")
+            self.tell_end("too many electors are dead to reach a decision")
 
     def tell_end(self, reason: str) -> None:
         """Tells the callers, once, that nothing will come of it."""
@@ -641,7 +639,10 @@ def question_of(
     """
     count = len(roll.electors)
     if not 0 <= command.voters <= count:
-        text = f"{command.voters} voters of an electorate of {count}; `mesh peers` shows who is in"
+        text = (
+            f"the ballot asks for {command.voters} voters, but the electorate has {count}; "
+            "`mesh electors ls` lists the electors"
+        )
         raise Refused("InvalidBallot", text)
     if len(command.question) > requests.QUESTION_LIMIT:
         raise Refused("TooLarge", f"an input is over {requests.QUESTION_LIMIT} bytes")

@@ -651,18 +651,20 @@ class Ballots:
     def _propose_electorate(self, bundle: bytes, now: Now) -> None:
         roll, known = self._opened_electorate(bundle), self._roll
         if known is None:
-            raise Refused("NoElectorate", "this peer does not know yet who decides: try again")
+            raise Refused(
+                "NoElectorate", "this peer does not know the current electors yet: try again"
+            )
         if roll.epoch <= known.epoch:
             raise Refused(
                 "StaleElectorate",
-                f"these electors are of epoch {roll.epoch}, and the mesh is at {known.epoch} "
-                "already: see `mesh electors ls`, and change that list",
+                f"this list of electors has epoch {roll.epoch}, but the mesh is already at epoch "
+                f"{known.epoch}: start from the current list, which `mesh electors ls` shows",
             )
         if is_outdated(bundle, self._bundle):
             raise Refused(
                 "StaleElectorate",
-                "these electors are signed by a root that has been succeeded: name the key of "
-                "the present one by --root-key",
+                "this list of electors is signed by a root key that has been replaced: pass the "
+                "current root key with --root-key",
             )
         if isinstance(roll, RecoveryRoll):
             self._adopt(bundle, roll, now)

@@ -153,14 +153,14 @@ def verify(data: bytes, mesh: bytes, keyring: Keyring) -> Decision:
     found = _decode(_certificate_decoder, file.certificate, "the certificate")
     request = requests.decode_request(found.request)
     if request is None:
-        raise CertificateRefused("its request is none")
+        raise CertificateRefused("its request is not valid")
     roll = open_bundle(file.bundle, mesh, keyring)
     if roll is None:
         raise CertificateRefused(
             "its electorate is not one that this mesh's root and its electors have signed"
         )
     if roll.epoch != request.epoch:
-        raise CertificateRefused("its request is of another epoch than its electorate")
+        raise CertificateRefused("its request and its electorate have different epochs")
     return _verified(file, found, request, roll, keyring)
 
 
@@ -173,11 +173,11 @@ def _verified(
 ) -> Decision:
     ballot, electors = ballot_id(found.request), roll.electors
     if len(found.draw) != (LOT_BYTES if request.panel else 0) or request.panel >= len(electors):
-        raise CertificateRefused("its panel is none that was drawn by lot from its electorate")
+        raise CertificateRefused("its panel is not a valid random draw from its electorate")
     voters = panel_of(found.draw, len(electors), request.panel)
     answers = decode_set(found.answers)
     if answers is None:
-        raise CertificateRefused("its answers are not in their one form")
+        raise CertificateRefused("its answers are not in the canonical encoding")
     fault = set_fault(keyring, electors, voters, (request.epoch, ballot), request.folding, answers)
     if fault is not None:
         raise CertificateRefused(fault)
@@ -209,14 +209,16 @@ def _finalisation(
 
 def _check_texts(file: CertificateFile, request: Request, answers: AnswerSet) -> None:
     if requests.question_hash(file.question) != request.question:
-        raise CertificateRefused("its question is another than the request names")
+        raise CertificateRefused("its question does not match the request")
     has_options = bool(request.options or file.options)
     if has_options and requests.options_fault(request, file.options) is not None:
-        raise CertificateRefused("its options are others than the request names")
+        raise CertificateRefused("its options do not match the request")
     chosen = {answer.choice for each in answers for answer in each.answers}
     choices = [choice_of(text) for text in file.texts]
     if any(one >= other for one, other in itertools.pairwise(choices)) or set(choices) - chosen:
-        raise CertificateRefused("it holds a text that nobody chose, or one out of order")
+        raise CertificateRefused(
+            "it contains an answer text that nobody chose, or its texts are out of order"
+        )
 
 
 _T = TypeVar("_T", bound=Message)
@@ -233,5 +235,7 @@ def _decode(decoder: msgspec.msgpack.Decoder[_T], data: bytes, what: str) -> _T:
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
         raise CertificateRefused(f"{what} does not decode: {error}") from None
     if encode(found) != data:
-        raise CertificateRefused(f"{what} is not in its one form: something is in it besides")
+        raise CertificateRefused(
+            f"{what} is not in the canonical encoding, and may contain extra data"
+        )
     return found

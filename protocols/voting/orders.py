@@ -146,19 +146,29 @@ class Orders:
         encoded = encode(command.actions)
         size = len(encoded)
         if not command.actions or len(command.actions) > ACTIONS_LIMIT or size > REQUEST_LIMIT:
-            text = f"1 to {ACTIONS_LIMIT} actions of together {REQUEST_LIMIT} bytes, not {size}"
+            text = (
+                f"a request must have 1 to {ACTIONS_LIMIT} actions and at most {REQUEST_LIMIT} "
+                f"bytes, and this one has {size} bytes"
+            )
             raise Refused("TooLarge", text)
         if not are_readable(encoded):
             text = f"a transaction has {PARTS_LIMIT} checks, writes, reads or leases at most"
             raise Refused("TooLarge", text)
         if command.request >= 0 and any(map(is_reserved, command.actions)):
-            text = f"leases {EXCLUSIVE_PREFIX}… are those of exclusive tasks: choose another name"
+            text = (
+                f"lease names that start with {EXCLUSIVE_PREFIX} are reserved for exclusive "
+                "tasks: choose another name"
+            )
             raise Refused("Reserved", text)
         if self._is_outsider and not is_open_to_outsiders(command.actions):
-            text = f"a request at a peer that is no elector reads {PARTS_LIMIT} values at most"
+            text = (
+                f"this peer is not an elector, so one request can read at most {PARTS_LIMIT} values"
+            )
             raise Refused("TooLarge", text)
         if len(self._waiting) >= WAITING_LIMIT:
-            raise Refused("Busy", f"{WAITING_LIMIT} requests wait already", BUSY_RETRY_NS)
+            raise Refused(
+                "Busy", f"{WAITING_LIMIT} requests are already waiting for the log", BUSY_RETRY_NS
+            )
         self._waiting.append(command)
 
     def take_back(self, request: int) -> None:
@@ -168,7 +178,7 @@ class Orders:
             Refused: see `TakeBack`.
         """
         if self._own is not None and any(each.request == request for each in self._own.requests):
-            text = "the electors have been told of it, and may still settle it"
+            text = "the request was already sent to the electors, and may still take effect"
             raise Refused("OutcomeUnknown", text)
         self._waiting = deque(each for each in self._waiting if each.request != request)
 
@@ -568,6 +578,6 @@ def require_quorum(roll: Roll, is_down: Callable[[bytes], bool]) -> None:
         raise Refused(
             "NoQuorum",
             f"{alive} of {len(roll.electors)} electors are alive, and {roll.quorum} are needed: "
-            "start the others again (`mesh up` on the same folder), or have others decide if "
-            "they are lost for good (`mesh electors recover`)",
+            "start the others again (`mesh up` on the same folder), or replace them if they are "
+            "permanently lost (`mesh electors recover`)",
         )

@@ -100,16 +100,16 @@ def fault_of(request: Request) -> str | None:
     except ValueError as error:
         return str(error)
     if rule.text != request.rule:
-        return f"the rule {request.rule} is written {rule.text}"
+        return f"the rule {request.rule} must be written as {rule.text}"
     if rule.name == MEDIAN:
         if request.folding not in NUMBERS or request.options:
-            return "a median is of numbers, without options"
+            return "the median rule needs numeric answers, and cannot have options"
     elif request.folding not in FOLDINGS:
         return f"answers are compared as exact or text, not {request.folding!r}"
     if len(request.options) not in (0, 32):
-        return "options are named by their hash"
+        return "the hash of the options has the wrong length"
     if request.deadline_ms < request.close_ms:
-        return "a ballot's deadline comes before its close"
+        return "a ballot's deadline must not be earlier than its close"
     if not request.skill:
         return "a ballot needs a skill that answers"
     return None
@@ -120,7 +120,10 @@ def options_fault(request: Request, options: Sequence[bytes]) -> str | None:
     if options_hash(options) != request.options:
         return "the options are not those of the request"
     if len(options) > OPTIONS_LIMIT or any(len(option) > ANSWER_LIMIT for option in options):
-        return f"more than {OPTIONS_LIMIT} options, or one over {ANSWER_LIMIT} bytes"
+        return (
+            f"a ballot can have at most {OPTIONS_LIMIT} options, each of at most {ANSWER_LIMIT} "
+            "bytes"
+        )
     if len(set(options)) != len(options) or len(options) == 1:
-        return "options are two or more, no two the same as answers are compared"
+        return "there must be two or more options, and no two may count as the same answer"
     return None

@@ -111,11 +111,11 @@ def _supermajority(share: str, against: str) -> Rule:
     above, slash, below = share.partition("/")
     is_number = all(part.isascii() and part.isdigit() and len(part) <= 4 for part in (above, below))
     if not slash or not is_number or not 0 < int(below) <= DENOMINATOR_LIMIT:
-        raise ValueError(f"{share!r} is no share: write it like 2/3")
+        raise ValueError(f"{share!r} is not a valid fraction: write it like 2/3")
     if not int(below) < 2 * int(above) <= 2 * int(below):
-        raise ValueError(f"a supermajority is above a half and at most all, not {share}")
+        raise ValueError(f"a supermajority must be above 1/2 and at most 1, not {share}")
     if against not in (FAKES, VETOES):
-        raise ValueError(f"a supermajority is proof against fakes or vetoes, not {against!r}")
+        raise ValueError(f"a supermajority can protect against fakes or vetoes, not {against!r}")
     return Rule(SUPERMAJORITY, int(above), int(below), against)
 
 

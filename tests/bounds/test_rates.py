@@ -109,7 +109,7 @@ def test_without_a_majority_of_replicas_tasks_wait_and_say_why(mesh):
 
 
 def test_what_never_fits_is_refused(mesh):
-    with pytest.raises(TaskFailed, match="1001 tokens never fit"):
+    with pytest.raises(TaskFailed, match="1001 tokens can never be granted"):
         mesh.client.call(prompt, tokens=1001)
 
 

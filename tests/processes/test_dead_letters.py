@@ -41,7 +41,7 @@ def test_a_dead_letter_outlives_its_custodian_and_is_redriven_under_its_id(
         assert (row["state"], row["result"], row["attempts"]) == ("done", "here", 1)
         assert client.options(key="k").call("needs", path=str(file)) == "here"
     again = fragile.cli("redrive", task, expect=1)
-    assert "done, and no dead letter" in again.err
+    assert "done, and not a dead letter" in again.err
 
 
 @pytest.mark.slow

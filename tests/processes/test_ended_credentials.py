@@ -62,7 +62,7 @@ def test_a_peer_whose_credential_ended_while_it_was_down_is_readmitted_with_its_
     bert.kill("bert")
     sign_old_one(anna, bert, -1, monkeypatch)
     told = bert.cli("up", "--detach", expect=USAGE).err
-    assert "is not valid: it ended 30" in told
+    assert "is not valid: it expired 30" in told
     assert f"`mesh join TOKEN --dir {bert.path} --name bert` here to readmit the peer" in told
     assert "mesh join TOKEN" in bert.cli("doctor", expect=FAILED).out
 

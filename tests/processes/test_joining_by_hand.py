@@ -152,7 +152,7 @@ def test_an_expired_token_is_told(founder: LocalMesh, tmp_path: Path) -> None:
 
     ends = decode_token(text).not_after_s + 1
     until(lambda: time.time() > ends, "the token's second to pass")
-    assert "expired: the token ended" in refused(founder, text, tmp_path / "late", FAILED)
+    assert "expired: the token expired" in refused(founder, text, tmp_path / "late", FAILED)
 
 
 @pytest.mark.slow

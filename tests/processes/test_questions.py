@@ -177,7 +177,7 @@ def test_a_plain_skill_may_ask_and_its_question_ends_with_it(mesh: LocalMesh) ->
             "the question to end",
         )
         refused = mesh.cli("answer", question["id"], "nothing", expect=1)
-        assert "nobody asks it any more" in refused.err
+        assert "the question is no longer open" in refused.err
 
 
 def test_people_settle_what_voters_cannot(mesh: LocalMesh) -> None:

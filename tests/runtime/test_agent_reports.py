@@ -25,7 +25,7 @@ class Peer:
 
     def submit(self, command: msgspec.Struct) -> object:
         if self.is_full:
-            raise Refused("TooManyPrices", "1024 skills have a price already")
+            raise Refused("TooManyPrices", "this peer already has prices for 1024 skills")
         self.told.append(command)
         return None
 

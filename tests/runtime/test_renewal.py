@@ -205,12 +205,12 @@ async def test_what_is_no_good_in_the_folder_keeps_nobody_from_asking() -> None:
 
 async def test_whose_credential_has_ended_is_told_that_this_is_why() -> None:
     def door(number: int) -> Answer:
-        return TurnedAway("expired", "it ended 301 s ago")
+        return TurnedAway("expired", "it expired 301 s ago")
 
     told, _ = await renewed(Core(1), Signer(None), door, Membership(ended=True))
     assert isinstance(told, str)
     assert told.startswith("the credential of this peer has expired")
-    assert "peer-1: expired: it ended 301 s ago" in told
+    assert "peer-1: expired: it expired 301 s ago" in told
 
 
 async def test_a_named_issuer_is_asked_before_all_others() -> None:
@@ -237,7 +237,7 @@ async def test_any_issuer_may_sign_when_others_are_down_or_sign_badly() -> None:
 
 async def test_what_each_said_is_told_where_nobody_signs() -> None:
     told, asked = await renewed(
-        Core(DOORS_LIMIT + 5), Signer(None), lambda n: TurnedAway("expired", "it ended")
+        Core(DOORS_LIMIT + 5), Signer(None), lambda n: TurnedAway("expired", "it expired")
     )
     assert isinstance(told, str)
     assert "expired: it ended" in told

@@ -135,7 +135,7 @@ def test_an_old_credential_is_due_and_an_expired_one_refused(
         assert renewal_due(material)
         patch.setattr(time, "time_ns", lambda: later_ns + 3600 * 10**9)
         with pytest.raises(
-            ConfigurationError, match=r"is not valid: it ended 3[0-9]+ s ago: `mesh up` renews"
+            ConfigurationError, match=r"is not valid: it expired 3[0-9]+ s ago: `mesh up` renews"
         ):
             load_peer(folder, "peer-1")
     renewed = renew(folder, "peer-1")

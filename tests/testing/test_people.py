@@ -15,7 +15,7 @@ def test_what_is_asked_and_answered_may_be_long() -> None:
         assert (listed["about"], listed["about_bytes"]) == (None, 500_026)
         (whole,) = other.questions(listed["id"])
         assert whole["about"] == ["y" * 100_000] * 5
-        with pytest.raises(Refused, match="put them into a blob"):
+        with pytest.raises(Refused, match="put it into a blob"):
             other.answer(listed["id"], "x" * 1_100_000)
         assert other.answer(listed["id"], "x" * 900_000)["by"].endswith("@peer-3")
         assert handle.result() == "x" * 900_000

@@ -102,7 +102,7 @@ def test_a_shared_child_that_has_undone_its_work_blocks_the_redrive(callers):
         mesh.run(5)
         repair()
         (refused,) = mesh.client.redrive(run.id)["refused"]
-        assert "cannot go on: its undo steps have run" in refused["reason"]
+        assert "cannot be resumed: its undo steps have run" in refused["reason"]
         assert (state(mesh, run), effects()) == (before, ["look", "undo"])
 
 

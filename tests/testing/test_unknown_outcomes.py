@@ -130,4 +130,4 @@ def test_a_redrive_that_no_leader_confirms_has_an_unknown_outcome(agent) -> None
         mesh.run(10)
         (refusal,) = mesh.client.redrive(run.id)["refused"]
         assert refusal["outcome_unknown"]
-        assert "may have been redriven" in refusal["reason"]
+        assert "may or may not have been redriven" in refusal["reason"]

@@ -111,7 +111,11 @@ class Redrives:
                     waiting += [(task_id, child) for child in objection.shared]
         entries = plan.entries
         if not self._store.has_room(len(entries), sum(len(task.input) for task in entries)):
-            raise Refused("Busy", "not so many fit into what waits here already", BUSY_RETRY_NS)
+            raise Refused(
+                "Busy",
+                "the queue here has no room for the redriven tasks; try again shortly",
+                BUSY_RETRY_NS,
+            )
         self._reopen(entries, now)
         for task in resumed:
             if task.state in UNDECIDED:

@@ -69,13 +69,16 @@ class Plan:
             return
         self._awaited = {}
         if shared := task.envelope.stands_for:
-            raise Objection(f"it stands for the task {shared}: redrive that one, or its own caller")
+            raise Objection(
+                f"it is a placeholder for the shared task {shared}: redrive that task, or its own "
+                "caller"
+            )
         is_workflow = task.envelope.is_workflow and task.envelope.skill != PEOPLE
         retries_undo = has_undo_left(task)
         if not (task.state == DEAD or (task.state == FAILED and is_workflow) or retries_undo):
             raise Objection(
-                f"{task.state}, and no dead letter: only those, failed workflows and "
-                "unfinished undo steps are redriven"
+                f"{task.state}, and not a dead letter: only dead letters, failed workflows and "
+                "unfinished undo steps can be redriven"
             )
         envelope = task.envelope
         hosts = self._catalogue.hosts(envelope.skill, envelope.version)
@@ -106,8 +109,8 @@ class Plan:
     def _keep(self, added: dict[Task, Redriven]) -> None:
         if shared := tuple(self._awaited):
             raise Objection(
-                f"its shared child (task {shared[0]}) has to go on first, and was not reached: "
-                "try again",
+                f"its shared child (task {shared[0]}) must be redriven first, and could not be "
+                "reached: try again",
                 shared,
             )
         self.entries |= added
@@ -176,12 +179,12 @@ class Plan:
             if known is not None and known.is_workflow:
                 # Another task would lack its steps, and the messages that it has received.
                 why = "is no longer kept, or its key has gone to a new task"
-                raise Objection(f"{name} {why}, so it cannot go on where it was: {ADVICE}")
+                raise Objection(f"{name} {why}, so it cannot resume where it stopped: {ADVICE}")
             return False  # A new call joins the task of its key, unless their inputs differ.
         try:
             return self._goes_on(child, added, path)
         except Objection as objection:
-            raise Objection(f"{name} cannot go on: {objection}") from None
+            raise Objection(f"{name} cannot be resumed: {objection}") from None
 
     def _goes_on(self, child: Task, added: dict[Task, Redriven], path: tuple[Task, ...]) -> bool:
         """Return whether a child goes on under its id, and plan its redrive if that is needed."""
@@ -210,7 +213,7 @@ def _has_taken_over_key(child: Task, step: KeptStep, caller: Task) -> bool:
 
 def _check_input(task: Task) -> None:
     if task.input == NIL:
-        raise Objection("its input was not kept by the release that it died under")
+        raise Objection("it failed under an older release, which did not keep its input")
 
 
 def has_undo_left(task: Task) -> bool:
@@ -239,7 +242,7 @@ def _steps_to_retry(task: Task, steps: Steps) -> list[KeptStep]:
     undone = [step.label for step in steps.by_place.values() if is_undo(step.place)]
     if undone:
         raise Objection(
-            f"its undo steps have run ({', '.join(dict.fromkeys(undone))}), so going on would "
+            f"its undo steps have run ({', '.join(dict.fromkeys(undone))}), so resuming it would "
             f"count undone work as done: {ADVICE}"
         )
     if _may_have_undone(task, steps):
@@ -304,7 +307,7 @@ def _unreported_causes(task: Task, steps: Steps) -> tuple[str, ...]:
     )
     if failed and not causes and task.error_kind in STEP_ERRORS:
         raise Objection(
-            "its handler went on after the failure that ended the run, and may have undone its "
+            "its handler continued after the failure that ended the run, and may have undone its "
             f"work: {ADVICE}"
         )
     return causes

@@ -211,7 +211,9 @@ class Submissions:
         recorded: list[tuple[Envelope, tuple[Accepted, ...]]] = []
         store, outbox = self._store, self._outbox
         if partition != LOCAL and outbox.is_full:
-            raise Refused("Busy", "the disks of the replicas are slow", BUSY_RETRY_NS)
+            raise Refused(
+                "Busy", "too many writes are waiting for the disks of the replicas", BUSY_RETRY_NS
+            )
         mark, is_local = outbox.mark(), partition == LOCAL
         for group in groups:
             envelope = group.envelope
@@ -334,7 +336,10 @@ class Checks:
         specs = command.tasks
         if len(specs) > self._parameters.batch_tasks:
             most = self._parameters.batch_tasks
-            raise Refused("TooLarge", f"{len(specs)} tasks at once; submit at most {most}")
+            raise Refused(
+                "TooLarge",
+                f"{len(specs)} tasks are too many for one submission; submit at most {most}",
+            )
         known = [self._existing(spec) for spec in specs] if command.again else [None] * len(specs)
         self._check_room([spec for spec, there in zip(specs, known, strict=True) if there is None])
         groups: list[Group] = []
@@ -393,17 +398,21 @@ class Checks:
         """Refuse a question whose answer schema is invalid."""
         fault = self._catalogue.fault_of_schema(question.schema)
         if fault:
-            raise _refused(index, "InvalidInput", f"the schema of the answer: {fault}")
+            raise _refused(index, "InvalidInput", f"the schema of the answer is not valid: {fault}")
 
     def _check_room(self, specs: list[TaskSpec]) -> None:
         size = sum([len(spec.input) for spec in specs])
         if not specs or self._store.has_room(len(specs), size):
             return
         if size > self._parameters.pending_bytes:
-            raise Refused("TooLarge", f"inputs of {size} bytes at once; submit fewer together")
+            raise Refused(
+                "TooLarge",
+                f"the inputs total {size} bytes, which is too much at once; submit fewer together",
+            )
         raise Refused(
             "Busy",
-            f"{self._store.open_tasks} tasks of {self._store.open_bytes} bytes wait here already",
+            f"the queue is full: {self._store.open_tasks} tasks ({self._store.open_bytes} bytes) "
+            "are already waiting here",
             BUSY_RETRY_NS,
         )
 
@@ -427,11 +436,17 @@ class Checks:
             raise Refused("Draining", "this peer is being stopped; submit to another one")
         if spec.strategy not in STRATEGIES:
             choice = ", ".join(STRATEGIES)
-            raise _refused(index, "UnknownStrategy", f"{spec.strategy[:64]!r} is none of {choice}")
+            raise _refused(
+                index,
+                "UnknownStrategy",
+                f"the strategy {spec.strategy[:64]!r} is not one of {choice}",
+            )
         most = _least(self._parameters.depth, 0 if parent is None else parent.bounds.deepest)
         if spec.depth > most:
             raise _refused(
-                index, "TooDeep", f"calls are nested {spec.depth} deep; at most {most} are"
+                index,
+                "TooDeep",
+                f"calls are nested {spec.depth} deep, and at most {most} levels are allowed",
             )
         self._check_fields(index, spec)
         is_direct = spec.strategy == "direct"
@@ -449,7 +464,7 @@ class Checks:
                 "the peer that `to` names is not alive as this one sees it: it is paused, stopped "
                 "or cut off; wait until it is a live peer again, or leave `to` out"
                 if spec.to
-                else "strategy direct needs `to`: which live peer",
+                else "strategy direct needs `to`, the name of a live peer",
             )
         if spec.skill in (PEOPLE, SCHEDULE):
             own = KNOWN if spec.skill == PEOPLE else SCHEDULING
@@ -523,13 +538,14 @@ class Checks:
         ):
             raise _refused(
                 index, "TooLarge",
-                f"at most {REQUIRES_LIMIT} labels are asked for, of 1 to {LABEL_LIMIT} characters",
+                f"a task can require at most {REQUIRES_LIMIT} labels, each of 1 to {LABEL_LIMIT} "
+                "characters",
             )  # fmt: skip
 
     def _unknown_skill(self, index: int, spec: TaskSpec, to: bytes) -> Refused:
         where = "that peer hosts" if to else "no live peer hosts"
         if not spec.skill:
-            return _refused(index, "UnknownSkill", f"no skill is named{self._known()}")
+            return _refused(index, "UnknownSkill", f"no skill name was given{self._known()}")
         wanted = f"{spec.skill[:64]}@{spec.version[:32]}" if spec.version else spec.skill[:64]
         near = self._catalogue.near(spec.skill)
         if spec.skill in near:

@@ -169,7 +169,7 @@ class Budgets:
             request.answer()
         elif request.key not in self._wants:
             if len(self._wants) >= REQUESTS_LIMIT or len(tab.holds) >= HOLDS_LIMIT:
-                raise busy("too many reservations are open, or wait")
+                raise busy("too many budget reservations are open or waiting")
             want = _Want(task, request, report.number, report.most, now.monotonic_ns)
             self._wants[request.key] = want
             self._try(want, now)

@@ -234,12 +234,15 @@ class Rates:
             return
         name, rate, task = request.step.label, wanted.rate, request.task
         if wanted.amount > rate.most:
-            text = f"{wanted.amount} {rate.unit} never fit into the {rate.most} of {name!r}"
+            text = (
+                f"the request for {wanted.amount} {rate.unit} can never be granted, because the "
+                f"rate limit {name!r} allows only {rate.most}"
+            )
             raise Refused("TooLarge", f"{text}: ask for less at once, or raise the rate")
         line = self._line(f"named/{name}", repr(name), rate)
         is_crowded = not line.writer and len(self._registers) >= NAMES_LIMIT
         if is_crowded or len(self._turns) >= REQUESTS_LIMIT:
-            raise busy("too many wait for rate limits here")
+            raise busy("too many requests are waiting for rate limits here")
         turn = _Turn(line, task, request, rate, wanted.amount, now, task.attempts, wanted.unused_ms)
         self._turns[request.key] = turn
         task.waits_for = f"the rate limit {line.name}"

@@ -121,7 +121,9 @@ class ScheduleControl:
         """Return the earlier edits merged with these changes, and the resulting schedule."""
         edits = edited(state_of(task).edits or encode({}), bytes(changes))
         if len(edits) > ANSWER_LIMIT:
-            raise Refused("TooLarge", f"the edits of a schedule have at most {ANSWER_LIMIT} bytes")
+            raise Refused(
+                "TooLarge", f"the edits of a schedule can total at most {ANSWER_LIMIT} bytes"
+            )
         new = schedule_of(msgspec.Raw(edited(bytes(task.input), edits)))
         if (new.name, new.replaces) != (schedule.name, schedule.replaces):
             raise ValueError("a schedule cannot be renamed: remove it, and add another")

@@ -512,7 +512,7 @@ def waits_for(task: Task) -> str:
     name = lease_name(task)
     if task.lease is None:
         return (
-            f"its turn: another task of this custodian has the lease {name!r}, or asks for it, or "
-            "this custodian holds as many leases as it may"
+            "its turn: another task at the same leader holds or has requested the lease "
+            f"{name!r}, or that leader has reached its limit of leases"
         )
-    return task.lease.why or f"the electors' answer, whether it may have the lease {name!r}"
+    return task.lease.why or f"the electors' answer to its request for the lease {name!r}"

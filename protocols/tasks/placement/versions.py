@@ -44,9 +44,9 @@ class Versions:
         name = f"{old.skill}@{version}"
         new = catalogue.hosted_or_remembered(old.skill, version)
         if new is None:
-            raise Refused("UnknownSkill", f"cannot move to {name}: no peer has hosted that")
+            raise Refused("UnknownSkill", f"cannot move to {name}: no peer has hosted that version")
         if old.is_workflow and task.attempts and not new.is_workflow:
-            raise Refused("InvalidInput", f"cannot move to {name}: that is no workflow")
+            raise Refused("InvalidInput", f"cannot move to {name}: that version is not a workflow")
         if (fault := fault_of(new.check_input, task.input)) is not None:
             raise Refused(
                 "InvalidInput", f"cannot move to {name}, which refuses its input: {fault}"

@@ -114,7 +114,9 @@ class Lookups:
             Refused: Busy, or TooLarge.
         """
         if len(self._lookups) >= LOOKUPS_LIMIT:
-            raise Refused("Busy", f"{LOOKUPS_LIMIT} requests wait for other peers", BUSY_NS)
+            raise Refused(
+                "Busy", f"{LOOKUPS_LIMIT} requests are already waiting for other peers", BUSY_NS
+            )
         message: AboutOne
         match command:
             case commands.LookUpTask():
@@ -292,14 +294,14 @@ class Lookups:
             event = events.RunAnswered(request, None, tuple(lookup.silent), unavailable)
         elif unavailable:
             text = (
-                f"it may have reached the task {task} or not, because {unavailable}; try again, "
-                "for what comes twice counts once"
+                f"it may or may not have reached the task {task}, because {unavailable}; it is "
+                "safe to try again, because a duplicate is ignored"
             )
             event = events.GivenAnswered(request, "Unreachable", text)
         elif isinstance(command, commands.SendToTask):
             event = events.GivenAnswered(request, "UnknownTask", f"no peer knows a task {task!r}")
         else:
-            text = "nobody asks it any more: its task has ended"
+            text = "the question is no longer open: its task has ended"
             event = events.GivenAnswered(request, "QuestionEnded", text)
         self._end(lookup, event)
 
@@ -356,12 +358,17 @@ def check_given(value: msgspec.Raw, name: str) -> None:
     if len(name) > ID_LIMIT:
         raise Refused("TooLarge", f"an id has at most {ID_LIMIT} characters")
     if len(value) > ANSWER_LIMIT:
-        text = f"{len(value)} bytes are over {ANSWER_LIMIT}: put them into a blob"
+        text = (
+            f"a value of {len(value)} bytes is over the limit of {ANSWER_LIMIT}: put it into a blob"
+        )
         raise Refused("TooLarge", text)
 
 
 def _check_message(command: commands.SendToTask) -> None:
     check_given(command.value, command.task)
     if len(command.name) > NAME_LIMIT or not 0 < len(command.message_id) <= ID_LIMIT:
-        text = f"a message's name has at most {NAME_LIMIT} characters, and its id {ID_LIMIT}"
+        text = (
+            f"a message's name can have at most {NAME_LIMIT} characters, and its id must have 1 "
+            f"to {ID_LIMIT}"
+        )
         raise Refused("TooLarge", text)

@@ -87,5 +87,5 @@ class RedriveRounds:
     def _reason(self, task: str) -> str:
         for child in self._waiting.get(task, ()):
             if objection := self._objections.get(child):
-                return f"its shared child (task {child}) cannot go on: {objection}"
+                return f"its shared child (task {child}) cannot be resumed: {objection}"
         return self._reasons[task]

@@ -404,7 +404,7 @@ class ClientSubmissions:
             )
 
     def _unconfirmed(self, order: _Order, why: str) -> None:
-        text = f"it may have been accepted or not, because {why}"
+        text = f"it may or may not have been accepted, because {why}"
         is_safe = all(spec.key for spec in order.command.tasks)
         advice = "submitting it again is safe" if is_safe else "look before you submit it again"
         refusal = SubmissionRefused(
@@ -504,7 +504,7 @@ class ClientSubmissions:
 
     def _give_up(self, order: _Order) -> None:
         if not order.parts:
-            text = "the peers that host it did not say what it takes; try again"
+            text = "the peers that host the skill did not send its schema in time; try again"
             raise Refused("UnknownSkill", text, self._parameters.describe_ns)
         partition = next(part.partition for part in order.parts if not part.copies)
         why = self._leaders.why_unavailable(partition)

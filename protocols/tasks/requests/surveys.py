@@ -116,7 +116,9 @@ class Surveys:
             Refused: Busy, or TooLarge.
         """
         if len(self._surveys) >= LOOKUPS_LIMIT:
-            raise Refused("Busy", f"{LOOKUPS_LIMIT} requests wait for other peers", BUSY_NS)
+            raise Refused(
+                "Busy", f"{LOOKUPS_LIMIT} requests are already waiting for other peers", BUSY_NS
+            )
         survey = _Survey(command, _message_for(command), now.monotonic_ns)
         self._renumber(survey)
         if _may_match(command):
@@ -292,8 +294,8 @@ class Surveys:
                 unknown = tuple([t for t, why in reasons.items() if unsure and why == UNKNOWN_HERE])
                 reasons |= dict.fromkeys(
                     unknown,
-                    f"it may have been redriven or not, because {unsure}; look at its state "
-                    "before you submit it anew",
+                    f"it may or may not have been redriven, because {unsure}; check its state "
+                    "before you submit it again",
                 )
                 redriven, refused = tuple(survey.redrive.redriven), tuple(reasons.items())
                 event = TasksRedriven(command.request, redriven, refused, silent, missing, unknown)
@@ -307,7 +309,7 @@ class Surveys:
                 unsure = self._why_unsure(survey)
                 text = f"no peer knows a question {command.question!r}"
                 if unsure:
-                    text = f"no peer that answers knows a question {command.question!r}: {unsure}"
+                    text = f"no reachable peer knows a question {command.question!r}: {unsure}"
                 elif away := " or ".join(self._leaders.away()):
                     text += f"; {away} cannot be reached now, and may have it in its local store"
                 event = GivenAnswered(
@@ -350,7 +352,7 @@ def _message_for(command: Command) -> AboutAll:
             )  # fmt: skip
         case RedriveTasks():
             if len(command.tasks) > REDRIVEN_LIMIT:
-                raise Refused("TooLarge", f"at most {REDRIVEN_LIMIT} tasks are redriven at once")
+                raise Refused("TooLarge", f"at most {REDRIVEN_LIMIT} tasks can be redriven at once")
             tasks = tuple(filter(_is_id, command.tasks))
             return messages.RedriveWanted(
                 0, tasks, command.skill, command.with_failed, command.raise_budget

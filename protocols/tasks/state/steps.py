@@ -319,12 +319,18 @@ def body_of(step: Step) -> Body:
         case Noted(state, value):
             values = (value,)
             if state not in (DONE, "failed"):
-                raise Refused("InvalidStep", f"{step.label!r} ended as {state!r}: done, or failed?")
+                raise Refused(
+                    "InvalidStep",
+                    f"the step {step.label!r} must end as done or failed, not as {state!r}",
+                )
         case Question():
             values = (body.about, *body.default)
             duration_ms = body.timeout_ms
     if not 0 <= duration_ms <= DURATION_LIMIT_MS:
-        raise Refused("InvalidStep", f"{step.kind} {step.label!r} of {duration_ms} ms")
+        raise Refused(
+            "InvalidStep",
+            f"{step.kind} {step.label!r}: a duration of {duration_ms} ms is out of range",
+        )
     try:
         for value in values:
             check_value(value)

@@ -177,10 +177,16 @@ class Errands:
         """
         specs = command.tasks
         if len(specs) > BATCH_LIMIT:
-            raise Refused("TooLarge", f"{len(specs)} calls at once; submit at most {BATCH_LIMIT}")
+            raise Refused(
+                "TooLarge",
+                f"{len(specs)} calls are too many for one submission; submit at most {BATCH_LIMIT}",
+            )
         size = sum([len(spec.input) for spec in specs])
         if size > SUBMITTED_BYTES:
-            raise Refused("TooLarge", f"inputs of {size} bytes at once; submit fewer together")
+            raise Refused(
+                "TooLarge",
+                f"the inputs total {size} bytes, which is too much at once; submit fewer together",
+            )
         self._check_room(job, size)
         if self._following.is_full:
             raise Refused("Busy", "too many tasks are awaited here", BUSY_RETRY_NS)
@@ -212,7 +218,10 @@ class Errands:
         self._check_room(job, len(step.body))
         asker = self._asker(job)
         if len(asker.waiting) >= WAITING_LIMIT:
-            raise Refused("TooLong", f"{WAITING_LIMIT} steps of this task wait already")
+            raise Refused(
+                "TooLong",
+                f"this task already has {WAITING_LIMIT} waiting steps, which is the limit",
+            )
         counted: tuple[tuple[str, int], ...] = ()
         if not step.place:
             stem = _likeness(step.kind, step.label, step.body)
@@ -236,7 +245,7 @@ class Errands:
         if job.is_stopped:
             raise Refused(STOPPED, "the attempt that asks for it is being stopped")
         if self._count >= ERRANDS_LIMIT or self._bytes + size > ERRANDS_BYTES:
-            text = f"{self._count} requests to other peers wait for an answer already"
+            text = f"{self._count} requests to other peers are already waiting for an answer"
             raise Refused("Busy", text, BUSY_RETRY_NS)
 
     def _asker(self, job: HeldJob) -> _Asker:
@@ -494,7 +503,7 @@ def _call_of(index: int, spec: TaskSpec) -> Call:
     except NotAValue as error:
         raise InputRefused(index, "InvalidInput", f"{spec.skill}: {error}") from None
     except (msgspec.MsgspecError, OverflowError) as error:
-        text = f"a name, a number or a text of the call is out of bounds: {error}"
+        text = f"an option or name of the call is too long or out of range: {error}"
         raise InputRefused(index, "InvalidInput", text) from None
     return msgspec.structs.replace(call, input=spec.input)
 
@@ -506,13 +515,22 @@ def _checked(step: Step) -> Step:
         Refused: The step is invalid or too large.
     """
     if step.kind == CALL:
-        raise Refused("InvalidStep", "a call of a skill is submitted, with its place")
+        raise Refused(
+            "InvalidStep",
+            "a call of a skill must be submitted as a task, not recorded as a plain step",
+        )
     if step.kind not in (*STEP_KINDS, SPEND, LIMIT, WITHDRAW, AWAIT):
-        raise Refused("InvalidStep", f"{step.kind[:32]!r} is none of {', '.join(STEP_KINDS[1:])}")
+        raise Refused(
+            "InvalidStep",
+            f"the step kind {step.kind[:32]!r} is not one of {', '.join(STEP_KINDS[1:])}",
+        )
     if not len(step.body):
         step = msgspec.structs.replace(step, body=NIL)
     if len(step.body) > INPUT_LIMIT:
-        text = f"a value of {len(step.body)} bytes is over {INPUT_LIMIT}; keep a blob's id instead"
+        text = (
+            f"a value of {len(step.body)} bytes is over the limit of {INPUT_LIMIT}; store it as a "
+            "blob, and use the blob's id instead"
+        )
         raise Refused("TooLarge", text)
     try:
         check_value(step.body, BODY_LEVELS)

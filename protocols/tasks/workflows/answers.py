@@ -150,9 +150,11 @@ class Answers:
         task = self._store.tasks.get(said.task)
         step = None if task is None or task.steps is None else task.steps.by_place.get(said.place)
         if task is None or step is None or step.kind != ASK:
-            raise Refused("QuestionEnded", "nobody asks it any more: its task has ended")
+            raise Refused("QuestionEnded", "the question is no longer open: its task has ended")
         if question_id(task, step) != said.question:
-            raise Refused("QuestionEnded", "nobody asks it any more: its task has begun anew")
+            raise Refused(
+                "QuestionEnded", "the question is no longer open: its task has started again"
+            )
         return task, step
 
     def _check_open(self, task: Task, step: KeptStep) -> None:
@@ -160,7 +162,7 @@ class Answers:
         if step.by:
             raise AnsweredAlready(step.by, shown(step.value))
         if step.state == DONE:
-            text = f"nobody answered in time, and its default counts: {shown(step.value)}"
+            text = f"nobody answered in time, so its default was used: {shown(step.value)}"
             raise Refused("QuestionEnded", text)
         if step.state != OPEN:
             raise Refused("QuestionEnded", step.error_message or f"it is {step.state}")
@@ -175,17 +177,21 @@ class Answers:
         try:
             bearer = self._trust.verify(credential, now.wall_ns, self._keyring)
         except CredentialRefused as error:
-            text = f"{wanted}, and this one's credential is not good: {error.message}"
+            text = f"{wanted}, and this peer's credential is not valid: {error.message}"
             raise Refused("NotAllowed", text) from None
         if bearer.subject != link or role not in bearer.roles:
-            raise Refused("NotAllowed", f"{wanted}: `mesh renew --role {role}` at an issuer's host")
+            raise Refused(
+                "NotAllowed", f"{wanted}: run `mesh renew --role {role}` on an issuer's host"
+            )
 
     def _check_value(self, question: Question, value: msgspec.Raw) -> None:
         """Refuses an answer that does not fit its question."""
         try:
             check = None if question.schema in ANYTHING else self._compile(question.schema)
         except (ValueError, TypeError, RecursionError) as error:
-            text = f"no answer can be checked, for the question's own schema is none: {error}"
+            text = (
+                f"no answer can be checked, because the question's own schema is not valid: {error}"
+            )
             raise Refused("InvalidAnswer", text) from None
         fault = fault_of(None, value)
         options = question.options

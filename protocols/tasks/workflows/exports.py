@@ -64,7 +64,7 @@ def page_of(task: Task, wanted: ExportWanted, catalogue: Catalogue) -> HistoryPa
     """
     check_workflow(task)
     if task.input == NIL:
-        raise Refused("NoHistory", "the release that it ended under did not keep its input")
+        raise Refused("NoHistory", "it ended under an older release, which did not keep its input")
     if task.account.is_cached:
         raise Refused("NoHistory", "its result came from the cache, so it took no steps")
     if not wanted.with_sensitive and (marked := _marked_skill(task, catalogue)):

@@ -178,7 +178,10 @@ class OpenSteps:
         there = self._undecided(task)
         step = there.steps.by_place.get(place) if there.steps is not None else None
         if step is None or step.kind not in (ASK, SLEEP, RECEIVE):
-            raise Refused("UnknownStep", f"nothing at {place[:128]!r} waits for anybody outside")
+            raise Refused(
+                "UnknownStep",
+                f"there is no question, sleep or wait for a message at step {place[:128]!r}",
+            )
         if step.state != OPEN:
             raise Refused("Ended", f"{step.label!r} has ended already: {step.state}")
         ended = msgspec.structs.replace(
@@ -239,7 +242,7 @@ class OpenSteps:
         if len(steps.mail) >= MAIL_LIMIT:
             raise busy(f"{MAIL_LIMIT} messages wait for this task already")
         if self._store.steps_bytes + len(value) > self._parameters.histories_bytes:
-            raise busy("the steps of all tasks take too much room here")
+            raise busy("the step histories of the tasks here have reached their total size limit")
         # Replicate the task: unlike a client with its input, the sender keeps no copy.
         self._promotion.want(there)
         there.steps = steps

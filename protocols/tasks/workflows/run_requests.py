@@ -91,8 +91,10 @@ def _check_waiting(task: Task) -> None:
     if task.state not in UNDECIDED:
         raise Refused("Ended", f"it has ended: it is {task.state}")
     if task.ending is not None:
-        raise Refused("Compensating", "its undo steps are due, and they belong to its version")
+        raise Refused(
+            "Compensating", "it has to run its undo steps, which must run under its current version"
+        )
     if task.bounds.skill.cache_ms:
-        raise Refused("Cached", "its result will be cached as one of the version that it has")
+        raise Refused("Cached", "its result will be cached under its current version")
     if task.state == RUNNING:
-        raise Refused("Running", "an attempt at it is running: try again when it waits")
+        raise Refused("Running", "an attempt is running: try again when the workflow is suspended")

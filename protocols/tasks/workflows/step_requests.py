@@ -225,7 +225,7 @@ class Keeping:
             due = now.monotonic_ns + self._parameters.describe_ns
             self._parked[key] = (message, due)
         elif self._parked[key][1] <= now.monotonic_ns:
-            text = "the peers that host it did not say what it takes; try again"
+            text = "the peers that host the skill did not send its schema in time; try again"
             raise Refused("UnknownSkill", text, self._parameters.describe_ns)
 
     def specs_changed(self, now: Now) -> None:
@@ -263,7 +263,10 @@ class Keeping:
             planned = fresh.get(step.place)
             if step.kind in ("", AWAIT):
                 if there is None and planned is None:
-                    text = f"nothing stands at {step.place}; say what is to stand there"
+                    text = (
+                        f"no step is recorded at {step.place}; the request must include the step "
+                        "itself"
+                    )
                     raise InputRefused(index, "UnknownStep", text)
                 continue
             if planned is not None:
@@ -271,9 +274,15 @@ class Keeping:
             elif there is not None:
                 _check_same(index, step, there.kind, there.label)
                 if there.kind == CALL and not there.child:
-                    raise InputRefused(index, "Withdrawn", f"the call at {step.place} was given up")
+                    raise InputRefused(
+                        index, "Withdrawn", f"the call at {step.place} was withdrawn"
+                    )
             elif task.ending is not None and step.kind != NOTE and not is_undo(step.place):
-                raise InputRefused(index, COMPENSATING, "the workflow is being undone")
+                raise InputRefused(
+                    index,
+                    COMPENSATING,
+                    "the workflow is running its undo steps, and cannot start other steps",
+                )
             is_end = step.kind == NOTE and (
                 planned[1].kind == BEGIN
                 if planned is not None
@@ -327,22 +336,29 @@ class Keeping:
         self, task: Task, steps: Steps, fresh: dict[str, tuple[int, Step, Body]]
     ) -> None:
         if task.partition != LOCAL and self._outbox.is_full:
-            raise busy("the disks of the replicas are slow")
+            raise busy("too many writes are waiting for the disks of the replicas")
         size = sum(len(step.body) for _, step, _ in fresh.values())
         parameters = self._parameters
         if self._store.steps_bytes + size > parameters.histories_bytes:
-            raise busy("the steps of all tasks take too much room here")
+            raise busy("the step histories of the tasks here have reached their total size limit")
         if not task.envelope.is_workflow:
             if len(steps.open) + len(fresh) > parameters.steps:
-                raise busy(f"over {parameters.steps} calls of this task go on")
+                raise busy(f"this task would have more than {parameters.steps} unfinished calls")
             return
         # A workflow that failed because its history is full still has room for its undo steps.
         share = 1 if task.ending is None else 2
         if len(steps) + len(fresh) > parameters.steps * share:
-            text = f"over {parameters.steps} steps; go on with `return ctx.go_on(state)`"
+            text = (
+                f"the workflow's history would have over {parameters.steps} steps; continue with "
+                "an empty history by using `return ctx.go_on(state)`"
+            )
             raise Refused("TooLong", text)
         if steps.size + size > parameters.history_bytes * share:
-            text = f"steps of over {parameters.history_bytes} bytes; pass references, or go on anew"
+            text = (
+                f"the workflow's history would be over {parameters.history_bytes} bytes; pass "
+                "references instead of large values, or continue with an empty history by using "
+                "`return ctx.go_on(state)`"
+            )
             raise Refused("TooLong", text)
 
     def _call(
@@ -486,7 +502,8 @@ def _check_same(index: int, step: Step, kind: str, label: str) -> None:
     is_same = kind == step.kind or (kind in OWN_FUNCTION and step.kind in OWN_FUNCTION)
     if not is_same or label != step.label:
         text = (
-            f"{kind} {label!r} stands at {step.place}, and now {step.kind} {step.label!r} is wanted"
+            f"the history has {kind} {label!r} at {step.place}, but the workflow now asks for "
+            f"{step.kind} {step.label!r}"
         )
         raise InputRefused(index, "WorkflowChanged", text)
 

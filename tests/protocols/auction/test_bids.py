@@ -114,7 +114,7 @@ def test_no_more_than_so_many_skills_have_a_price() -> None:
     supply = Supply()
     for number in range(PRICES_LIMIT):
         supply.price(SetPrice("skill", str(number), cost=1))
-    with pytest.raises(Refused, match="have a price already"):
+    with pytest.raises(Refused, match="already has prices for"):
         supply.price(SetPrice("skill", "more", cost=1))
     supply.price(SetPrice("skill", "0"))
     supply.price(SetPrice("skill", "more", cost=1))

@@ -81,7 +81,7 @@ def test_an_open_invitation_outlives_a_restart_for_what_is_left(
 
 def test_a_token_ends_when_its_time_is_over_whatever_the_wall_clock_does(inviter: Inviter) -> None:
     inviter.passes(15 * MINUTE_NS, wall_ns=0)
-    assert refusal(inviter, ANNA.join(SECRET)).startswith("expired: the token ended 0 s ago")
+    assert refusal(inviter, ANNA.join(SECRET)).startswith("expired: the token expired 0 s ago")
 
 
 @pytest.mark.parametrize(
@@ -181,7 +181,7 @@ def test_a_wall_clock_set_back_before_a_restart_fills_no_memory() -> None:
 
 @pytest.mark.parametrize("valid_ns", [0, -1, SECOND_NS - 1, LIFE_MOST_NS + 1])
 def test_an_invitation_has_a_sensible_life(valid_ns: int) -> None:
-    with pytest.raises(Refused, match="a second to 30 days"):
+    with pytest.raises(Refused, match="1 second and 30 days"):
         Inviter().open(SECRET, valid_ns)
 
 

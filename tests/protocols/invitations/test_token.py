@@ -58,7 +58,7 @@ def test_a_wrong_or_missing_character_is_noticed(data: st.DataObject) -> None:
     at = data.draw(st.integers(6, len(text) - 2))
     wrong = data.draw(st.sampled_from(sorted({*"abcdefghijklmnopqrstuvwxyz234567"} - {text[at]})))
     for garbled in (text[:at] + wrong + text[at + 1 :], text[:at] + text[at + 1 :], text[:at]):
-        with pytest.raises(NotAToken, match=r"copy it again|no token"):
+        with pytest.raises(NotAToken, match=r"copy it again|not a token"):
             decode_token(garbled)
 
 
@@ -74,7 +74,7 @@ def test_a_token_of_a_newer_release_says_so() -> None:
 
 
 def test_a_text_without_end_is_not_even_looked_at() -> None:
-    with pytest.raises(NotAToken, match="characters are no token"):
+    with pytest.raises(NotAToken, match="characters, and a token has"):
         decode_token("mesh1_" + "a" * TOKEN_LIMIT)
 
 
@@ -82,7 +82,7 @@ def test_whole_bytes_that_are_no_token_are_told() -> None:
     body = b"\x95\x01\x02\x03\x04\x05"
     data = body + hashlib.sha256(body).digest()[:4]
     text = base64.b32encode(data).decode().rstrip("=").lower()
-    with pytest.raises(NotAToken, match="does not read"):
+    with pytest.raises(NotAToken, match="cannot be decoded"):
         decode_token(f"mesh1_{text}")
 
 

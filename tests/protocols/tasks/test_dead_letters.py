@@ -71,8 +71,8 @@ def test_only_dead_letters_of_this_custodian_are_redriven() -> None:
     assert answer.refused == (
         (
             task,
-            "done, and no dead letter: only those, failed workflows and unfinished undo steps are "
-            "redriven",
+            "done, and not a dead letter: only dead letters, failed workflows and unfinished undo "
+            "steps can be redriven",
         ),
         ("unknown", "not known here"),
     )
@@ -139,6 +139,6 @@ def test_more_than_fit_are_refused_and_nothing_changes() -> None:
     made = mesh(pending_tasks=1)
     ids = [dead(made), dead(made)]
     told = redrive(made, *ids)
-    why = "not so many fit into what waits here already"
+    why = "the queue here has no room for the redriven tasks; try again shortly"
     assert (told.tasks, told.refused) == ((), tuple((task, why) for task in ids))
     assert [made["a"].view(task).state for task in ids] == ["dead", "dead"]

@@ -359,8 +359,8 @@ def test_the_history_comes_in_pages():
 @pytest.mark.parametrize(
     ("step", "why"),
     [
-        (Step("1", CALL, "echo"), "is submitted"),
-        (Step("1", "dance", "x"), "is none of note"),
+        (Step("1", CALL, "echo"), "must be submitted"),
+        (Step("1", "dance", "x"), "is not one of note"),
         (Step("1" * 129, BEGIN, "x"), "length"),
         (Step("1", BEGIN, "x" * 129), "length"),
         (Step("1", NOTE, "x", raw("text")), "Expected"),
@@ -422,7 +422,7 @@ def test_more_errands_than_the_limit_are_refused_for_now(monkeypatch):
     made, peer = working()
     for request in (1, 2):
         call(peer, child(), request=request)
-    with pytest.raises(Refused, match="wait for an answer") as caught:
+    with pytest.raises(Refused, match="waiting for an answer") as caught:
         call(peer, child())
     assert caught.value.retry_after_ns == 100 * MILLISECOND_NS
     answer(peer, wanted(made)[0], OPEN)
@@ -433,7 +433,7 @@ def test_more_bytes_than_the_limit_are_refused_for_now(monkeypatch):
     monkeypatch.setattr(errands, "ERRANDS_BYTES", 100)
     _, peer = working()
     call(peer, child("x" * 80))
-    with pytest.raises(Refused, match="wait for an answer"):
+    with pytest.raises(Refused, match="waiting for an answer"):
         call(peer, child("x" * 80))
 
 
@@ -451,7 +451,7 @@ def test_an_attempt_waits_for_so_many_steps_at_most(monkeypatch):
     made, peer = working()
     keep(peer, Step("1", SLEEP, "", raw(60_000)))
     answer(peer, wanted(made)[0], OPEN)
-    with pytest.raises(Refused, match="wait already"):
+    with pytest.raises(Refused, match="waiting steps"):
         keep(peer, Step("2", SLEEP, "", raw(60_000)))
 
 

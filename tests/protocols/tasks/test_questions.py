@@ -254,7 +254,7 @@ def test_a_schema_that_a_later_release_does_not_know_lets_no_answer_pass(monkeyp
     made.start("a")
     refused = answered(made, 7, question=id_at(handler))
     assert refused.refusal == "InvalidAnswer"
-    assert refused.message.endswith("the question's own schema is none: an unknown word")
+    assert refused.message.endswith("the question's own schema is not valid: an unknown word")
 
 
 def test_only_peers_with_the_role_may_answer() -> None:
@@ -279,7 +279,7 @@ def test_a_default_answers_where_nobody_did_in_time() -> None:
     assert listed(made).questions == ()
     late = answered(made, "yes", question=id_at(handler))
     assert late.refusal == "QuestionEnded"
-    assert late.message == 'nobody answered in time, and its default counts: "no"'
+    assert late.message == 'nobody answered in time, so its default was used: "no"'
     late = answered(made, "yes", question=id_at(handler, "2"))
     assert (late.refusal, late.message) == ("QuestionEnded", "nobody answered in time: And?")
 
@@ -302,7 +302,7 @@ def test_what_a_plain_skill_asked_is_known_to_have_ended() -> None:
     handler.end("failed", error_kind="Oops")
     late = answered(made, "yes", question=id_at(handler, "~x.1"))
     assert late.refusal == "QuestionEnded"
-    assert late.message.startswith("nobody asks it any more")
+    assert late.message.startswith("the question is no longer open")
 
 
 def test_what_a_workflow_asks_after_it_began_anew_is_another_question() -> None:
@@ -372,7 +372,7 @@ def test_a_custodian_that_dies_with_an_answer_leaves_it_open_whether_it_counts()
     made.drop = lambda sender, to, message: isinstance(message, GivenTaken)
     refused = answered(made, "yes", "b")
     assert refused.refusal == "Unreachable"
-    assert "what comes twice counts once" in refused.message
+    assert "a duplicate is ignored" in refused.message
     made.drop = lambda sender, to, message: False
     assert answered(made, "yes", "b", question=id_at(handler)).refusal == ""
 

@@ -280,7 +280,7 @@ def test_a_ballot_that_its_electors_left_behind_ends_soon_and_says_why() -> None
     assert not mesh.peers[0].ended
     mesh.run(2)
     (ended,) = mesh.peers[0].ended
-    assert "others are electors now" in ended.reason
+    assert "the electors changed" in ended.reason
 
 
 def test_a_ballot_whose_electors_are_lost_ends_as_soon_as_others_take_over() -> None:

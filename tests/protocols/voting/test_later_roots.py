@@ -102,7 +102,7 @@ def test_after_a_list_of_a_later_root_none_of_an_earlier_one_is_followed() -> No
         assert is_outdated(bundle, today)
         effects = machine.receive(signer(1).peer, signer(1).peer, RollShown(bundle), NOW)
         assert not any(isinstance(each, Emit | Persist) for each in effects)
-        with pytest.raises(Refused, match="has been succeeded"):
+        with pytest.raises(Refused, match="has been replaced"):
             machine.submit(ProposeElectorate(bundle), NOW)
     good = make_bundle(THIRD, 3, electors(4))
     effects = machine.receive(signer(1).peer, signer(1).peer, RollShown(good), NOW)
