@@ -238,7 +238,7 @@ def serve(
         typer.Option(
             "--config",
             metavar="FILE",
-            help="A TOML configuration file. See docs/how-to/many-hosts.md.",
+            help="A TOML configuration file for this peer.",
         ),
     ] = None,
     host: Annotated[

@@ -380,8 +380,7 @@ def experiment(
     """Measure the protocols in simulation: failure detection, dissemination and makespan.
 
     There is also a grid of experiments for Lifeguard, the extensions to the failure detector. Each
-    row is printed as soon as it is ready. `docs/benchmarks.md` has the figures and explains how to
-    read them.
+    row is printed as soon as it is ready.
     """
     from msgspec import to_builtins
 

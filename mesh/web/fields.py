@@ -48,7 +48,7 @@ class Field(msgspec.Struct, frozen=True):
         try:
             return text if self.kind == "text" else parse_json(text)
         except ValueError as error:
-            why = f"{text!r} is no number" if self.kind == "number" else error
+            why = f"{text!r} is not a number" if self.kind == "number" else error
             raise ValueError(f"{self.label}: {why}") from None
 
 

@@ -33,7 +33,7 @@ def test_each_property_is_a_field_of_its_kind_and_reads_back():
     ("at", "typed", "said"),
     [
         (0, "", "pin: this is needed"),
-        (1, "two", "count: 'two' is no number"),
+        (1, "two", "count: 'two' is not a number"),
         (5, "[", "tags: "),
         (5, f'["{MASK}"]', "tags: put the real value"),
     ],
