@@ -224,9 +224,9 @@ def recover_electorate(folder: Any, root_key: Path | None, peers: list[str]) -> 
     left = [each for each in today if states.get(each) in THERE]
     if len(left) >= last["quorum"]:
         raise ConfigurationError(
-            f"recovery is not needed: {len(left)} of the {len(today)} electors are reachable, and "
-            f"a quorum is {last['quorum']}. Use `mesh electors replace` or `remove`, which lose "
-            "no data"
+            f"recovery is not needed: {len(left)} of the {len(today)} electors are not known to "
+            f"be down, and a quorum is {last['quorum']}. Use `mesh electors replace` or `remove`, "
+            "which lose no data"
         )
     electors = [id_of(entry, text) for text in peers]
     _check_list(electors)

@@ -35,7 +35,7 @@ def model_schema(kind: Any) -> dict[str, Any]:
     describe = getattr(kind, "model_json_schema", None)
     if describe is None:
         raise TypeError(
-            f"{getattr(kind, '__qualname__', kind)} cannot be serialised: use plain types, a "
+            f"{getattr(kind, '__qualname__', kind)} cannot be deserialised: use plain types, a "
             "dataclass, a TypedDict or a pydantic model"
         )
     for model in _models(kind, {}):
@@ -107,7 +107,7 @@ def read_model(kind: Any, value: Any) -> Any:
             raise ValueError(f"Expected a {what} as text, got {type(value).__name__}")
         return kind(value.encode() if _is_secret_text(kind, "SecretBytes") else value)
     if not hasattr(kind, "model_validate"):
-        raise TypeError(f"{getattr(kind, '__qualname__', kind)} cannot be serialised")
+        raise TypeError(f"{getattr(kind, '__qualname__', kind)} cannot be deserialised")
     try:
         return kind.model_validate(value)
     except ValueError as error:

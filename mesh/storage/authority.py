@@ -225,8 +225,9 @@ def load_peer(folder: MeshFolder, peer_name: str) -> PeerMaterial:
         credential = verify_founded(encoded, root, time.time_ns(), Ed25519Keyring(keys.seed, root))
     except CredentialRefused as error:
         remedy = (
-            "check this host's clock; if it is right, get a token with `mesh invite` at an "
-            "issuer, and run `mesh join` with it in a new folder"
+            "check the clocks of this host and of the issuer's host, or restore the credential "
+            "from a backup; otherwise get a token with `mesh invite` at an issuer, and run "
+            "`mesh join` with it in a new folder, which creates a new peer"
         )
         if error.kind in OVER:
             remedy = _readmission(folder, peer_name)

@@ -71,7 +71,7 @@ class Watchdog:
             strikes += 1
             if strikes >= self._ticks:
                 self._on_hang(
-                    f"{self._what} has not finished after {self._limit_s:g} s: the disk hangs. "
+                    f"{self._what} has been blocked for {self._limit_s:g} s: the disk hangs. "
                     "Look for disk errors in the system's log, or move the mesh folder to "
                     "another disk, then start the peer again; nothing unwritten was acknowledged"
                 )

@@ -76,8 +76,8 @@ class Rule:
             raise Refused(
                 "NotAllowed",
                 f"only peers with the role {' or '.join(wanted)} may write {key}, and this one "
-                f"has {has}: write through such a peer, or give this one the role by running "
-                "`mesh renew --role` on a host that has an issuer's key",
+                f"has {has}: write through such a peer, or, if this peer's folder has an issuer's "
+                "key, give it the role with `mesh renew PEER --role ROLE`",
             )
 
     def new_type(self, action: str, types: tuple[str, ...]) -> str:
@@ -90,9 +90,9 @@ class Rule:
         if wanted and wanted not in types and len(types) > 1:
             raise Refused(
                 "WrongType",
-                f"new keys under {self.prefix} must be of type {wanted}, but {action} creates a "
-                f"{' or '.join(types)}: use an operation that creates a {wanted}, or give the "
-                "type explicitly",
+                f"new keys under {self.prefix} are of type {wanted} by default, but {action} "
+                f"creates a {' or '.join(types)}: use an operation that creates a {wanted}, or "
+                "give the type explicitly",
             )
         return wanted if wanted in types else types[0]
 

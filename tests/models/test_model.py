@@ -269,7 +269,7 @@ def test_a_long_wait_that_the_endpoint_asks_for_is_left_to_the_mesh(header):
         ),
         (Reply("o" * 9000, status=500), ModelFailed, "500: o{500}$", 3),
         (Reply("no such model", status=404), ModelRefused, "Check the model's name", 1),
-        (Reply("odd", status=202), ModelFailed, "not a chat completion", 3),
+        (Reply("odd", status=202), ModelFailed, "no chat completion", 3),
         (Reply('{"val', finish="length"), ModelRefused, "raise max_tokens", 1),
         (Reply(finish="content_filter"), ModelRefused, "declined", 1),
         (Reply("x" * (ANSWER_LIMIT + 1)), ModelRefused, "is over", 1),

@@ -121,7 +121,7 @@ def test_where_a_quorum_is_lost_for_good_others_take_over_with_the_log(tmp_path:
         with mesh.client() as client:
             assert client.board.strong.compare_and_set("kept", None, "from before")
         said = mesh.cli("electors", "recover", "peer-1", expect=2).err
-        assert "4 of the 4 electors are reachable, and a quorum is 3" in said
+        assert "4 of the 4 electors are not known to be down, and a quorum is 3" in said
         for name in ("peer-3", "peer-4"):
             mesh.kill(name)
         until(

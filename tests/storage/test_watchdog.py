@@ -47,7 +47,7 @@ def test_a_call_that_hangs_rings_once(watchdog: Watchdog, alarm: Alarm) -> None:
     watchdog.ticket = 0
     watchdog.stop()
     assert len(alarm.messages) == 1
-    assert alarm.messages[0].startswith("a write to journal.db has not finished after 0.05 s")
+    assert alarm.messages[0].startswith("a write to journal.db has been blocked for 0.05 s")
 
 
 def test_many_quick_calls_ring_nothing(alarm: Alarm, monkeypatch: pytest.MonkeyPatch) -> None:

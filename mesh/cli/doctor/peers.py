@@ -328,7 +328,7 @@ def _remedy(member: Missing | None, by: str) -> tuple[str, str]:
         return (
             "it can be reached from here, and does not answer",
             "allow it to reach this host's handshake and data ports; `mesh doctor` on its host "
-            "lists them",
+            "shows which one is blocked",
         )
     return member.why, f"check that its host is up and that its handshake port is open; see {logs}"
 

@@ -70,7 +70,7 @@ def readings(boards: Boards, key: str) -> list[object]:
 
 def test_who_has_not_the_role_sets_no_policy() -> None:
     boards = boards_with(("policies",), ())
-    with pytest.raises(Refused, match="the role policies alone"):
+    with pytest.raises(Refused, match="only peers with the role policies"):
         boards.write(boards.peers[1], policy(history=3))
     boards.write(boards.peers[0], policy(history=3))
     assert readings(boards, POLICY) == [{"history": 3}] * 2

@@ -98,7 +98,10 @@ def test_it_may_be_cancelled_and_has_deadlines_and_keys_as_any_task(made: Mesh) 
         ({"text": ""}, "length >= 1"),
         ({"text": "So?", "wo": "me"}, "unknown field `wo`"),
         ("So?", "Expected `object`, got `str`"),
-        ({"text": "So?", "schema": "none"}, "the schema of the answer: it is no schema"),
+        (
+            {"text": "So?", "schema": "none"},
+            "the schema of the answer is not valid: it is no schema",
+        ),
     ],
 )
 def test_what_is_no_question_is_refused(made: Mesh, given: Any, why: str) -> None:

@@ -239,7 +239,7 @@ def test_a_question_that_nobody_could_answer_is_not_asked() -> None:
     made, handler = begin(workflow())
     refused = handler.keep(ask("1", schema=b"none"))
     assert refused.refusal == "InvalidInput"
-    assert "the schema of the answer: it is no schema" in refused.message
+    assert "the schema of the answer is not valid: it is no schema" in refused.message
     assert listed(made).questions == ()
 
 
