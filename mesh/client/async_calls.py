@@ -92,7 +92,10 @@ class AsyncHandle(Generic[T]):
 
     @property
     def copies(self) -> int:
-        """The number of disks that had the task when it was accepted from this client, or 0."""
+        """The number of disks that had the task when this client's submission was accepted.
+
+        It is 0 if this client did not submit the task, or has no answer yet.
+        """
         return self._entry.copies
 
     @property
@@ -1090,7 +1093,7 @@ class AsyncCalls:
 
     @property
     def board(self) -> "local.AsyncBoard":
-        """The blackboard."""
+        """The blackboard, a key-value store that all peers share."""
         return local.AsyncBoard(self._ask_board)
 
     @property

@@ -93,7 +93,10 @@ class Handle(Generic[T]):
 
     @property
     def copies(self) -> int:
-        """The number of disks that had the task when it was accepted from this client, or 0."""
+        """The number of disks that had the task when this client's submission was accepted.
+
+        It is 0 if this client did not submit the task, or has no answer yet.
+        """
         return self._entry.copies
 
     @property
@@ -1084,7 +1087,7 @@ class Calls:
 
     @property
     def board(self) -> "local.Board":
-        """The blackboard."""
+        """The blackboard, a key-value store that all peers share."""
         return local.Board(self._ask_board)
 
     @property

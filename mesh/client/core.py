@@ -774,7 +774,8 @@ class ClientCore:
         elif entry.id:
             entry.is_followed = True
         else:
-            self._fail(entry, Refused("ConnectionLost", "its peer went away before it answered"))
+            text = "the peer that was sent this task went away before it confirmed the task"
+            self._fail(entry, Refused("ConnectionLost", text))
 
     def _submit_chunks(self, entries: Sequence[ClientTask]) -> None:
         chunk: list[ClientTask] = []

@@ -180,7 +180,7 @@ class AsyncBoard:
         since: str | None = None,
         follow: bool = True,
     ) -> AsyncIterator[dict[str, Any]]:
-        """Yields the events in the home peer's event log, in order. Each has a `cursor`.
+        """Yields the events that the connected peer has logged, in order. Each has a `cursor`.
 
         Args:
             *kinds: The names of events or of groups, such as ``tasks``. The default is all events.

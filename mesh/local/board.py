@@ -177,7 +177,7 @@ class Board:
         since: str | None = None,
         follow: bool = True,
     ) -> Iterator[dict[str, Any]]:
-        """Yields the events in the home peer's event log, in order. Each has a `cursor`.
+        """Yields the events that the connected peer has logged, in order. Each has a `cursor`.
 
         Args:
             *kinds: The names of events or of groups, such as ``tasks``. The default is all events.

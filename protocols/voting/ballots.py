@@ -314,7 +314,9 @@ class Ballots:
             Refused: see `OpenBallot`.
         """
         if self._roll is None:
-            raise Refused("NoElectorate", "this mesh has no electorate yet")
+            raise Refused(
+                "NoElectorate", "this peer knows no electors (voting peers) yet: try again"
+            )
         refuse_without_quorum(self._roll, self._is_down)
         asked, request = question_of(command, self._roll, self._number + 1, self._keyring)
         if not self._has_room(self._me):

@@ -139,7 +139,9 @@ class Orders:
         """
         roll = self._electorates.asked
         if roll is None:
-            raise Refused("NoElectorate", "this mesh has no electorate yet")
+            raise Refused(
+                "NoElectorate", "this peer knows no electors (voting peers) yet: try again"
+            )
         if not self._is_outsider and roll.epoch != self._chain.epoch:
             raise Refused("Busy", "this peer has not caught up with the log", RETRY_NS)
         require_quorum(roll, self._is_down)

@@ -243,7 +243,7 @@ class Errands:
 
     def _check_room(self, job: HeldJob, size: int) -> None:
         if job.is_stopped:
-            raise Refused(STOPPED, "the attempt that asks for it is being stopped")
+            raise Refused(STOPPED, "the handler that made this request is being stopped")
         if self._count >= ERRANDS_LIMIT or self._bytes + size > ERRANDS_BYTES:
             text = f"{self._count} requests to other peers are already waiting for an answer"
             raise Refused("Busy", text, BUSY_RETRY_NS)
