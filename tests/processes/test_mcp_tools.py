@@ -240,7 +240,7 @@ for line in sys.stdin:
         ("sh -c 'echo no licence >&2; exit 3'", {}, "no licence . sh ended with status 3"),
         ("sh -c 'cat >/dev/null; true'", {"start_timeout": 0.2}, "start_timeout=0.2"),
         ("true", {"env": {"A": "${secret:absent}"}}, "MESH_SECRET_ABSENT"),
-        ("true", {"env": {"PORT": 80}}, "PORT is a text"),
+        ("true", {"env": {"PORT": 80}}, "the value of PORT must be a string"),
         ("true", {"cwd": "nowhere"}, "nowhere"),
         ("true ${secret:till}", {}, "put secrets into env="),
         ("true", {"headers": {"A": "b"}}, "a command takes env="),

@@ -23,9 +23,9 @@ def test_every_event_of_the_reference_may_be_asked_for() -> None:
     ("kind", "told"),
     [
         ("nonsense", "the groups are: agent, auction"),
-        ("tasks.acepted", "of tasks there are: tasks.accepted"),
+        ("tasks.acepted", "the events in the group tasks are: tasks.accepted"),
         ("", "the groups are"),
-        ("tasks.", "of tasks there are"),
+        ("tasks.", "the events in the group tasks are"),
     ],
 )
 def test_a_name_that_nothing_has_is_refused_with_those_that_there_are(kind: str, told: str) -> None:

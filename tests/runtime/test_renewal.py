@@ -240,5 +240,5 @@ async def test_what_each_said_is_told_where_nobody_signs() -> None:
         Core(DOORS_LIMIT + 5), Signer(None), lambda n: TurnedAway("expired", "it expired")
     )
     assert isinstance(told, str)
-    assert "expired: it ended" in told
+    assert "expired: it expired" in told
     assert len(asked) == DOORS_LIMIT
