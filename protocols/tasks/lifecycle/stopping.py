@@ -63,17 +63,6 @@ class Stopping:
                 elif all(asker == parent for asker, _ in self._store.askers.get(child_id, ())):
                     above.append(child_id)
 
-    def stop_unnamed(self, parent: str, why: str) -> None:
-        """Stop the children that were submitted with this parent but are not steps of it."""
-        for child_id in tuple(self._store.children.get(parent, ())):
-            child = self._store.tasks.get(child_id)
-            if (
-                child is not None
-                and child.state in UNDECIDED
-                and child_id not in self._store.askers
-            ):
-                self.leave(parent, child, why)
-
     def leave(self, parent: str, child: Task, why: str) -> None:
         """Withdraw a parent's interest in a child. Its recorded steps still refer to the child."""
         above = self._store.tasks.get(parent)
