@@ -267,13 +267,10 @@ class Context(Spending):
         """Returns a view of this context whose calls use the given options.
 
         Args:
-            changes: ``timeout``, ``deadline``, ``to``, ``strategy``, ``key``, ``retries``,
-                ``weight``, ``priority``, ``version``, ``requires``, ``exclusive``, ``backoff``,
-                ``budget``, ``delay``, ``at``, ``repeats``, ``depth``, ``traceparent`` and
-                ``tracestate`` work as in `Client.options`. ``fresh=True`` starts a new child
-                instead of reusing that of an earlier attempt. Workflows also have ``repeatable``
-                (see `step`) and ``name``, which identifies a step within its run by name instead of
-                by position.
+            changes: The options of `Client.options`, except ``principal``, ``patience`` and
+                ``awaited``, which are for clients. ``fresh=True`` starts a new child instead of
+                reusing that of an earlier attempt. Workflows also have ``repeatable`` (see `step`)
+                and ``name``, which identifies a step within its run by name instead of by position.
         """
         if changes.get("principal"):
             raise TypeError(

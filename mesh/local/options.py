@@ -225,10 +225,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             "retries": self.retries,
             "priority": self.priority,
             "requires": list(self.requires),
-            "terms": self.terms,
         }
-        if self.principal:
-            fields["principal"] = self.principal
         if self.exclusive is not None:
             fields["exclusive"] = self.exclusive
         if self.backoff is not None:
@@ -238,6 +235,9 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
                     "because a caller sees the skill's errors only after the last attempt"
                 )
             fields["backoff"] = self.backoff.numbers()
+        if self.principal:
+            fields["principal"] = self.principal
+        fields["terms"] = self.terms
         return fields
 
 

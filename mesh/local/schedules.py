@@ -14,7 +14,6 @@ LISTED = {"states": ["scheduling"], "limit": 10_000, "everywhere": True}
 NAME_LIMIT = 128
 MISSED = ("once", "all", "skip")
 OVERLAPS = ("allow", "skip", "queue")
-_PASSED_ON = ("timeout_ms", "priority", "requires", "exclusive", "backoff", "principal", "terms")
 
 
 def schedule_input(
@@ -95,11 +94,9 @@ def _option_fields(options: Options) -> dict[str, Any]:
         if getattr(options, option):
             raise ValueError(f"the tasks of a schedule take no {option}=")
     fields = msgspec.to_builtins(options.fields())
-    return {
-        "deadline_ms": milliseconds(options.deadline),
-        "retries": None if options.retries < 0 else options.retries,
-        **{key: fields[key] for key in _PASSED_ON if key in fields},
-    }
+    del fields["to"], fields["strategy"], fields["retries"]
+    retries = None if options.retries < 0 else options.retries
+    return {"deadline_ms": milliseconds(options.deadline), "retries": retries, **fields}
 
 
 def schedule_row(task: Mapping[str, Any]) -> dict[str, Any]:

@@ -3,7 +3,6 @@
 import msgspec
 
 from protocols.identity import PEER_ID_BYTES
-from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import (
     QUESTIONS_LIMIT,
     ExportWanted,
@@ -13,61 +12,11 @@ from protocols.tasks.messages import (
     Selection,
     Step,
 )
+from protocols.tasks.options import TaskSpec as TaskSpec
 from protocols.tasks.skills import SkillSpec
 
 NOBODY = bytes(PEER_ID_BYTES)
 """Stands in `TaskSpec.to` for a name that the submitting peer does not know."""
-
-
-class TaskSpec(msgspec.Struct, frozen=True):
-    """A task as a client submits it: the envelope without the fields that the leader sets.
-
-    Durations are in milliseconds, 0 for none. If `retries` is -1, the skill's value is used.
-    `to` (strategy ``direct``) is a peer id, or an empty string of bytes.
-    """
-
-    skill: str
-    input: msgspec.Raw
-    version: str = ""
-    """If empty, the newest version that any peer hosts is used."""
-    key: str = ""
-    """Idempotency key; the task id is then H(space, key)."""
-    strategy: str = "auction"
-    to: bytes = b""
-    timeout_ms: int = 0
-    deadline_ms: int = 0
-    retries: int = -1
-    priority: int = 0
-    weight_us: int = 0
-    """The caller's estimate of the duration, for longest-first scheduling; 0 if unknown."""
-    budget: int = 0
-    traceparent: str = ""
-    parent: str = ""
-    depth: int = 0
-    space: str = "default"
-    principal: str = ""
-    requires: tuple[str, ...] = ()
-    """Labels that the executing peer must have, in addition to those that the skill requires."""
-    exclusive: str | None = None
-    """At most one attempt under this key has a valid lease at a time. "" means the task's id."""
-    submitter: str = ""
-    """Tasks of one submitter share a lane in the queue. A principal, if set, takes its place."""
-    tracestate: str = ""
-    backoff: tuple[int, ...] = ()
-    """The first delay (ms), growth factor (thousandths), longest delay (ms); empty: the skill's."""
-    attempt: int = 0
-    """The attempt at `parent` whose handler submits it; 0 for the newest one here."""
-    place: str = ""
-    """The call's place in that handler. If empty, it is numbered among identical calls."""
-    fresh: bool = False
-    """Do not reuse the child that an earlier attempt created for this call."""
-    terms: Terms | None = None
-    fingerprint: bytes = b""
-    """The fingerprint of the step at `place`."""
-    id: str = ""
-    """Set only by peers, when the id is fixed before the task is accepted."""
-    stands_for: str = ""
-    """Set only by peers; see `records.Envelope`."""
 
 
 class SubmitTasks(msgspec.Struct, frozen=True):

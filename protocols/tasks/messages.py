@@ -10,7 +10,7 @@ from typing import Annotated
 import msgspec
 
 from mesh.limits import VALUE_LIMIT
-from protocols.tasks.bounds import Amount, Amounts, Duration, Terms
+from protocols.tasks.bounds import Amount, Amounts, Duration
 from protocols.tasks.ids import LOCAL
 from protocols.trace_context import TRACESTATE_LIMIT
 from protocols.wire import (
@@ -372,7 +372,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
     `label` names the step: a skill, a function, or a question's first words. `body` depends on
     `kind`:
 
-    - `CALL`: a `Call`.
+    - `CALL`: an `options.Call`.
     - `NOTE`: a `Noted`, which is stored as it is.
     - `BEGIN`: nothing. A `NOTE` at the same place follows; without one, the outcome is unknown.
     - `SLEEP`: the duration in milliseconds.
@@ -394,30 +394,6 @@ class Withdrawal(msgspec.Struct, frozen=True, array_like=True):
 
     kind: Annotated[str, msgspec.Meta(max_length=16)]
     others: Annotated[tuple[PlaceField, ...], msgspec.Meta(max_length=BATCH_LIMIT)] = ()
-
-
-class Call(msgspec.Struct, frozen=True, array_like=True):
-    """A call of a child: the fields of `commands.TaskSpec` that it does not inherit."""
-
-    skill: NameField
-    input: msgspec.Raw
-    version: VersionField = ""
-    key: Annotated[str, msgspec.Meta(max_length=256)] = ""
-    strategy: Annotated[str, msgspec.Meta(max_length=16)] = "auction"
-    to: Annotated[bytes, msgspec.Meta(max_length=32)] = b""
-    timeout_ms: CountField = 0
-    deadline_ms: CountField = 0
-    retries: Annotated[int, msgspec.Meta(ge=-1, le=2**40)] = -1
-    priority: Annotated[int, msgspec.Meta(ge=-(2**40), le=2**40)] = 0
-    weight_us: CountField = 0
-    traceparent: Annotated[str, msgspec.Meta(max_length=64)] = ""
-    tracestate: Annotated[str, msgspec.Meta(max_length=TRACESTATE_LIMIT)] = ""
-    requires: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=16)] = ()
-    exclusive: Annotated[str, msgspec.Meta(max_length=256)] | None = None
-    backoff: Annotated[tuple[CountField, ...], msgspec.Meta(max_length=3)] = ()
-    """The first delay (ms), growth factor (thousandths), longest delay (ms); empty: the skill's."""
-    budget: CountField = 0
-    terms: Terms | None = None
 
 
 class Noted(msgspec.Struct, frozen=True, array_like=True):
@@ -844,7 +820,7 @@ class SubmitBatch(Message, frozen=True, array_like=True, tag="tasks.submit"):
     request: CountField
     partition: AskedField
     specs: msgspec.Raw
-    """An encoded list of `commands.TaskSpec`."""
+    """An encoded list of `options.TaskSpec`."""
     is_awaited: bool = False
     """They may stay on the fast path: the sender submits them again if they are lost."""
     is_dry_run: bool = False

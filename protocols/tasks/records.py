@@ -6,44 +6,10 @@ because monotonic time means nothing after a restart.
 
 import msgspec
 
-from protocols.tasks.bounds import Account, Bounds
+from protocols.tasks.bounds import Account
 from protocols.tasks.messages import NIL, JobKey
+from protocols.tasks.options import Envelope as Envelope
 from protocols.tasks.skills import SkillSpec
-
-
-class Envelope(msgspec.Struct, frozen=True, array_like=True):
-    """The options that tasks which were submitted alike share. Durations of 0 mean none."""
-
-    skill: str
-    version: str
-    strategy: str
-    to: bytes
-    timeout_ms: int
-    deadline_wall_ns: int
-    retries: int
-    priority: int
-    budget: int
-    traceparent: str
-    parent: str
-    depth: int
-    space: str
-    principal: str
-    requires: tuple[str, ...] = ()
-    """The labels that a peer needs to run it: those that the call and the skill require."""
-    submitter: str = ""
-    """The owner of its lane in the queue: the principal, or the client's process."""
-    exclusive: str | None = None
-    """The key of an exclusive task ("" means its id), or None for any other task."""
-    tracestate: str = ""
-    backoff: tuple[int, ...] = ()
-    """The first delay (ms), growth factor (thousandths), longest delay (ms); empty: the default."""
-    is_workflow: bool = False
-    """Steps that finished in an earlier attempt are replayed, however that attempt ended."""
-    bounds: Bounds | None = None
-    is_version_open: bool = False
-    """Nobody hosted its skill when it was accepted, and its caller named no version."""
-    stands_for: str = ""
-    """The id of a task in another partition whose end it shares, instead of running."""
 
 
 class Accepted(msgspec.Struct, frozen=True, array_like=True):

@@ -11,7 +11,6 @@ their ids wait here, and the core is asked for their ends again once it has caug
 
 import base64
 import binascii
-import operator
 import os
 from collections.abc import Callable
 from typing import Annotated, Any
@@ -62,6 +61,7 @@ from protocols.tasks.commands import (
     TaskSpec,
 )
 from protocols.tasks.messages import PartsWanted, Selection, Step, StepTold, TaskId
+from protocols.tasks.options import converter
 from protocols.trace_context import carried, continued
 from protocols.wire import CountField
 
@@ -74,12 +74,7 @@ UNREAD_BYTES = 16 * 1024 * 1024
 LISTED_BYTES = 16 * 1024 * 1024
 """Bytes of results in one list of tasks; a longer one is refused."""
 BUSY_RETRY_MS = 100
-COPIED = (
-    "version", "strategy", "timeout_ms", "deadline_ms", "retries", "priority", "budget",
-    "parent", "depth", "space", "principal", "exclusive", "attempt", "fresh",
-)  # fmt: skip
-"""What a submission says as the core is told it."""
-_copied = operator.attrgetter(*COPIED)
+_spec_of = converter(Submit, TaskSpec)
 
 
 Answered = Callable[[Any], None]
@@ -553,18 +548,15 @@ class TaskService:
                 raise
             # It may be accepted already, and this peer may not have met that one since its start.
             to = NOBODY
-        common: dict[str, Any] = dict(zip(COPIED, _copied(message), strict=True))
-        common["to"] = to
-        common["traceparent"], common["tracestate"] = traceparent, tracestate
-        common["requires"] = tuple(message.requires)
-        common["submitter"] = submitter
-        common["backoff"] = tuple(message.backoff)
-        if message.terms is not None:
-            common["terms"] = checked(msgspec.structs.asdict(message.terms), Terms)
+        terms = message.terms and checked(msgspec.structs.asdict(message.terms), Terms)
+        alike = _spec_of(
+            message, input=NIL, to=to, traceparent=traceparent, tracestate=tracestate, terms=terms,
+            requires=tuple(message.requires), backoff=tuple(message.backoff), submitter=submitter,
+        )  # fmt: skip
         keys = message.keys or [""] * count
         weights = message.weights_us or [0] * count
         places = message.places or [""] * count
-        alike, replace = TaskSpec(message.skill, NIL, **common), msgspec.structs.replace
+        replace = msgspec.structs.replace
         prints = [each.encode() for each in message.fingerprints] or [b""] * count
         each_task = zip(message.inputs, keys, weights, places, prints, strict=True)
         return tuple(

@@ -9,7 +9,6 @@ from collections.abc import Callable
 
 import msgspec
 
-from mesh.limits import DURATION_LIMIT_MS
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import NO_SKILL_TERMS, NO_TERMS, UNBOUND, Bounds, Budget
@@ -33,10 +32,8 @@ from protocols.tasks.messages import (
     INPUT_LIMIT,
     Question,
 )
-from protocols.tasks.parameters import (
-    EXCLUSIVE_LIMIT,
-    TaskParameters,
-)
+from protocols.tasks.options import NUMBER_LIMIT, envelope_of, fault_of_options, likeness_of
+from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.records import (
@@ -45,30 +42,20 @@ from protocols.tasks.records import (
     TasksRecorded,
 )
 from protocols.tasks.replication.promotion import Promotion
-from protocols.tasks.skills import (
-    LABEL_LIMIT,
-    REQUIRES_LIMIT,
-    KnownSkill,
-    fault_of,
-    fault_of_backoff,
-)
+from protocols.tasks.skills import KnownSkill, fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.people import KNOWN, PEOPLE, VERSION, question_of
 from protocols.tasks.state.schedule import SCHEDULE, SCHEDULING, schedule_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, Task
 from protocols.tasks.state.timers import Timers
-from protocols.trace_context import TRACESTATE_LIMIT, is_sampled
+from protocols.trace_context import is_sampled
 
 STRATEGIES = ("auction", "board", "direct", "least_loaded")
 BUSY_RETRY_NS = 100 * MILLISECOND_NS
-NAME_LIMIT = 128
 HINTS = 8
 """The maximum number of names that a refusal suggests."""
-TRACE_LIMIT = 64
 KEY_LIMIT = 256
-NUMBER_LIMIT = DURATION_LIMIT_MS
-"""The limit on milliseconds, priorities and weights, far below where arithmetic overflows."""
 
 
 class InputRefused(Refused):
@@ -101,15 +88,6 @@ class Group(msgspec.Struct):
     known: KnownSkill | None
     """None for existing tasks, which were not validated again."""
     tasks: list[Planned]
-
-
-def _likeness(spec: TaskSpec) -> tuple[object, ...]:
-    return (
-        spec.skill, spec.version, spec.strategy, spec.to, spec.timeout_ms, spec.deadline_ms,
-        spec.retries, spec.priority, spec.budget, spec.traceparent, spec.parent, spec.depth,
-        spec.space, spec.principal, spec.requires, spec.submitter, spec.exclusive, spec.tracestate,
-        spec.backoff, spec.terms, spec.stands_for,
-    )  # fmt: skip
 
 
 class Submissions:
@@ -358,7 +336,7 @@ class Checks:
                 groups[-1].tasks.append(planned)
                 likeness = ()
                 continue
-            like = _likeness(spec)
+            like = likeness_of(spec)
             if like != likeness:
                 likeness = like
                 made = self._group(index, spec, now)
@@ -448,7 +426,8 @@ class Checks:
                 "TooDeep",
                 f"calls are nested {spec.depth} deep, and at most {most} levels are allowed",
             )
-        self._check_fields(index, spec)
+        if fault := fault_of_options(spec):
+            raise _refused(index, *fault)
         is_direct = spec.strategy == "direct"
         to = spec.to if is_direct else b""
         if to == NOBODY:
@@ -517,31 +496,6 @@ class Checks:
             what = f"{who} has all the labels asked for: the one with most of them lacks {nearest}"
         raise _refused(index, "MissingLabel", f"{what}; `mesh peers` shows who has which")
 
-    def _check_fields(self, index: int, spec: TaskSpec) -> None:
-        numbers = (spec.timeout_ms, spec.deadline_ms, spec.depth, spec.budget, abs(spec.priority))
-        if (
-            max(len(spec.space), len(spec.principal), len(spec.submitter)) > NAME_LIMIT
-            or max(len(spec.parent), len(spec.traceparent)) > TRACE_LIMIT
-            or len(spec.tracestate) > TRACESTATE_LIMIT
-        ):
-            raise _refused(index, "TooLarge", "a name or trace id is too long")
-        if min(numbers) < 0 or max(numbers) > NUMBER_LIMIT:
-            raise _refused(index, "InvalidInput", "a duration or number is out of range")
-        if spec.exclusive is not None and len(spec.exclusive.encode()) > EXCLUSIVE_LIMIT:
-            text = f"the key of an exclusive task is over {EXCLUSIVE_LIMIT} bytes"
-            raise _refused(index, "TooLarge", text)
-        if spec.backoff and fault_of_backoff(spec.backoff):
-            raise _refused(index, "InvalidInput", fault_of_backoff(spec.backoff))
-        if spec.requires and (
-            len(spec.requires) > REQUIRES_LIMIT
-            or any(not 0 < len(label) <= LABEL_LIMIT for label in spec.requires)
-        ):
-            raise _refused(
-                index, "TooLarge",
-                f"a task can require at most {REQUIRES_LIMIT} labels, each of 1 to {LABEL_LIMIT} "
-                "characters",
-            )  # fmt: skip
-
     def _unknown_skill(self, index: int, spec: TaskSpec, to: bytes) -> Refused:
         where = "that peer hosts" if to else "no live peer hosts"
         if not spec.skill:
@@ -580,28 +534,18 @@ class Checks:
                 spec.parent, spec.depth, spec.space, spec.principal, stands_for=spec.stands_for,
             )  # fmt: skip
         deadline = now.wall_ns + spec.deadline_ms * MILLISECOND_NS if spec.deadline_ms else 0
-        return Envelope(
-            spec.skill,
-            version,
-            spec.strategy,
-            to,
-            spec.timeout_ms or known.spec.timeout_ms,
-            deadline,
-            spec.retries if spec.retries >= 0 else known.spec.retries,
-            spec.priority,
-            spec.budget,
-            spec.traceparent,
-            spec.parent,
-            spec.depth,
-            spec.space,
-            spec.principal,
-            requires,
-            spec.principal or spec.submitter,
-            spec.exclusive,
-            spec.tracestate,
-            spec.backoff or known.backoff,
-            known.is_workflow,
-            self._bounds(spec, known, now),
+        return envelope_of(
+            spec,
+            version=version,
+            to=to,
+            timeout_ms=spec.timeout_ms or known.spec.timeout_ms,
+            deadline_wall_ns=deadline,
+            retries=spec.retries if spec.retries >= 0 else known.spec.retries,
+            requires=requires,
+            submitter=spec.principal or spec.submitter,
+            backoff=spec.backoff or known.backoff,
+            is_workflow=known.is_workflow,
+            bounds=self._bounds(spec, known, now),
         )
 
     def _bounds(self, spec: TaskSpec, known: KnownSkill, now: Now) -> Bounds | None:

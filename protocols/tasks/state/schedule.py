@@ -13,8 +13,8 @@ import msgspec
 from mesh.cron import next_after
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import Amount, Duration, QueuedRun, ScheduleState, Terms
-from protocols.tasks.commands import TaskSpec
 from protocols.tasks.messages import NIL, VersionField
+from protocols.tasks.options import TaskSpec, converter
 from protocols.tasks.skills import KnownSkill, SkillSpec
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.wire import NameField, encode
@@ -55,12 +55,9 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def spec(self, key: str = "", traceparent: str = "") -> TaskSpec:
         """Return the spec of the task that one firing submits."""
-        return TaskSpec(
-            self.skill, self.input.copy(), self.version, key, timeout_ms=self.timeout_ms,
-            deadline_ms=self.deadline_ms, retries=-1 if self.retries is None else self.retries,
-            priority=self.priority, traceparent=traceparent, principal=self.principal,
-            requires=self.requires, exclusive=self.exclusive, submitter=self.name,
-            backoff=self.backoff, terms=self.terms,
+        return _spec_of(
+            self, input=self.input.copy(), key=key, traceparent=traceparent, submitter=self.name,
+            retries=-1 if self.retries is None else self.retries,
         )  # fmt: skip
 
     def run_spec(self, task: Task, run: QueuedRun) -> TaskSpec:
@@ -68,6 +65,9 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         key = f"{KEY_PREFIX}{self.name}/{run.second}/{task.id}"
         key += f"-{run.trigger}" if run.trigger else ""
         return self.spec(key, _traceparent(key))
+
+
+_spec_of = converter(Schedule, TaskSpec)
 
 
 def _traceparent(key: str) -> str:

@@ -29,13 +29,13 @@ from protocols.tasks.messages import (
     SPEND,
     STEP_KINDS,
     UNDO,
-    Call,
     Noted,
     Question,
     Step,
     StepTold,
     Withdrawal,
 )
+from protocols.tasks.options import Call
 from protocols.tasks.parameters import MAIL_LIMIT
 from protocols.tasks.records import NO_STATUS, KeptStep
 

@@ -49,7 +49,6 @@ from protocols.tasks.messages import (
     SPEND,
     STEP_KINDS,
     WITHDRAW,
-    Call,
     HistoryWanted,
     Noted,
     Question,
@@ -59,6 +58,7 @@ from protocols.tasks.messages import (
     StepTold,
     Withdrawal,
 )
+from protocols.tasks.options import Call, call_of
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.worker.jobs import HeldJob
@@ -491,11 +491,7 @@ def _call_of(index: int, spec: TaskSpec) -> Call:
     if len(spec.input) > INPUT_LIMIT:
         text = f"an input of {len(spec.input)} bytes is over {INPUT_LIMIT}; pass a reference to it"
         raise InputRefused(index, "TooLarge", f"{text} instead")
-    call = Call(
-        spec.skill, NIL, spec.version, spec.key, spec.strategy, spec.to, spec.timeout_ms,
-        spec.deadline_ms, spec.retries, spec.priority, spec.weight_us, spec.traceparent,
-        spec.tracestate, spec.requires, spec.exclusive, spec.backoff, spec.budget, spec.terms,
-    )  # fmt: skip
+    call = call_of(spec, input=NIL)
     try:
         check_value(spec.input)
         _step.decode(encode(Step(spec.place, CALL, spec.skill, NIL, spec.fingerprint)))

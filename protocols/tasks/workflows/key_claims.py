@@ -31,13 +31,13 @@ from protocols.tasks.messages import (
     PENDING,
     SHARED,
     UNKNOWN,
-    Call,
     ClaimKeys,
     ClaimsAnswer,
     ClaimsUnused,
     KeyClaim,
     VerifyClaims,
 )
+from protocols.tasks.options import Call
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.tables import Forward

@@ -35,7 +35,6 @@ from protocols.tasks.messages import (
     SHARED,
     SPEND,
     WITHDRAW,
-    Call,
     HistoryWanted,
     Noted,
     Question,
@@ -44,6 +43,7 @@ from protocols.tasks.messages import (
     StepsWanted,
     StepTold,
 )
+from protocols.tasks.options import Call, spec_of
 from protocols.tasks.parameters import NEVER, PAGE_BYTES, WANTED_LIMIT, TaskParameters
 from protocols.tasks.placement.gate import Request
 from protocols.tasks.records import KeptStep, StepsRecorded
@@ -511,12 +511,10 @@ def _check_same(index: int, step: Step, kind: str, label: str) -> None:
 def _spec_of(task: Task, step: Step, call: Call) -> TaskSpec:
     """Return the spec of a child. It inherits its parent's space, principal and submitter."""
     envelope = task.envelope
-    return TaskSpec(
-        call.skill, call.input.copy(), call.version, call.key, call.strategy, call.to,
-        call.timeout_ms, call.deadline_ms, call.retries, call.priority, call.weight_us,
-        call.budget, call.traceparent, task.id, envelope.depth + 1, envelope.space,
-        envelope.principal, call.requires, call.exclusive, envelope.submitter, call.tracestate,
-        call.backoff, place=step.place, terms=call.terms, fingerprint=step.fingerprint,
+    return spec_of(
+        call, input=call.input.copy(), place=step.place, fingerprint=step.fingerprint,
+        parent=task.id, depth=envelope.depth + 1, space=envelope.space,
+        principal=envelope.principal, submitter=envelope.submitter,
     )  # fmt: skip
 
 

@@ -10,7 +10,6 @@ from protocols.tasks.messages import (
     CALL,
     NIL,
     NOTE,
-    Call,
     HistoryWanted,
     Noted,
     Outcome,
@@ -20,6 +19,7 @@ from protocols.tasks.messages import (
     StepsWanted,
     StepTold,
 )
+from protocols.tasks.options import Call
 from protocols.tasks.skills import SkillSpec
 from tests.protocols.tasks.mesh import Mesh, Peer, hanging, raw, skill, spec
 

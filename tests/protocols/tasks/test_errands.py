@@ -24,7 +24,6 @@ from protocols.tasks.messages import (
     OPEN,
     SLEEP,
     Assign,
-    Call,
     CancelJobs,
     FollowTasks,
     HistoryWanted,
@@ -39,6 +38,7 @@ from protocols.tasks.messages import (
     TaskEnd,
     TasksEnded,
 )
+from protocols.tasks.options import Call
 from protocols.tasks.worker import step_client as errands
 from protocols.wire import encode
 from tests.protocols.members import up

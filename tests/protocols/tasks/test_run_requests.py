@@ -5,6 +5,7 @@ import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
+from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import AWAY, ExportWanted, MoveWanted, RunAnswer
 from protocols.tasks.workflows import exports
 from tests.protocols.tasks.handlers import Handler, ask, begin, call, note, timed, workflow
@@ -191,7 +192,7 @@ def test_a_dry_run_changes_nothing_and_a_second_move_is_harmless():
 def replicated():
     """A run that `a` leads and has replicated, and that may begin in an hour."""
     made = founded(hanging, workers="d", hosted=[(OLD, 1), (NEW, 1)])
-    terms = commands.Terms(delay_ms=3_600_000)
+    terms = Terms(delay_ms=3_600_000)
     (task,) = made.submit("a", spec("flow", version="1", terms=terms))
     return made, task
 

@@ -1,0 +1,196 @@
+"""A task's options, in the three formats that peers send and store.
+
+A `TaskSpec` is what a caller submits. A `Call` is what a handler's peer sends to the parent's
+leader, which makes a `TaskSpec` of it again. An `Envelope` is what the leader stores, with the
+skill's defaults filled in. `Call` and `Envelope` are encoded as arrays, so a new field goes at the
+end and has a default.
+
+An option has the same name in each format, and is copied by that name. The code that converts one
+format to another names only the fields whose values change.
+"""
+
+from collections.abc import Callable
+from operator import attrgetter
+from typing import Annotated, Any, TypeVar
+
+import msgspec
+
+from mesh.limits import DURATION_LIMIT_MS
+from protocols.tasks.bounds import Bounds, Terms
+from protocols.tasks.messages import VersionField
+from protocols.tasks.parameters import EXCLUSIVE_LIMIT
+from protocols.tasks.skills import LABEL_LIMIT, REQUIRES_LIMIT, fault_of_backoff
+from protocols.trace_context import TRACESTATE_LIMIT
+from protocols.wire import NAME_LIMIT, CountField, NameField
+
+Target = TypeVar("Target", bound=msgspec.Struct)
+
+TRACE_LIMIT = 64
+NUMBER_LIMIT = DURATION_LIMIT_MS
+"""The limit on milliseconds, priorities and weights, far below where arithmetic overflows."""
+
+
+class TaskSpec(msgspec.Struct, frozen=True):
+    """A task as a client submits it: the envelope without the fields that the leader sets.
+
+    Durations are in milliseconds, 0 for none. If `retries` is -1, the skill's value is used.
+    `to` (strategy ``direct``) is a peer id, or an empty string of bytes.
+    """
+
+    skill: str
+    input: msgspec.Raw
+    version: str = ""
+    """If empty, the newest version that any peer hosts is used."""
+    key: str = ""
+    """Idempotency key; the task id is then H(space, key)."""
+    strategy: str = "auction"
+    to: bytes = b""
+    timeout_ms: int = 0
+    deadline_ms: int = 0
+    retries: int = -1
+    priority: int = 0
+    weight_us: int = 0
+    """The caller's estimate of the duration, for longest-first scheduling; 0 if unknown."""
+    budget: int = 0
+    traceparent: str = ""
+    parent: str = ""
+    depth: int = 0
+    space: str = "default"
+    principal: str = ""
+    requires: tuple[str, ...] = ()
+    """Labels that the executing peer must have, in addition to those that the skill requires."""
+    exclusive: str | None = None
+    """At most one attempt under this key has a valid lease at a time. "" means the task's id."""
+    submitter: str = ""
+    """Tasks of one submitter share a lane in the queue. A principal, if set, takes its place."""
+    tracestate: str = ""
+    backoff: tuple[int, ...] = ()
+    """The first delay (ms), growth factor (thousandths), longest delay (ms); empty: the skill's."""
+    attempt: int = 0
+    """The attempt at `parent` whose handler submits it; 0 for the newest one here."""
+    place: str = ""
+    """The call's place in that handler. If empty, it is numbered among identical calls."""
+    fresh: bool = False
+    """Do not reuse the child that an earlier attempt created for this call."""
+    terms: Terms | None = None
+    fingerprint: bytes = b""
+    """The fingerprint of the step at `place`."""
+    id: str = ""
+    """Set only by peers, when the id is fixed before the task is accepted."""
+    stands_for: str = ""
+    """Set only by peers; see `Envelope`."""
+
+
+class Call(msgspec.Struct, frozen=True, array_like=True):
+    """A call of a child: the fields of `TaskSpec` that it does not inherit."""
+
+    skill: NameField
+    input: msgspec.Raw
+    version: VersionField = ""
+    key: Annotated[str, msgspec.Meta(max_length=256)] = ""
+    strategy: Annotated[str, msgspec.Meta(max_length=16)] = "auction"
+    to: Annotated[bytes, msgspec.Meta(max_length=32)] = b""
+    timeout_ms: CountField = 0
+    deadline_ms: CountField = 0
+    retries: Annotated[int, msgspec.Meta(ge=-1, le=2**40)] = -1
+    priority: Annotated[int, msgspec.Meta(ge=-(2**40), le=2**40)] = 0
+    weight_us: CountField = 0
+    traceparent: Annotated[str, msgspec.Meta(max_length=64)] = ""
+    tracestate: Annotated[str, msgspec.Meta(max_length=TRACESTATE_LIMIT)] = ""
+    requires: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=16)] = ()
+    exclusive: Annotated[str, msgspec.Meta(max_length=256)] | None = None
+    backoff: Annotated[tuple[CountField, ...], msgspec.Meta(max_length=3)] = ()
+    """The first delay (ms), growth factor (thousandths), longest delay (ms); empty: the skill's."""
+    budget: CountField = 0
+    terms: Terms | None = None
+
+
+class Envelope(msgspec.Struct, frozen=True, array_like=True):
+    """The options that tasks which were submitted alike share. Durations of 0 mean none."""
+
+    skill: str
+    version: str
+    strategy: str
+    to: bytes
+    timeout_ms: int
+    deadline_wall_ns: int
+    retries: int
+    priority: int
+    budget: int
+    traceparent: str
+    parent: str
+    depth: int
+    space: str
+    principal: str
+    requires: tuple[str, ...] = ()
+    """The labels that a peer needs to run it: those that the call and the skill require."""
+    submitter: str = ""
+    """The owner of its lane in the queue: the principal, or the client's process."""
+    exclusive: str | None = None
+    """The key of an exclusive task ("" means its id), or None for any other task."""
+    tracestate: str = ""
+    backoff: tuple[int, ...] = ()
+    """The first delay (ms), growth factor (thousandths), longest delay (ms); empty: the default."""
+    is_workflow: bool = False
+    """Steps that finished in an earlier attempt are replayed, however that attempt ended."""
+    bounds: Bounds | None = None
+    is_version_open: bool = False
+    """Nobody hosted its skill when it was accepted, and its caller named no version."""
+    stands_for: str = ""
+    """The id of a task in another partition whose end it shares, instead of running."""
+
+
+def converter(source: type[msgspec.Struct], target: type[Target]) -> Callable[..., Target]:
+    """Return a function that makes a `target` of a `source`, copying the fields that both have.
+
+    Its keyword arguments set further fields, or replace copied ones.
+    """
+    names = [name for name in target.__struct_fields__ if name in source.__struct_fields__]
+    values_of = attrgetter(*names)
+
+    def convert(given: msgspec.Struct, /, **changes: Any) -> Target:
+        return target(**dict(zip(names, values_of(given), strict=True), **changes))
+
+    return convert
+
+
+call_of = converter(TaskSpec, Call)
+spec_of = converter(Call, TaskSpec)
+envelope_of = converter(TaskSpec, Envelope)
+
+
+def likeness_of(spec: TaskSpec) -> tuple[object, ...]:
+    """Return the fields that must be equal for two tasks to share an envelope."""
+    # This runs for every task, and is twice as fast as reading the fields by name.
+    return (
+        spec.skill, spec.version, spec.strategy, spec.to, spec.timeout_ms, spec.deadline_ms,
+        spec.retries, spec.priority, spec.budget, spec.traceparent, spec.parent, spec.depth,
+        spec.space, spec.principal, spec.requires, spec.submitter, spec.exclusive, spec.tracestate,
+        spec.backoff, spec.terms, spec.stands_for,
+    )  # fmt: skip
+
+
+def fault_of_options(spec: TaskSpec) -> tuple[str, str] | None:
+    """Return the kind and message of the refusal if an option is invalid, or else None."""
+    numbers = (spec.timeout_ms, spec.deadline_ms, spec.depth, spec.budget, abs(spec.priority))
+    if (
+        max(len(spec.space), len(spec.principal), len(spec.submitter)) > NAME_LIMIT
+        or max(len(spec.parent), len(spec.traceparent)) > TRACE_LIMIT
+        or len(spec.tracestate) > TRACESTATE_LIMIT
+    ):
+        return "TooLarge", "a name or trace id is too long"
+    if min(numbers) < 0 or max(numbers) > NUMBER_LIMIT:
+        return "InvalidInput", "a duration or number is out of range"
+    if spec.exclusive is not None and len(spec.exclusive.encode()) > EXCLUSIVE_LIMIT:
+        return "TooLarge", f"the key of an exclusive task is over {EXCLUSIVE_LIMIT} bytes"
+    if spec.backoff and (fault := fault_of_backoff(spec.backoff)):
+        return "InvalidInput", fault
+    if spec.requires and (
+        len(spec.requires) > REQUIRES_LIMIT
+        or any(not 0 < len(label) <= LABEL_LIMIT for label in spec.requires)
+    ):
+        return "TooLarge", (
+            f"a task can require at most {REQUIRES_LIMIT} labels, each of 1 to {LABEL_LIMIT} "
+            "characters"
+        )
+    return None
