@@ -7,7 +7,8 @@ the leaders, again and again until they answer, which is safe because the ids ar
 A refusal must mean that nothing has happened. So a submission of several parts, or for a leader
 that has not been heard lately, starts with a dry run. Once a real one has gone unanswered, or one
 part has been accepted, the only refusal is `Unconfirmed`. A client that repeats a submission is in
-doubt already: it is told which task is refused, and submits the others again.
+doubt already, and has to learn which task is refused. So it gets the plain refusal whenever no
+other part of this submission can have been accepted.
 
 Invariants:
     answered-once: a submission is answered once, and then nothing of it is left here.
@@ -199,10 +200,8 @@ class ClientSubmissions:
         order.ids = [keyed_id(s.space, s.key) if s.key else s.id for s in order.specs]
         order.is_fast = is_fast and self._following.has_room_for(order.size)
         order.parts = self._split(order, range(len(specs)), {})
-        order.is_dry_run = not command.again and (
-            len(order.parts) > 1
-            or not self._leaders.was_heard(self._leader_of(order.parts[0], mono), mono)
-        )
+        is_heard = self._leaders.was_heard(self._leader_of(order.parts[0], mono), mono)
+        order.is_dry_run = len(order.parts) > 1 or not (is_heard or command.again)
         return False
 
     def _plan(self, order: _Order, now: Now) -> list[Group] | bytes | None:
@@ -362,6 +361,8 @@ class ClientSubmissions:
             parts = self._split(order, claims, {i: to for i, to in claims.items() if to >= 0})
             for each in parts if min(moved.values(), default=0) < 0 else ():
                 each.due = mono + SOON_NS
+            if len(order.parts) == 1 and len(parts) > 1:
+                order.may_exist, order.is_dry_run = order.is_in_doubt, True
             order.parts = [*[each for each in order.parts if each is not part], *parts]
         else:
             part.leader, part.copies = link, max(1, message.copies)
@@ -390,10 +391,11 @@ class ClientSubmissions:
     def _refused(self, order: _Order, part: _Part, answer: SubmitAnswer, now: int) -> None:
         is_passing = answer.retry_ms >= 0
         is_lagging = answer.refusal in LAGGING and now < order.begun + self._parameters.describe_ns
+        has_sent_others = len(order.parts) > 1 and not order.is_dry_run
         if (is_lagging and not order.lacks_host) or (is_passing and order.is_in_doubt):
             part.due, part.pause = now + max(RETRY_NS, answer.retry_ms * MILLISECOND_NS), 0
             self._look_by(order, part.due)
-        elif order.is_in_doubt and not order.command.again:
+        elif order.is_in_doubt and (has_sent_others or not order.command.again):
             self._unconfirmed(order, f"a part of it was refused: {answer.message}")
         else:
             index = part.indexes[answer.index] if 0 <= answer.index < len(part.indexes) else -1

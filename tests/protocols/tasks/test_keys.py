@@ -5,9 +5,11 @@ import pytest
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
+from protocols.tasks.messages import SubmitBatch
 from protocols.tasks.parameters import TaskParameters
 from simulations.store import StoreImage
 from tests.protocols.members import down
+from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.mesh import echo, hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of
 
@@ -253,3 +255,44 @@ def test_a_deposed_leader_does_not_refuse_a_key_that_its_successor_has():
     assert not made.answers("a", request)
     made.heal()
     assert made.answer("a", request).tasks == (TASK,)
+
+
+def test_a_repeated_batch_that_is_refused_in_one_partition_starts_nothing_in_another():
+    made = founded(partitions=2)
+    made.lead("b", 1)
+    new, taken = made.key_in(0), made.key_in(1)
+    made.submit("c", spec(key=taken, value=5))
+    refused = made.answer("c", made.offer("c", spec(key=new), spec(key=taken, value=6), again=True))
+    made.run(SECOND_NS)
+    assert (refused.kind, refused.index, made.starts(id_of(new))) == ("KeyConflict", 1, 0)
+
+
+@pytest.mark.parametrize("again", [False, True])
+def test_a_batch_whose_key_is_taken_after_its_dry_run_is_unconfirmed_and_then_refused(again):
+    made = founded(partitions=2)
+    made.lead("b", 1)
+    batch = spec(key=made.key_in(0)), spec(key=made.key_in(1), value=6)
+    made.drop = lambda sender, to, message: (
+        (sender.name, to.name) == ("c", "b")
+        and isinstance(message, SubmitBatch)
+        and not message.is_dry_run
+    )
+    request = made.offer("c", *batch, again=again)
+    made.submit("a", spec(key=batch[1].key, value=5))
+    made.run_until(lambda: made.starts(id_of(batch[0].key)) == 1)
+    made.drop = lambda sender, to, message: False
+    assert made.answer("c", request).kind == "Unconfirmed"
+    assert refusal(made, "c", *batch, again=True) == "KeyConflict"
+
+
+@pytest.mark.parametrize("again", [False, True])
+def test_a_batch_that_a_claimed_key_splits_is_refused_as_a_whole(again):
+    made = founded(hanging, partitions=2)
+    new, claimed = made.key_in(0), made.key_in(0)
+    (flow,) = made.submit("a", spec("flow", key=made.key_in(1)))
+    Attempt(made, flow).call("1", 5, key=claimed)
+    assert refusal(made, "a", spec(key=new), spec(key=claimed, value=6), again=again) == (
+        "KeyConflict"
+    )
+    made.run(SECOND_NS)
+    assert made.starts(id_of(new)) == 0
