@@ -83,6 +83,12 @@ class DepartureLearned(msgspec.Struct, frozen=True, tag="gossip.departure-learne
     peer: bytes
 
 
+class MembersRemembered(msgspec.Struct, frozen=True, tag="gossip.members-remembered"):
+    """The ids and names of the peers that were members before this peer restarted."""
+
+    peers: tuple[tuple[bytes, str], ...]
+
+
 class MemberForgotten(msgspec.Struct, frozen=True, tag="gossip.member-forgotten"):
     """Gossip has dropped the record of a peer that was revoked, or has long been dead or gone."""
 

@@ -18,6 +18,7 @@ from protocols.gossip.parameters import ACQUAINTANCES_LIMIT, CONTACTS_LIMIT, Gos
 from protocols.gossip.records import AcquaintanceLost, AcquaintanceMade
 from protocols.machine import NEVER, Instant
 from protocols.outbox import Outbox
+from protocols.signals import MembersRemembered
 from protocols.wire import Signed
 
 ACQUAINTANCES_AT_ONCE = 8
@@ -109,7 +110,10 @@ class Contacts:
         return KnownDoor(known.peer, known.door, known.curve, known.name)
 
     def begin(self, now: Instant) -> None:
-        """Tries at once."""
+        """Tries at once. The first time, it also reports who is remembered from the last start."""
+        if self.acquaintances and not self.wanted:
+            records = [_record_decoder.decode(each.body) for each in self.acquaintances.values()]
+            self._outbox.emit(MembersRemembered(tuple([(r.peer, r.name) for r in records])))
         self.wanted = True
         self.due = now
         self._wait_ns = self._parameters.join_retry_ns

@@ -64,6 +64,10 @@ class Catalogue:
         """The load that each member last advertised, in milliseconds."""
         self._names: dict[bytes, str] = {}
         """The names of peers, including those that are gone. The oldest are evicted first."""
+        self._remembered: dict[bytes, str] = {}
+        """The names of the peers that were members before this peer restarted."""
+        self._departed: set[bytes] = set()
+        """The acquaintances that have left in an orderly way, and have not come back."""
         self._hosts: dict[tuple[str, str], dict[bytes, bytes]] = {}
         self._own: dict[tuple[str, str], SkillSpec] = {}
         self._labels: frozenset[str] = frozenset()
@@ -89,8 +93,11 @@ class Catalogue:
         self._loads[member.peer] = load_ms
         self.members[member.peer] = member
         self._names[member.peer] = member.name
+        self._departed.discard(member.peer)
         if len(self._names) > MEMBERS_LIMIT:
-            del self._names[next(iter(self._names))]
+            oldest = next(iter(self._names))
+            del self._names[oldest]
+            self._departed.discard(oldest)
         self._see(member.labels)
         for skill in member.skills:
             self._hosts.setdefault(skill.key, {})[member.peer] = skill.digest
@@ -103,6 +110,15 @@ class Catalogue:
         member = self.members.pop(peer, None)
         if member is not None:
             self._unhost(peer, tuple(skill.key for skill in member.skills))
+
+    def remember(self, peers: Iterable[tuple[bytes, str]]) -> None:
+        """Record the ids and names of the peers that were members before this peer restarted."""
+        self._remembered = dict(peers)
+
+    def departed(self, peer: bytes) -> None:
+        """Record that a peer has left in an orderly way."""
+        if peer in self._names or peer in self._remembered:
+            self._departed.add(peer)
 
     def loaded(self, command: LoadChanged) -> None:
         """Record the load of a member or of this peer."""
@@ -162,18 +178,22 @@ class Catalogue:
         """Return whether a peer was a member and no longer is."""
         return peer in self._names and not self.is_here(peer)
 
+    def has_departed(self, peer: bytes) -> bool:
+        """Return whether a peer has left in an orderly way, and has not come back."""
+        return peer in self._departed
+
     def is_revoked(self, peer: bytes) -> bool:
         """Return whether a peer is known to have been revoked, so that it cannot come back."""
         return peer in self._outbox.forsaken or peer in self._trust.outcasts
 
     def name_of(self, peer: bytes) -> str:
         """Return the name under which a peer is shown to users."""
-        return self._names.get(peer, "its custodian" if peer == self._me else text_id(peer))
+        name = self._names.get(peer) or self._remembered.get(peer)
+        return name or ("its custodian" if peer == self._me else text_id(peer))
 
-    def away(self) -> list[str]:
-        """Return the names of former members that may come back, which revoked peers cannot."""
-        absent = [peer for peer in self._names if peer not in self.members]
-        return [self._names[peer] for peer in absent if not self.is_revoked(peer)]
+    def acquaintances(self) -> tuple[bytes, ...]:
+        """Return the peers that are members or have been, also before this peer restarted."""
+        return tuple(self._names | self._remembered)
 
     def everybody(self) -> tuple[bytes, ...]:
         """Return this peer and the live members."""

@@ -185,7 +185,8 @@ class StepEnded(msgspec.Struct, frozen=True, tag="tasks.step-ended"):
 class QuestionsListed(msgspec.Struct, frozen=True, tag="tasks.questions-listed"):
     """The answer to `ListQuestions`, oldest first. `left` more questions are open.
 
-    `silent` lists the members that have not answered, and may have further questions.
+    `silent` lists the members that have not answered, and may have further questions. If one
+    question was asked for and not found, it also lists the absent peers that may have it.
     """
 
     request: int

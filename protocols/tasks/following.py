@@ -2,7 +2,7 @@
 
 Each task is asked for at the peer that last said that it has it. While that peer is silent, or
 after it has denied having the task, the leader of the task's partition is asked. If the leader does
-not know the task either, it may be in a member's local store, so all members are asked, and then
+not know the task either, the keepers that its id names are asked for their local stores, and then
 the leader once more, because the task may have been imported meanwhile. Only then is it unknown.
 
 Questions carry a round number. A leader's "unknown" counts only if it was asked for after the last
@@ -51,7 +51,7 @@ class _Followed:
         claimed_by: The partition that has claimed its id, or `LOCAL` if none is known to have.
         round: Answers to earlier rounds say nothing of whether it exists.
         spec: What it takes to submit it again, and when it was first submitted.
-        is_searched: All members have been asked since anybody last had it.
+        is_searched: Its keepers have been asked since anybody last had it.
         serial: A number that distinguishes it from earlier tasks with the same key and id.
     """
 
@@ -96,7 +96,7 @@ class Following:
         self._to_ask: dict[str, None] = {}
         self._unanswered: dict[str, None] = {}
         self._searches: dict[str, set[bytes]] = {}
-        """By task: the members, and this peer, that have not answered yet."""
+        """By task: the keepers that have not answered yet."""
         self._attaching: list[_Attaching] = []
         self._round = 1
         self._serial = 0
@@ -275,9 +275,9 @@ class Following:
             self._forget(task)
         elif self._may_come_back(task, followed):
             return
-        elif not followed.is_searched:
+        elif not followed.is_searched and (keepers := self._leaders.keepers(task)):
             followed.is_searched = True
-            self._searches[task] = set(self._catalogue.everybody())
+            self._searches[task] = set(keepers)
             self._to_ask[task] = None
         else:
             self._unknown(task, ends)
@@ -286,7 +286,7 @@ class Following:
         """Return whether a peer that is away may have a task in its local store."""
         if followed.peer and followed.peer not in self._outbox.forsaken:
             return True
-        return was_drawn_for_local_store(task) and bool(self._leaders.away())
+        return was_drawn_for_local_store(task) and bool(self._leaders.absent_keepers(task))
 
     def _unknown(self, task: str, ends: dict[bytes, list[Settled]]) -> None:
         for attaching in self._attaching:

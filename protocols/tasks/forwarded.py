@@ -132,6 +132,10 @@ class Forwarded:
         # A peer that is draining keeps nothing to itself.
         is_fast = message.is_awaited and self._may_submit("")
         is_fast = is_fast and not any(group.envelope.is_workflow for group in groups)
+        # A call whose id does not name this peer would not be looked for here.
+        is_fast = is_fast and self._leaders.may_keep_here(
+            planned.task for group in groups for planned in group.tasks
+        )
         partition = LOCAL if is_fast else message.partition
         ids = self._submissions.accept(
             replace(command, is_awaited=is_fast), groups, partition, link, now

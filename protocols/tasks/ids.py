@@ -2,6 +2,17 @@
 
 The last three characters of an id decide its partition. The id of a caller's key is a hash, so
 keys spread evenly. Whoever draws an id, or a key, chooses the partition by ending it with a *hint*.
+
+A hint also names the task's *keepers*, which are the only peers that may have the task in their
+local stores. A lookup that misses in the partition therefore knows whom else to ask.
+
+    partition               a task that is replicated from the start
+    tag, partition          a task without a key, which may start at the peer with that tag
+    tag, tag, partition     a key that a client drew: the tags of the leader and the client's peer
+    `LOCAL_MARK`, peer      work that this peer accepted while no partition was reachable
+
+Tags are short, so an id may also name a peer by chance. That costs a message, or an `Unavailable`
+for an unknown task while that peer is away.
 """
 
 import hashlib
@@ -13,14 +24,15 @@ LOCAL = -1
 """The partition of a task that is only in its peer's local store."""
 UNKEYED_ID_LENGTH, KEYED_ID_LENGTH = 16, 20
 HINT_LENGTH = 3
+TAG_LENGTH = 2
 LOCAL_MARK = "77"
 """Stands before the hint of work that was accepted while no partition was reachable."""
 
 _ALPHABET = "abcdefghijklmnopqrstuvwxyz234567"
 _BASE32 = bytes(ord(_ALPHABET[index & 31]) for index in range(256))
 _DIGITS = {letter: digit for digit, letter in enumerate(_ALPHABET)}
-_DRAWN = re.compile(re.escape(DRAWN_MARK) + r"([a-z2-7]{3}|[a-z2-7]{5})\Z")
-_DRAWN_LENGTH = len(DRAWN_MARK) + len(LOCAL_MARK) + HINT_LENGTH
+_DRAWN = re.compile(re.escape(DRAWN_MARK) + r"([a-z2-7]{3}|[a-z2-7]{5}|[a-z2-7]{7})\Z")
+_DRAWN_LENGTH = len(DRAWN_MARK) + 2 * TAG_LENGTH + HINT_LENGTH
 _UNKEYED = re.compile(rf"[a-z2-7]{{{UNKEYED_ID_LENGTH}}}\Z")
 
 
@@ -74,9 +86,27 @@ def hint_for(partition: int) -> str:
     return "".join([_ALPHABET[partition >> shift & 31] for shift in (10, 5, 0)])
 
 
-def hint_of(task: str) -> str:
-    """Return the hint that puts other ids where this one belongs."""
-    return task[-HINT_LENGTH - len(LOCAL_MARK) * was_drawn_for_local_store(task) :]
+def peer_tag(peer: bytes) -> str:
+    """Return the characters that name a peer in a hint. They are never `LOCAL_MARK`."""
+    number = int.from_bytes(peer[:2], "big") % (len(_ALPHABET) ** TAG_LENGTH - 1)
+    return _ALPHABET[number >> 5] + _ALPHABET[number & 31]
+
+
+def local_hint_of(peer: bytes) -> str:
+    """Return the hint for work that a peer accepts while no partition is reachable."""
+    return LOCAL_MARK + hint_for(int.from_bytes(peer[:2], "big"))
+
+
+def hint_beside(task: str, keeper: bytes) -> str:
+    """Return the hint that puts new ids beside a task of this peer's local store."""
+    mark = LOCAL_MARK if was_drawn_for_local_store(task) else peer_tag(keeper)
+    return mark + task[-HINT_LENGTH:]
+
+
+def tags_in(task: str) -> tuple[str, str]:
+    """Return the characters of an id that are tags if it ends with the hint of a partition."""
+    end = -HINT_LENGTH - TAG_LENGTH
+    return task[end - TAG_LENGTH : end], task[end:-HINT_LENGTH]
 
 
 def was_drawn_for_local_store(task: str) -> bool:

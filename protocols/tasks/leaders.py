@@ -3,10 +3,22 @@
 What is known here is a hint. Asking the wrong peer costs a redirect, and never a wrong answer.
 """
 
+from collections.abc import Iterable
+
 from protocols.machine import SECOND_NS
 from protocols.signals import PartitionLed, PartitionRouted
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.ids import LOCAL, LOCAL_MARK, hint_for, partition_of, was_drawn_for_local_store
+from protocols.tasks.ids import (
+    HINT_LENGTH,
+    LOCAL,
+    TAG_LENGTH,
+    hint_for,
+    local_hint_of,
+    partition_of,
+    peer_tag,
+    tags_in,
+    was_drawn_for_local_store,
+)
 from protocols.tasks.parameters import MEMBERS_LIMIT, TERM
 
 DENIED_NS = 5 * SECOND_NS
@@ -111,29 +123,48 @@ class Leaders:
         )
         return f"{which} that answers this peer (`mesh partitions` shows the replicas)"
 
-    def away(self) -> list[str]:
-        """Return the names of absent peers, including replicas that this process has never met."""
-        catalogue = self._catalogue
-        replicas = dict.fromkeys(peer for each in self._routes for peer in self._replicas(each))
-        unmet = [p for p in replicas if not (catalogue.is_here(p) or catalogue.is_gone(p))]
-        names = [catalogue.name_of(peer) for peer in unmet if not catalogue.is_revoked(peer)]
-        return [*catalogue.away(), *names]
+    def may_keep_here(self, tasks: Iterable[str]) -> bool:
+        """Return whether this peer may have all of these tasks in its local store."""
+        endings = {task[-2 * TAG_LENGTH - HINT_LENGTH :] for task in tasks}
+        return all(self._is_named(self._me, each) or self._may_roam(each) for each in endings)
 
-    def absent_keepers(self, task: str) -> list[str]:
-        """Return the names of the absent peers whose local stores may have a task.
+    def keepers(self, task: str) -> list[bytes]:
+        """Return the live peers whose local stores may have a task."""
+        may_roam = self._may_roam(task)
+        return [p for p in self._catalogue.everybody() if may_roam or self._is_named(p, task)]
 
-        Work that was accepted while no partition was reachable can be at any peer. A call on the
-        fast path has a hint in its id, and is usually at a replica of the partition that it names.
-        """
+    def absent_keepers(self, task: str) -> list[bytes]:
+        """Return the absent peers that have to answer before a task is reported as unknown."""
+        replicas = self.replicas(self.partition_of(task)) if self._may_roam(task) else ()
+        return [peer for peer in self.away() if peer in replicas or self._is_named(peer, task)]
+
+    def _is_named(self, peer: bytes, task: str) -> bool:
+        """Return whether an id names a peer as a keeper of its task."""
         if was_drawn_for_local_store(task):
-            return self.away()
-        partition, catalogue = self.partition_of(task), self._catalogue
-        if not task.endswith(hint_for(partition)):
-            return []
-        absent = [peer for peer in self._replicas(partition) if not catalogue.is_here(peer)]
-        return [catalogue.name_of(peer) for peer in absent if not catalogue.is_revoked(peer)]
+            return task.endswith(local_hint_of(peer))
+        return peer_tag(peer) in tags_in(task) and self._has_hint(task)
 
-    def _replicas(self, partition: int) -> tuple[bytes, ...]:
+    def _may_roam(self, task: str) -> bool:
+        """Return whether a task may be in the local store of a peer that its id does not name.
+
+        A partition with a single voter replicates no calls, so a call stays at whichever peer its
+        client has moved to.
+        """
+        is_lone = self.has_one_voter(self.partition_of(task))
+        return self.is_standalone or (is_lone and self._has_hint(task))
+
+    def _has_hint(self, task: str) -> bool:
+        return task.endswith(hint_for(self.partition_of(task)))
+
+    def away(self) -> list[bytes]:
+        """Return the absent peers that may come back, including replicas that were never met."""
+        catalogue = self._catalogue
+        replicas = [peer for each in self._routes for peer in self.replicas(each)]
+        known = dict.fromkeys((*catalogue.acquaintances(), *replicas))
+        return [p for p in known if not (catalogue.is_here(p) or catalogue.is_revoked(p))]
+
+    def replicas(self, partition: int) -> tuple[bytes, ...]:
+        """Return the peers that hold a partition's replicas."""
         route = self._routes.get(partition)
         return () if route is None else (*route.voters, *route.learners)
 
@@ -163,12 +194,23 @@ class Leaders:
         voters = dict.fromkeys(route.voters)
         return max(sum(map(self._catalogue.is_here, voters)), len(voters) // 2 + 1)
 
-    def hint(self, number: int, now: int) -> str:
-        """Return a hint for a partition that this peer leads, or else for one that it reaches."""
+    def preferred(self, number: int, now: int) -> int:
+        """Return a partition that this peer leads, or else one that it reaches."""
         every = range(self.count or 1)
         best = sorted(self.terms) or [each for each in every if self.of(each, now)] or every
-        return hint_for(best[number % len(best)])
+        return best[number % len(best)]
+
+    def hint(self, number: int, now: int) -> str:
+        """Return the hint for a client's keys.
+
+        Its calls run at the leader, or here if the leader is lost before the client sends them.
+        """
+        partition = self.preferred(number, now)
+        # A silent leader is still named, because a client takes another hint as worth another try.
+        route = None if partition in self.terms else self._routes.get(partition)
+        leader = route.leader if route is not None and route.leader else self._me
+        return peer_tag(leader) + peer_tag(self._me) + hint_for(partition)
 
     def local_hint(self) -> str:
         """Return the hint for work that this peer accepts while no partition is reachable."""
-        return LOCAL_MARK + hint_for(int.from_bytes(self._me[:2], "big"))
+        return local_hint_of(self._me)

@@ -16,8 +16,10 @@ from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import Instant, Now
 from protocols.signals import (
+    DepartureLearned,
     LoadChanged,
     MemberDown,
+    MembersRemembered,
     MemberSuspected,
     MemberUp,
     PartitionLed,
@@ -396,6 +398,8 @@ class Tasks:
         self._cache.member_changed(command.peer)
         self._custodian.peer_down(command, now)
         self._claiming.peer_down(command.peer)
+        if command.reason == "left":
+            self._catalogue.departed(command.peer)
         if command.reason == "revoked":
             self._outbox.forsake(command.peer)
             self._worker.forsake(command.peer)
@@ -523,6 +527,8 @@ class Tasks:
         MemberUp: _on_member_up,
         MemberSuspected: _on_member_suspected,
         MemberDown: _on_member_down,
+        MembersRemembered: lambda self, command, now: self._catalogue.remember(command.peers),
+        DepartureLearned: lambda self, command, now: self._catalogue.departed(command.peer),
         LoadChanged: _on_member_load,
         commands.HostSkills: _on_host_skills,
         commands.AttachTasks: _on_attach,

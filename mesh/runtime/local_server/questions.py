@@ -105,8 +105,11 @@ class QuestionService:
                 numbers = ", ".join(map(str, found.unavailable))
                 why = f"no leader answered for partition {numbers} (`mesh partitions` shows why)"
                 raise unavailable(f"question {asked.id}", why)
-            hint = f"; {', '.join(silent)} did not answer" if silent else ""
-            raise Refused("UnknownQuestion", f"no peer knows a question {asked.id!r}{hint}")
+            if silent:
+                names = " or ".join(silent)
+                why = f"it may be in the local store of {names}, which does not answer"
+                raise unavailable(f"question {asked.id}", why)
+            raise Refused("UnknownQuestion", f"no peer knows a question {asked.id!r}")
         rows = [self.shown(view) for view in found.questions]
         missing = {"silent": silent, "unavailable": list(found.unavailable)}
         return {"questions": rows, "left": found.left, **missing}

@@ -19,8 +19,8 @@ from protocols.tasks.fingerprints import fingerprint, matches_unsorted
 from protocols.tasks.ids import (
     LOCAL,
     Ids,
+    hint_beside,
     hint_for,
-    hint_of,
     keyed_id,
     was_drawn_for_local_store,
     with_hint,
@@ -167,7 +167,7 @@ class Submissions:
         """The hint that puts new ids where a task is, or where it will be once it is imported."""
         if parent.partition != LOCAL:
             return hint_for(parent.partition)
-        return "" if self._leaders.is_standalone else hint_of(parent.id)
+        return "" if self._leaders.is_standalone else hint_beside(parent.id, self._me)
 
     def accept(
         self,

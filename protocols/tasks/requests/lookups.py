@@ -1,9 +1,10 @@
 """Takes a request about one task to whoever has it: a lookup, a cancel, a message or an answer.
 
 The leader of the id's partition is asked, and may redirect to the partition that has claimed the
-id. Only if the partition does not have the task, or has no leader, are the members asked for their
-local stores. After them the leader is asked once more, because the task may have been imported
-meanwhile. A task is unknown only if all of them have said so; otherwise it is unavailable.
+id. Only if the partition does not have the task, or has no leader, are the keepers that the id
+names (`ids.py`) asked for their local stores. After them the leader is asked once more, because the
+task may have been imported meanwhile. A task is unknown only if all of them have said so; otherwise
+it is unavailable. The id of a caller's key has no keepers, so the leader's answer is final.
 
 Messages may be lost, so each is sent again. All of these requests can be repeated safely.
 """
@@ -36,7 +37,7 @@ EXPORT_AGAIN_NS = 2 * SECOND_NS
 SOON_NS = 50 * MILLISECOND_NS
 BUSY_NS = 100 * MILLISECOND_NS
 ID_LIMIT = 64
-HERE, LEADER, MEMBERS, LEADER_AGAIN = range(4)
+HERE, LEADER, KEEPERS, LEADER_AGAIN = range(4)
 """Who is being asked."""
 
 Command = (
@@ -59,9 +60,8 @@ class _Lookup:
         numbers: Each phase asks under a new number. Only the last one can say where to go on.
         leader: The peer that was asked as the leader under the last number, or no bytes.
         asked: The peers that were asked, which alone may answer.
-        absent: The names of the peers that may have the task, but were away when the members were
-            asked.
-        silent: The members that have not said yet whether their local stores have the task.
+        absent: The keepers that were away when the others were asked.
+        silent: The keepers that have not said yet whether their local stores have the task.
     """
 
     __slots__ = (
@@ -79,7 +79,7 @@ class _Lookup:
         self.numbers: list[int] = []
         self.leader = b""
         self.asked: dict[bytes, None] = {}
-        self.absent: list[str] = []
+        self.absent: list[bytes] = []
         self.silent: dict[bytes, None] = {}
         self.again_at, self.phase_ends = 0, NEVER
 
@@ -178,8 +178,8 @@ class Lookups:
     def _enter(self, lookup: _Lookup, phase: int, now: int, pause: int = 0) -> None:
         self._renumber(lookup, b"")
         lookup.phase, lookup.phase_ends, lookup.again_at = phase, NEVER, now + pause
-        if phase == MEMBERS:
-            lookup.silent = dict.fromkeys((self._keyring.peer, *self._catalogue.members))
+        if phase == KEEPERS:
+            lookup.silent = dict.fromkeys(self._leaders.keepers(lookup.task))
             lookup.absent = self._leaders.absent_keepers(lookup.task)
             lookup.phase_ends = now + self._parameters.lookup_ns
         if not pause:
@@ -195,14 +195,17 @@ class Lookups:
         partition, me = LOCAL, self._keyring.peer
         if lookup.phase == HERE:
             peers = [me]
-        elif lookup.phase == MEMBERS:
+        elif lookup.phase == KEEPERS:
             peers = list(lookup.silent)
         elif leader := self._leaders.of(self._partition(lookup), now):
             peers, partition = [leader], self._partition(lookup)
             if leader != lookup.leader:
                 self._renumber(lookup, leader)  # It may have been asked for its local store before.
         else:
-            peers = [me, *self._catalogue.members]
+            # One of the replicas may be a leader that this peer has not heard of yet.
+            replicas = self._leaders.replicas(self._partition(lookup))
+            live = filter(self._catalogue.is_here, replicas)
+            peers = list(dict.fromkeys((*self._leaders.keepers(lookup.task), *live)))
             if lookup.leader:
                 self._renumber(lookup, b"")
         message = replace(lookup.message, request=lookup.numbers[-1], partition=partition)
@@ -226,7 +229,7 @@ class Lookups:
             self._enter(lookup, LEADER, now, SOON_NS)
         elif lookup.phase == HERE:
             self._enter(lookup, LEADER, now)
-        elif lookup.phase == MEMBERS:
+        elif lookup.phase == KEEPERS:
             lookup.silent.pop(link, None)
             if not lookup.silent:
                 self._enter(lookup, LEADER_AGAIN, now)
@@ -238,18 +241,17 @@ class Lookups:
         elif verdict != UNKNOWN:
             lookup.claimed_by = verdict
             self._enter(lookup, lookup.phase, now)
-        elif lookup.phase == LEADER:
-            self._enter(lookup, MEMBERS, now)
+        elif lookup.phase == LEADER and self._leaders.keepers(lookup.task):
+            self._enter(lookup, KEEPERS, now)
         else:
             self._fail(lookup, self._why_unsure(lookup))
 
     def _why_unsure(self, lookup: _Lookup) -> str:
         """Return why a task that its partition does not have may exist all the same."""
-        missing = [self._catalogue.name_of(peer) for peer in lookup.silent]
-        missing += [*lookup.absent, *self._leaders.absent_keepers(lookup.task)]
+        missing = [*lookup.silent, *lookup.absent, *self._leaders.absent_keepers(lookup.task)]
         if not missing:
             return ""
-        names = " or ".join(dict.fromkeys(missing))
+        names = " or ".join(map(self._catalogue.name_of, dict.fromkeys(missing)))
         return f"it may be in the local store of {names}, which does not answer"
 
     def answered(self, link: bytes, message: Answer) -> None:
@@ -316,7 +318,7 @@ class Lookups:
     def leaders_changed(self) -> None:
         """Ask again at once, because another peer may have the answers now."""
         for lookup in self._lookups:
-            if lookup.phase != MEMBERS:
+            if lookup.phase != KEEPERS:
                 lookup.again_at = 0
 
     def wake(self, now: int) -> None:
@@ -325,8 +327,7 @@ class Lookups:
             if lookup.due <= now:
                 self._fail(lookup, self._leaders.why_unavailable(self._partition(lookup)))
             elif lookup.phase_ends <= now:
-                members = self._catalogue.members
-                lookup.silent = {peer: None for peer in lookup.silent if peer in members}
+                lookup.silent = dict.fromkeys(filter(self._catalogue.is_here, lookup.silent))
                 self._enter(lookup, LEADER_AGAIN, now)
             elif lookup.again_at <= now:
                 self._ask(lookup, now)

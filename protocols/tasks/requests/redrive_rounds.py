@@ -33,6 +33,8 @@ class RedriveRounds:
         self._gone: dict[str, None] = {}
         self._objections: dict[str, str] = {}
         """Why shared children cannot go on."""
+        self._answered: set[str] = set()
+        """The tasks of this round that some member has said that it has."""
         self._rounds = 1
 
     def told(self, asked: RedriveWanted, message: RedriveTold) -> None:
@@ -41,6 +43,8 @@ class RedriveRounds:
         self._resumed |= dict.fromkeys(message.resumed)
         for task, child in message.waiting:
             self._waiting.setdefault(task, {})[child] = None
+        self._answered.update(message.tasks, message.resumed)
+        self._answered.update(task for task, reason in message.refused if reason != UNKNOWN_HERE)
         shared = frozenset(asked.shared)
         for task, reason in message.refused:
             if task in shared:
@@ -48,8 +52,15 @@ class RedriveRounds:
             elif reason != UNKNOWN_HERE or task not in self._reasons:
                 self._reasons[task] = reason
 
+    def rest_of(self, asked: RedriveWanted) -> RedriveWanted | None:
+        """Return a request for the tasks of this round that no member had, if there are any."""
+        tasks = tuple([task for task in asked.tasks if task not in self._answered])
+        shared = tuple([task for task in asked.shared if task not in self._answered])
+        return replace(asked, tasks=tasks, shared=shared) if tasks or shared else None
+
     def next_round(self, asked: RedriveWanted) -> RedriveWanted | None:
         """Return what to ask next, if anything. All partitions must have answered this round."""
+        self._answered.clear()
         self._resumed |= self.redriven
         answered = {*self._resumed, *self._objections}
         self._gone |= dict.fromkeys(child for child in asked.shared if child not in answered)

@@ -25,7 +25,7 @@ from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import ChildrenAccepted, ChildrenSettled, SubmissionRefused
 from protocols.tasks.following import CLIENTS, Following, failure
-from protocols.tasks.ids import HINT_LENGTH, LOCAL, drawn_hint, keyed_id
+from protocols.tasks.ids import HINT_LENGTH, LOCAL, drawn_hint, hint_for, keyed_id, peer_tag
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.submission import Group, Submissions, refusal_of
 from protocols.tasks.messages import BATCH_LIMIT, NOT_HERE, Redirect, SubmitAnswer, SubmitBatch
@@ -195,6 +195,9 @@ class ClientSubmissions:
                 for planned in group.tasks
             ]
         hint = self._hint(command, mono)
+        if is_fast and hint:
+            leader = self._leaders.of(self._leaders.partition_of(hint), mono)
+            hint = peer_tag(leader or self._me) + hint[-HINT_LENGTH:]
         draw = self._submissions.ids.next
         order.specs = [s if s.key or s.id else replace(s, id=draw(hint)) for s in specs]
         order.ids = [keyed_id(s.space, s.key) if s.key else s.id for s in order.specs]
@@ -219,13 +222,14 @@ class ClientSubmissions:
             return None
 
     def _hint(self, command: SubmitTasks, now: int) -> str:
-        """Return the hint for the ids that this peer draws."""
+        """Return the hint for the ids that this peer draws. For calls, it names this peer."""
         if self._leaders.is_standalone:
             return ""
         parent = self._store.tasks.get(command.tasks[0].parent)
         if parent is not None:
             return self._submissions.hint_below(parent)
-        return self._leaders.hint(command.request, now)
+        tag = peer_tag(self._me) if command.is_awaited else ""
+        return tag + hint_for(self._leaders.preferred(command.request, now))
 
     def _hint_in_local_store(
         self, order: _Order, groups: list[Group], is_fast: bool, now: int
@@ -248,7 +252,8 @@ class ClientSubmissions:
         if is_fast:
             elsewhere = [each for each in partitions if each not in leaders.terms]
             is_needless = all(leaders.has_one_voter(e) or not leaders.of(e, now) for e in elsewhere)
-            return hint if is_needless else None
+            may_keep = leaders.may_keep_here(task or hint for task in ids)
+            return hint if is_needless and may_keep else None
         is_waiting = now < order.begun + DRAWN_PATIENCE_NS and self._may_be_electing(now)
         if any(ids) or is_waiting or all(leaders.of(each, now) for each in partitions):
             return None
@@ -500,7 +505,8 @@ class ClientSubmissions:
         groups = self._submissions.checks.plan(order.command, now)
         if isinstance(groups, bytes) or any(group.envelope.is_workflow for group in groups):
             return False
-        self._submissions.accept_locally(order.command, groups, "", now)
+        hint = self._hint(order.command, now.monotonic_ns)
+        self._submissions.accept_locally(order.command, groups, hint, now)
         self._end(order)
         return True
 

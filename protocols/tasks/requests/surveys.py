@@ -4,7 +4,8 @@ Each member answers for its local store and for the partitions that it leads, an
 survey waits for an election that may be under way, and asks again while a partition is missing. It
 ends when all members and partitions have answered, or when its time is up, and names those that
 have not. A partition also counts as missing in a round in which a member is sending tasks to it. A
-task's redrive is asked for only once, because it could not be repeated safely.
+redrive cannot be repeated safely, so it is asked for again only if all members have answered, and
+only for the tasks that it names and that none of them had.
 """
 
 import heapq
@@ -67,8 +68,10 @@ class _Survey:
 
     Attributes:
         waiting: The members that have not answered in this round, and how many tasks each has told.
+        absent: The peers that were away when this round began.
         covered: The partitions whose leaders have answered.
         importing: The partitions that members were sending tasks to in this round.
+        has_lost_member: A member went down without an answer, and may have done what was asked.
         left: How many more tasks or questions each member has than it has told.
     """
 
@@ -77,8 +80,10 @@ class _Survey:
         self.message = message
         self.begun = begun
         self.waiting: dict[bytes, int] = {}
+        self.absent: list[bytes] = []
         self.covered: set[int] = set()
         self.importing: set[int] = set()
+        self.has_lost_member = False
         self.again_at, self.round_ends = 0, NEVER
         self.views: dict[str, TaskView] = {}
         self.questions: dict[str, QuestionView] = {}
@@ -144,6 +149,7 @@ class Surveys:
                 survey.again_at = now + SOON_NS
                 return
             survey.waiting = dict.fromkeys((self._me, *self._catalogue.members), 0)
+            survey.absent = self._leaders.away()
             survey.round_ends = now + self._parameters.lookup_ns
         elif not survey.waiting or survey.round_ends <= now:
             survey.covered -= survey.importing
@@ -154,9 +160,10 @@ class Surveys:
                 survey.round_ends = NEVER
                 self._renumber(survey)
                 self._look_at(survey, now)
-            elif self._is_covered(survey) or is_redrive or not may_change:
+            elif self._is_covered(survey) or not may_change or not (rest := _rest_of(survey)):
                 self._end(survey)
             else:
+                survey.message = rest
                 self._renumber(survey)
                 survey.waiting, survey.round_ends, survey.again_at = {}, NEVER, now + SOON_NS
             return
@@ -273,13 +280,14 @@ class Surveys:
     def member_down(self, peer: bytes, now: int) -> None:
         """Stop waiting for a member that is gone."""
         for survey in [each for each in self._surveys.values() if peer in each.waiting]:
+            survey.has_lost_member = True
             self._answered(peer, survey, None, now)
 
     # The end.
 
     def _end(self, survey: _Survey) -> None:
         del self._surveys[survey.message.request]
-        command, silent, missing = survey.command, tuple(survey.waiting), self._missing(survey)
+        command, silent, missing = survey.command, self._silent(survey), self._missing(survey)
         left = sum(survey.left.values())
         event: msgspec.Struct
         match command:
@@ -310,18 +318,29 @@ class Surveys:
                 text = f"no peer knows a question {command.question!r}"
                 if unsure:
                     text = f"no reachable peer knows a question {command.question!r}: {unsure}"
-                elif away := " or ".join(self._leaders.away()):
-                    text += f"; {away} cannot be reached now, and may have it in its local store"
                 event = GivenAnswered(
                     command.request, "Unreachable" if unsure else "UnknownQuestion", text
                 )
         self._outbox.emit(event)
 
+    def _silent(self, survey: _Survey) -> tuple[bytes, ...]:
+        """Return the peers whose answers are missing.
+
+        The id of a question names no peer, so one that was not found may be in the local store of
+        any absent peer. A peer that left in an orderly way has handed its tasks over if it could.
+        """
+        question = _question_of(survey.command)
+        if not _is_id(question) or question in survey.questions:
+            return tuple(survey.waiting)
+        absent = [*survey.absent, *self._leaders.away()]
+        missed = [peer for peer in absent if not self._catalogue.has_departed(peer)]
+        return tuple(dict.fromkeys((*survey.waiting, *missed)))
+
     def _why_unsure(self, survey: _Survey) -> str:
         """Return why what was not found may exist all the same, or an empty string."""
         if not self._is_covered(survey):
             return self._leaders.why_unavailable(next(iter(self._missing(survey)), LOCAL))
-        silent = ", ".join(map(self._catalogue.name_of, survey.waiting))
+        silent = ", ".join(map(self._catalogue.name_of, self._silent(survey)))
         return f"{silent} did not answer" if silent else ""
 
     def wake(self, now: int) -> None:
@@ -365,6 +384,14 @@ def _message_for(command: Command) -> AboutAll:
     if len(command.user) > NAME_LIMIT or len(command.key) > NAME_LIMIT:
         raise Refused("TooLarge", f"a name has at most {NAME_LIMIT} characters")
     return messages.KeeperWanted(0, command.question)
+
+
+def _rest_of(survey: _Survey) -> AboutAll | None:
+    """Return what can safely be asked again after a round that has missed a partition."""
+    if not isinstance(survey.message, messages.RedriveWanted):
+        return survey.message
+    is_in_doubt = survey.has_lost_member or bool(survey.waiting)
+    return None if is_in_doubt else survey.redrive.rest_of(survey.message)
 
 
 def _question_of(command: Command) -> str:

@@ -21,6 +21,7 @@ from protocols.signals import (
     LoadChanged,
     MemberDown,
     MemberForgotten,
+    MembersRemembered,
     MemberUp,
     SkillAdvert,
 )
@@ -154,6 +155,13 @@ def test_the_first_incarnation_is_reserved_on_disk_in_the_same_step() -> None:
 def test_a_restarted_peer_begins_above_the_block_on_its_disk() -> None:
     again = One(boot=2, disk=One().gossip.snapshot())
     assert again.incarnation == 65
+
+
+def test_a_restarted_peer_reports_the_members_that_it_remembers_once() -> None:
+    again = One(boot=2, disk=One(members=1).gossip.snapshot())
+    remembered = MembersRemembered(((peer_id(1), "peer-1"),))
+    assert events(again.submit(Join(())), MembersRemembered) == [remembered]
+    assert not events(again.submit(Join(())), MembersRemembered)
 
 
 def test_saying_the_same_again_says_nothing() -> None:

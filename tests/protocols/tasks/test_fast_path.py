@@ -276,7 +276,7 @@ def test_an_ended_call_is_unavailable_and_not_unknown_while_its_peer_is_away(nam
     assert made.look_up(name, task).view.state == "done"
 
 
-def test_a_call_that_nobody_made_is_unknown_while_only_a_peer_without_replicas_is_away():
+def test_a_call_that_nobody_made_is_unknown_while_only_a_peer_that_it_does_not_name_is_away():
     made = founded()
     task = id_of(made.drawn_key("a"))
     made.crash("w")

@@ -344,8 +344,8 @@ def test_a_question_in_the_local_store_of_a_lost_peer_is_told_as_such() -> None:
     question = listed(made, "b").questions[0].id
     made.crash("a")
     refused = answered(made, "yes", "b", question=question)
-    assert refused.refusal == "UnknownQuestion"
-    assert refused.message.endswith("; a cannot be reached now, and may have it in its local store")
+    assert refused.refusal == "Unreachable"
+    assert refused.message.endswith(": a did not answer")
 
 
 def test_a_custodian_that_does_not_answer_is_told_as_such() -> None:

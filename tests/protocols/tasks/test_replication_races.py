@@ -72,13 +72,14 @@ def test_a_task_that_is_frozen_at_the_peer_that_attaches_is_not_unknown():
     assert made["b"].settled[task].value == raw(9)
 
 
-def test_a_task_is_not_unknown_while_a_member_has_not_answered():
+def test_a_task_is_not_unknown_while_its_keeper_has_not_answered():
     made = founded()
+    task = id_of(made.drawn_key("w"))
     made.pause("w", is_noticed=False)
-    assert not attach(made, "b", id_of("absent")).unknown
+    assert not attach(made, "b", task).unknown
     made["b"].command(down(made["w"].id))
     made.run(3 * SECOND_NS)
-    assert made["b"].settled[id_of("absent")].error_kind == "LostTrack"
+    assert made["b"].settled[task].error_kind == "LostTrack"
 
 
 def test_nobody_waits_for_the_local_store_of_a_revoked_peer():
