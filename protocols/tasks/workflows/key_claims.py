@@ -107,6 +107,7 @@ class KeyClaims:
     def claim(self, partition: int, task: str, call: Call, now: int) -> Claim | None:
         """Return None if a partition may accept an id as it is, and otherwise its claim on it."""
         claim = self._claims.get((partition, task))
+        due = 0 if claim is None else now + SOON_NS  # A claim that is made again must not spin.
         if claim is not None:
             is_other = claim.wanted.fingerprint != fingerprint(call.skill, call.input)
             if is_other and claim.verdict == SHARED:
@@ -125,7 +126,7 @@ class KeyClaims:
             return None
         # The id of the stand-in is drawn now, so that the key's task can name it as an asker.
         stand_in = self._ids.next(hint_for(partition))
-        claim = Claim(KeyClaim(task, fingerprint(call.skill, call.input), stand_in), own, now)
+        claim = Claim(KeyClaim(task, fingerprint(call.skill, call.input), stand_in), own, now, due)
         claim.ends += KEPT_NS
         if len(self._claims) < CLAIMS_LIMIT:
             self._claims[partition, task] = claim
@@ -134,12 +135,17 @@ class KeyClaims:
         return claim
 
     def _is_overtaken(self, partition: int, claim: Claim) -> bool:
-        """Return whether an id that was granted to its own partition has been claimed since.
+        """Return whether a grant cannot be used, so that the id has to be claimed again.
 
-        No row records such a grant, so it holds only for as long as the id has no forwarding row.
+        No row records a grant to the id's own partition, so it holds only for as long as the id has
+        no forwarding row. And if this peer has the id in another partition, that leadership may
+        have ended unnoticed, so the caller must not join that task.
         """
-        forwards = self._partitions.by_number[partition].forwards
-        return claim.verdict == GRANTED and claim.wanted.task in forwards
+        task = claim.wanted.task
+        there = self._store.tasks.get(task)
+        is_elsewhere = there is not None and there.partition not in (partition, LOCAL)
+        is_forwarded = task in self._partitions.by_number[partition].forwards
+        return claim.verdict == GRANTED and (is_forwarded or is_elsewhere)
 
     def used(self, partition: int, task: str) -> None:
         """Forget a claim, because its task or its stand-in exists now, or its call was refused."""
