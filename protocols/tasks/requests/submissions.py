@@ -68,7 +68,8 @@ class _Order:
 
     Attributes:
         specs: Its tasks with their ids and versions; empty until it has been checked.
-        sent: The messages without an answer, by number: their parts, and whether they are real.
+        sent: The messages without an answer, by receiver and number: their parts, and whether they
+            are real.
         since: When it began to wait for its present leaders.
         due: When it is looked at next.
         may_exist: Some of its tasks have been accepted, or may have been before it came here.
@@ -89,7 +90,7 @@ class _Order:
         self.specs: list[TaskSpec] = []
         self.ids: list[str] = []
         self.parts: list[_Part] = []
-        self.sent: dict[int, tuple[_Part, bool]] = {}
+        self.sent: dict[tuple[bytes, int], tuple[_Part, bool]] = {}
         self.is_dry_run = self.is_fast = self.lacks_host = False
         self.may_exist = command.again
         self.has_callers_keys = any(spec.key and not drawn_hint(spec.key) for spec in command.tasks)
@@ -126,7 +127,7 @@ class ClientSubmissions:
         self._outbox = outbox
         self._may_submit = may_submit
         self._orders: dict[_Order, None] = {}
-        self._by_number: dict[int, _Order] = {}
+        self._by_number: dict[tuple[bytes, int], _Order] = {}
         self._bytes = 0
         self._due = NEVER
 
@@ -301,8 +302,8 @@ class ClientSubmissions:
             part.pause = part.pause or self._parameters.resend_first_ns
             part.leader, part.due = leader, now + part.pause
             number = self._outbox.next_request()
-            order.sent[number] = (part, not order.is_dry_run)
-            self._by_number[number] = order
+            order.sent[leader, number] = (part, not order.is_dry_run)
+            self._by_number[leader, number] = order
             specs = [_as_of(order.specs[index], now - order.begun) for index in part.indexes]
             # A repeated call may be recorded already, which a deposed leader would not know.
             is_fast = order.is_fast and (part.partition == LOCAL or not order.command.again)
@@ -330,18 +331,18 @@ class ClientSubmissions:
 
     # From the leaders.
 
-    def _answered(self, number: int) -> tuple[_Order, _Part] | None:
-        """Return the part that an answer is for, unless that has been dealt with."""
-        order = self._by_number.pop(number, None)
+    def _answered(self, link: bytes, number: int) -> tuple[_Order, _Part] | None:
+        """Return the part that an answer is for, unless it was dealt with or sent elsewhere."""
+        order = self._by_number.pop((link, number), None)
         if order is None:
             return None
-        part, is_real = order.sent.pop(number)
+        part, is_real = order.sent.pop((link, number))
         is_current = is_real != order.is_dry_run and part in order.parts and not part.copies
         return (order, part) if is_current else None
 
     def redirected(self, link: bytes, message: Redirect, now: Now) -> None:
         """Take a peer's word that it has done nothing, and is not the one to ask just now."""
-        found = self._answered(message.request)
+        found = self._answered(link, message.request)
         if found is None:
             return
         order, part = found
@@ -352,7 +353,7 @@ class ClientSubmissions:
 
     def answered(self, link: bytes, message: SubmitAnswer, now: Now) -> None:
         """Take a leader's answer."""
-        found = self._answered(message.request)
+        found = self._answered(link, message.request)
         if found is None:
             return
         (order, part), mono = found, now.monotonic_ns
@@ -433,8 +434,8 @@ class ClientSubmissions:
         self._forget_sent(order)
 
     def _forget_sent(self, order: _Order) -> None:
-        for number in order.sent:
-            del self._by_number[number]
+        for key in order.sent:
+            del self._by_number[key]
         order.sent.clear()
 
     # Time, and news.

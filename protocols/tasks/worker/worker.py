@@ -305,6 +305,7 @@ class Worker:
         missing: list[JobKey] = []
         # A job beyond the limit would not fit into a `Beat`. The leader will treat it as lost.
         room = JOBS_PER_CUSTODIAN_LIMIT - len(self._jobs.get(link, ()))
+        is_leader = message.term > TERM  # A local store adopts only its own attempts.
         for one in message.jobs:
             key = (one.task, one.attempt)
             self._fences[key] = max(message.term, self._fences.pop(key, 0))
@@ -316,7 +317,7 @@ class Worker:
                     missing.append(one)
                 else:
                     self._answers.setdefault(link, []).append(recent)
-            elif job.term <= message.term and (job.custodian == link or room > 0):
+            elif job.term <= message.term and (job.custodian == link or (is_leader and room > 0)):
                 room -= job.custodian != link
                 job.term = message.term
                 moved.setdefault(job.custodian, {})[key] = job

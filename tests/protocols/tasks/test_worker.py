@@ -105,6 +105,14 @@ def test_attempts_of_two_custodians_at_one_task_never_have_one_number() -> None:
     assert [run.attempt for run in peer.started] == [1, 2]
 
 
+def test_a_local_store_cannot_adopt_the_attempts_of_another_peer() -> None:
+    _, peer = worker()
+    assign(peer, job("0"))
+    peer.receive(peer_id("b"), messages.Adopt(1, (JobKey("0", 1),)))
+    effects = end(peer, "0")
+    assert [e.to for e in effects if isinstance(e, Send) and type(e.message) is Results] == [BOSS]
+
+
 def test_a_suspect_that_awaits_a_child_does_not_keep_the_child_out() -> None:
     _, peer = worker(slots=1)
     assign(peer, suspect("0"))
