@@ -37,6 +37,12 @@ ROLE_ISSUER = "issuer"
 ROLE_PEER = "peer"
 ROLE_POLICIES = "policies"
 """Whoever has it sets the blackboard's policies."""
+ROLE_NO_REPLICAS = "no-replicas"
+"""Whoever has it may not hold replicas of partitions.
+
+It marks the absence of the right, so credentials of earlier releases have the right as they are.
+It is a role, so every issuer keeps it when it renews a credential.
+"""
 
 ROLES_LIMIT = 8
 """Roles of one credential."""
@@ -140,6 +146,15 @@ def decode_chain(encoded: bytes) -> tuple[CredentialChain, Credential, Credentia
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
         raise Malformed(f"not a credential: {error}") from None
     return chain, issuer, peer
+
+
+@lru_cache(CHAINS_REMEMBERED_LIMIT)
+def may_hold_replicas(encoded: bytes) -> bool:
+    """Return whether a chain carries the right to hold replicas. Nothing is verified."""
+    try:
+        return ROLE_NO_REPLICAS not in decode_chain(encoded)[2].roles
+    except Malformed:
+        return False
 
 
 def decode_credential(body: bytes) -> Credential | None:

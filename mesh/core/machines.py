@@ -73,10 +73,13 @@ def make_machines(
     """New machines; the arguments are those of `PeerCore`."""
     one, two, three, four, five = (random.Random(rng.getrandbits(64)) for _ in range(5))
     trust = Trust(root)
-    partitions = Partitions(keyring.peer, settings.partitions, store, five, trust.outcasts)
+    gossip = Gossip(keyring, credential, boot, settings.gossip, one, trust)
+    partitions = Partitions(
+        keyring.peer, settings.partitions, store, five, trust.outcasts, gossip.may_hold_replicas
+    )
     rows = partitions.rows if settings.tasks_on_partitions else None
     return Machines(
-        Gossip(keyring, credential, boot, settings.gossip, one, trust),
+        gossip,
         Auction(keyring.peer, settings.auction, two, entropy, boot),
         Tasks(keyring, boot, settings.tasks, three, compile_schema, trust, rows),
         Blackboard(keyring, credential, settings.board, four, trust, compile_schema),

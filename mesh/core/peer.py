@@ -39,6 +39,7 @@ from mesh.core.records import StepRecord, decode_records, encode_entries
 from mesh.core.relay import Relay
 from mesh.core.relay_messages import KINDS as RELAY_KINDS
 from mesh.core.relay_messages import Relayed
+from mesh.core.replica_rights import RESTRICTED_KINDS, EarlyMessages, needs_right
 from mesh.core.routing import (
     AUCTION,
     COMMANDS,
@@ -58,12 +59,13 @@ from protocols.effects import Blame, Broadcast, Effect, Emit, Persist, Send
 from protocols.errors import Malformed, Refused, StorageCorrupt
 from protocols.gossip.commands import Advertise, Contact
 from protocols.gossip.events import AnsweredIndirectly
+from protocols.gossip.messages import MemberRecord
 from protocols.identity import Keyring
 from protocols.machine import NEVER, Instant, Now
 from protocols.partitions.store import Store
-from protocols.signals import MemberDown, MemberUp, SkillAdvert
+from protocols.signals import CredentialRenewed, MemberDown, MemberUp, SkillAdvert
 from protocols.tasks.commands import HostSkills
-from protocols.wire import decode_frame
+from protocols.wire import decode_frame, tag_of
 
 STEP_LIMIT = 100_000
 """Internal events and commands in one step; more can only be a loop between machines."""
@@ -132,6 +134,7 @@ class PeerCore:
         self.partitions = machines.partitions
         self.trust = self.gossip.trust
         self._admission = Admission(self.trust, keyring)
+        self._early = EarlyMessages()
         self._gate = Gate()
         self._deadlines = Deadlines(self._machines)
         self._queue: deque[tuple[str, bool, Any]] = deque()
@@ -208,6 +211,8 @@ class PeerCore:
                 self._link_closed(command, now)
             case LinkUnanswered():
                 self._relay.doubt(command.peer, b"", now.monotonic_ns)
+            case CredentialRenewed():
+                self._enqueue(route(command))
             case _:
                 name = COMMANDS[type(command)]
                 effects = self._machines[name].submit(command, now)
@@ -349,13 +354,29 @@ class PeerCore:
                 self._receive_for_relay(link, admitted.message, now)
         elif self._relay.origins and way == DIRECT and self._is_overtaken(link, name):
             return
+        elif admitted.kind in RESTRICTED_KINDS:
+            self._deliver_restricted(admitted, now, may_wait=way != BULK)
         elif name is not None:
             self._deliver(name, link, admitted, now)
+            if admitted.kind is MemberRecord:
+                for early in self._early.take(admitted.author, now.monotonic_ns):
+                    self._deliver_restricted(early, now, may_wait=False)
         elif admitted.kind is Credit:
             self._bulk.credit(link, admitted.message, now.monotonic_ns)
         elif way != BULK:
             assert admitted.kind is Chunk, "admission knows no other kind"
             self._receive_chunk(link, admitted.message, now)
+
+    def _deliver_restricted(self, admitted: Admitted, now: Now, may_wait: bool) -> None:
+        """Deliver what only a replica may send, if its sender may hold replicas."""
+        sender = admitted.author
+        has_right = self.gossip.may_hold_replicas(sender)
+        if has_right or not needs_right(admitted):
+            self._deliver(MACHINE_OF[admitted.kind], sender, admitted, now)
+        elif has_right is not None:
+            self._blame(sender, f"it may not hold replicas, and sent {tag_of(admitted.kind)}")
+        elif may_wait:
+            self._early.add(admitted, now.monotonic_ns)
 
     def _is_overtaken(self, link: bytes, name: str | None) -> bool:
         """Gossip needs no order, and it brings the news that the sender has restarted."""

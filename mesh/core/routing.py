@@ -169,7 +169,7 @@ TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     DepartureLearned: (BOARD, TASKS),
     MemberForgotten: (BOARD, VOTING, LOG),
     LoadChanged: (AUCTION, TASKS),
-    CredentialRenewed: (BOARD,),
+    CredentialRenewed: (BOARD, PARTITIONS),
     SlotsWanted: (AUCTION,),
     SlotsReturned: (AUCTION,),
     WorkObserved: (AUCTION,),

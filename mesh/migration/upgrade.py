@@ -135,10 +135,12 @@ def _found(
     whole = Import(mesh, list(by_id.values()), others, without)
     peers = [peer for peer in peers if peer not in damaged and peer.place.path.exists()]
     founders = [peer for peer in peers if peer.can_start and peer.id not in whole.revoked]
+    founders = [peer for peer in founders if peer.place.may_hold_replicas()]
     if not founders:
         raise ConfigurationError(
-            f"no peer of {folder.path} can start, so the partitions cannot be created here: run "
-            "`mesh migrate --export FILE` here, and migrate with that file on another host"
+            f"no peer of {folder.path} can start and hold replicas, so the partitions cannot be "
+            "created here: run `mesh migrate --export FILE` here, and migrate with that file on "
+            "another host"
         )
     rows, report = whole.rows(settings.partitions, Now(0, time.time_ns()), progress)
 

@@ -60,5 +60,10 @@ def recover_copied_folder(folder: MeshFolder) -> bool:
 
 
 def _starting(folder: MeshFolder) -> set[bytes]:
-    entries = [e for e in folder.peers() if not folder.peer_folder(e.name).revoked.exists()]
-    return {peer_of_text(entry.id) for entry in entries}
+    """Return the peers that will start, and whose replicas will be heard."""
+    places = {peer_of_text(each.id): folder.peer_folder(each.name) for each in folder.peers()}
+    return {
+        peer
+        for peer, place in places.items()
+        if not place.revoked.exists() and place.may_hold_replicas()
+    }

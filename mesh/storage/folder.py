@@ -53,7 +53,8 @@ from mesh.storage.files import (
     write_atomically,
 )
 from mesh.storage.lock import PID_FILE
-from protocols.errors import ConfigurationError
+from protocols.credentials import ROLE_NO_REPLICAS, decode_chain
+from protocols.errors import ConfigurationError, Malformed
 
 PEERS = "peers"
 SEEDS_LIMIT = 8
@@ -84,6 +85,13 @@ class PeerFolder:
         self.blobs = path / "blobs"
         self.revoked = path / "revoked"
         """Written by a peer that was revoked, with why: it is not started again."""
+
+    def may_hold_replicas(self) -> bool:
+        """Return False if the peer's credential forbids that. An unreadable one forbids nothing."""
+        try:
+            return ROLE_NO_REPLICAS not in decode_chain(self.credential.read_bytes())[2].roles
+        except (OSError, Malformed):
+            return True  # The peer says what is wrong with it when it starts.
 
     def running_pid(self) -> int | None:
         """The process that runs the peer, paused or not; 0 where it has not said yet."""

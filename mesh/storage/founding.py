@@ -42,7 +42,9 @@ def plan_founding(folder: MeshFolder, settings: FoundingSettings) -> None:
 
 
 def found_partitions(folder: MeshFolder) -> None:
-    """Make all peers of a new folder the founders of its partitions. Do nothing in other folders.
+    """Make the peers of a new folder the founders of its partitions. Do nothing in other folders.
+
+    Peers that may not hold replicas are left out.
 
     Raises:
         ConfigurationError: The folder cannot be used.
@@ -53,6 +55,7 @@ def found_partitions(folder: MeshFolder) -> None:
             return
         settings, entries = _read_settings(folder), folder.peers()
         mesh = load_key(folder.root_public, "root-public")
+        entries = [each for each in entries if folder.peer_folder(each.name).may_hold_replicas()]
         founders = [_site_of(entry) for entry in entries]
         numbers = settings.partitions, settings.replicas
         for entry, site in zip(entries, founders, strict=True):

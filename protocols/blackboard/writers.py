@@ -23,6 +23,7 @@ from protocols.blackboard.messages import WRITERS_PER_MESSAGE_LIMIT, AskWriters,
 from protocols.blackboard.records import WriterKnown
 from protocols.credentials import (
     CLOCK_TOLERANCE_S,
+    ROLE_NO_REPLICAS,
     ROLE_PEER,
     Credential,
     CredentialRefused,
@@ -86,6 +87,10 @@ class Writers:
         self._promoted.clear()
         return promoted
 
+    def _has_special_role(self, writer: bytes) -> bool:
+        """Return whether a writer has a role that grants more than membership."""
+        return any(role not in (ROLE_PEER, ROLE_NO_REPLICAS) for role in self.roles_of(writer))
+
     def introduce(self, peer: bytes) -> None:
         """Sends credentials to a peer that is about to become a member.
 
@@ -94,7 +99,7 @@ class Writers:
         self._absent.pop(peer, None)
         found = [self._own]
         for writer, credentials in self.known.items():
-            if writer not in self._members and self.roles_of(writer) != (ROLE_PEER,):
+            if writer not in self._members and self._has_special_role(writer):
                 found += credentials
         for start in range(0, len(found), WRITERS_PER_MESSAGE_LIMIT):
             shown = tuple(found[start : start + WRITERS_PER_MESSAGE_LIMIT])
@@ -178,7 +183,7 @@ class Writers:
             writer
             for writer in dict.fromkeys((*self._absent, peer))
             if writer in self.known and writer != self._keyring.peer
-            if self.roles_of(writer) == (ROLE_PEER,) and not is_needed(writer)
+            if not self._has_special_role(writer) and not is_needed(writer)
         ]
         self._absent = dict.fromkeys(unneeded[-1:])
         for writer in unneeded[:-1]:

@@ -40,6 +40,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from protocols.credentials import may_hold_replicas
 from protocols.effects import Effect
 from protocols.errors import StorageCorrupt
 from protocols.gossip.anti_entropy import AntiEntropy
@@ -159,6 +160,13 @@ class Gossip:
             return self._own.record
         member = self._roster.members.get(peer)
         return member.record if member is not None else None
+
+    def may_hold_replicas(self, peer: bytes) -> bool | None:
+        """Return whether a peer's newest credential has that right, or None if none is known."""
+        member = self._roster.members.get(peer)
+        if member is not None:
+            return may_hold_replicas(member.record.credential)
+        return may_hold_replicas(self._own.credential) if peer == self._me else None
 
     def contact(self, peer: bytes) -> KnownDoor | None:
         """Where a peer can be met: a member, an acquaintance of before, or a contact."""

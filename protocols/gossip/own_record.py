@@ -64,7 +64,7 @@ class OwnRecord:
         outbox: Outbox,
     ) -> None:
         self._keyring = keyring
-        self._credential = credential
+        self.credential = credential
         self._boot = boot
         self._parameters = parameters
         self._health = health
@@ -128,7 +128,7 @@ class OwnRecord:
             door=command.door,
             boot=self._boot,
             skills=command.skills,
-            credential=self._credential,
+            credential=self.credential,
             labels=command.labels,
             data_port=command.data_port,
         )
@@ -145,7 +145,7 @@ class OwnRecord:
 
     def show(self, credential: bytes) -> None:
         """Shows a newer credential, in a newer record."""
-        self._credential = credential
+        self.credential = credential
         if self.record is not None and not self.left:
             self.record = msgspec.structs.replace(self.record, credential=credential)
             self._renew(0, leaving=False)

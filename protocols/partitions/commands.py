@@ -54,9 +54,12 @@ class TransferLeaderships(msgspec.Struct, frozen=True, tag="partitions.transfer-
 class Evacuate(msgspec.Struct, frozen=True, tag="partitions.evacuate"):
     """Moves all replicas away from a peer that is to be removed; `Evacuated` follows.
 
-    It can be given at any peer, and lasts until the evacuated peer has gone or the peer that was
-    given the command stops. Only this command lowers the number of a partition's voters, where too
-    few peers remain. It is refused as ``LastPeer`` if no other peer is up.
+    It lasts until the evacuated peer has gone or the peer that was given the command stops. It
+    lowers the number of a partition's voters where too few peers remain.
+
+    It is refused as ``LastPeer`` if no other peer could take the replicas.
+    Like `SurveyReplicas` and `Recover`, it is refused as ``NotAllowed`` at a peer that may not hold
+    replicas.
     """
 
     peer: bytes
@@ -71,7 +74,7 @@ class RetireReplicas(msgspec.Struct, frozen=True, tag="partitions.retire-replica
 
 
 class SurveyReplicas(msgspec.Struct, frozen=True, tag="partitions.survey-replicas"):
-    """Asks all members, this one included, what they hold. Each answer is a `ReplicasSurveyed`."""
+    """Asks all peers that may hold replicas what they hold. Each answer is a `ReplicasSurveyed`."""
 
     request: int
 

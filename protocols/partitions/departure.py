@@ -25,7 +25,7 @@ class Departure(msgspec.Struct, frozen=True):
 
 def departure_of(peer: bytes, routes: Iterable[Route], members: Members) -> Departure:
     """Work out the consequences of a peer's departure."""
-    up = {each for each in members.up if each not in members.revoked}
+    up = {each for each in members.eligible() if each not in members.revoked}
     others = up - {peer}
     needed_by, blocked, away = [], [], set[bytes]()
     for route in routes:

@@ -41,17 +41,19 @@ class Evacuations:
         """Begin to evacuate a peer.
 
         Raises:
-            Refused: No other peer is up, or too many evacuations are under way.
+            Refused: No other peer could take the replicas, or too many evacuations are under way.
         """
         members = self._surroundings.members
         leaving = {peer, *self._by_peer}
         if all(other in leaving or members.is_evacuated(other) for other in members.up):
-            raise Refused(
-                "LastPeer", "no other peer is up that could take the replicas; start one first"
-            )
+            raise Refused("LastPeer", "no other peer is up that may hold replicas; start one first")
         if len(leaving) > EVACUATIONS_LIMIT:
             raise Refused("Busy", "too many peers are being evacuated; wait for some to finish")
         self._by_peer[peer] = self._new_request(partitions, now)
+
+    def stop(self) -> None:
+        """Give up all evacuations. The leaders forget them soon."""
+        self._by_peer.clear()
 
     def tick(self, now: Instant) -> None:
         """Tell all leaders again, this peer included."""
@@ -86,7 +88,7 @@ class Evacuations:
     def _must_stay(self, peer: bytes) -> bool:
         """If all peers that are up are being evacuated, one has to take the others' replicas."""
         members = self._surroundings.members
-        others = [other for other in members.up if other != peer]
+        others = [other for other in members.eligible() if other != peer]
         return peer in members.up and all(
             peer < each and members.is_evacuated(each) for each in others
         )

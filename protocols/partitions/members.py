@@ -3,7 +3,7 @@
 Nothing here decides who leads or what is committed. It only guides where replicas are placed.
 """
 
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable
 
 import msgspec
 
@@ -13,6 +13,14 @@ from protocols.signals import MemberUp, host_of
 
 ZONE_LABEL = "zone="
 EVACUATIONS_LIMIT = 256
+
+Rights = Callable[[bytes], bool | None]
+"""Says whether a peer's credential lets it hold replicas, or None if that is not known."""
+
+
+def all_have_right(peer: bytes) -> bool:
+    """Stand in for the credentials of a mesh in which every peer may hold replicas."""
+    return True
 
 
 def site_at(peer: bytes, door: str, labels: Iterable[str]) -> Site:
@@ -39,9 +47,10 @@ class Members:
         changes: Grows whenever something here changes that placement may depend on.
     """
 
-    def __init__(self, revoked: Container[bytes]) -> None:
+    def __init__(self, revoked: Container[bytes], rights: Rights = all_have_right) -> None:
         self.up: dict[bytes, Member] = {}
         self.revoked = revoked
+        self._rights = rights
         self.changes = 0
         self._evacuated_until: dict[bytes, Instant] = {}
         self._draining: dict[bytes, int] = {}
@@ -71,6 +80,18 @@ class Members:
             self.changes += 1
             self.up[peer].is_available = True
 
+    def note_renewed(self) -> None:
+        """Note that a peer has a new credential, which may have other rights."""
+        self.changes += 1
+
+    def lacks_right(self, peer: bytes) -> bool:
+        """Return whether a peer's credential is known to forbid it to hold replicas."""
+        return self._rights(peer) is False
+
+    def eligible(self) -> list[bytes]:
+        """Return the peers that are up and may hold replicas."""
+        return [peer for peer in self.up if not self.lacks_right(peer)]
+
     def site_of(self, peer: bytes) -> Site:
         """Return where a peer runs. One that is not up counts as a host of its own."""
         member = self.up.get(peer)
@@ -90,8 +111,8 @@ class Members:
                 self._draining[peer] = self.up[peer].boot
 
     def is_evacuated(self, peer: bytes) -> bool:
-        """Return whether a peer should hold no replicas."""
-        return peer in self._evacuated_until
+        """Return whether a peer should hold no replicas, on request or because it may not."""
+        return peer in self._evacuated_until or self.lacks_right(peer)
 
     def expire(self, now: Instant) -> None:
         """Forget the evacuations that nobody asks for any more."""

@@ -206,3 +206,7 @@ KINDS = (
     ReportsWanted,
     Reports,
 )
+FROM_ANY_MEMBER = (Available, ReplicaMissing, SurveyWanted, ReportsWanted)
+"""These ask a question, or say something about the sender alone."""
+FROM_REPLICAS = tuple(kind for kind in KINDS if kind not in FROM_ANY_MEMBER)
+"""These are taken only from peers that may hold replicas; see `mesh/core/replica_rights.py`."""

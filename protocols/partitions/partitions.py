@@ -2,6 +2,8 @@
 
 The machine takes commands and messages to the replica that they concern, keeps the routes, and
 gives all replicas one heartbeat. It persists no journal records: all its state is in the store.
+
+It relies on its peer to withhold `messages.FROM_REPLICAS` unless their sender may hold replicas.
 """
 
 import contextlib
@@ -29,7 +31,7 @@ from protocols.partitions.layout import (
 from protocols.partitions.leader_rows import LeaderRows
 from protocols.partitions.leadership import Leadership
 from protocols.partitions.local_replicas import LocalReplicas
-from protocols.partitions.members import Members
+from protocols.partitions.members import Members, Rights, all_have_right
 from protocols.partitions.parameters import (
     DEFAULT_PARTITIONS,
     REPLICATION_FACTORS,
@@ -43,7 +45,7 @@ from protocols.partitions.status import ReplicaStatus, held_replica, status_of
 from protocols.partitions.store import Change, ChangeRows, ChecksumComputed, Store, Written
 from protocols.partitions.surroundings import Surroundings
 from protocols.partitions.write_queue import WriteQueue
-from protocols.signals import LEFT, MemberDown, MemberUp
+from protocols.signals import LEFT, CredentialRenewed, MemberDown, MemberUp
 from protocols.wire import encode
 
 EVACUATION_ELECTIONS = 3
@@ -60,12 +62,13 @@ class Partitions:
         store: Store,
         rng: random.Random,
         revoked: Container[bytes] = (),
+        rights: Rights = all_have_right,
     ) -> None:
-        """Take the peer's id, its store, and a view of the peers that have been revoked."""
+        """Take the peer's id, its store, and views of who is revoked and who may hold replicas."""
         self._me = me
         self._parameters = parameters
         self._outbox = RaftOutbox()
-        self._members = Members(revoked)
+        self._members = Members(revoked, rights)
         self._surroundings = Surroundings(
             me, parameters, store, WriteQueue(), rng, self._outbox, self._members
         )
@@ -94,6 +97,23 @@ class Partitions:
     def members_up(self) -> AbstractSet[bytes]:
         """The peers that gossip reports as up, this one included."""
         return self._members.up.keys()
+
+    def lacks_right(self, peer: bytes) -> bool:
+        """Return whether a peer's credential is known to forbid it to hold replicas."""
+        return self._members.lacks_right(peer)
+
+    def require_right(self) -> None:
+        """Check that this peer may move and recover replicas.
+
+        Raises:
+            Refused: It may not hold replicas, so the other peers would ignore it.
+        """
+        if self.lacks_right(self._me):
+            raise Refused(
+                "NotAllowed",
+                "this peer may not hold replicas, so it cannot move or recover them either; run "
+                "the command at a peer that may",
+            )
 
     def departure(self, peer: bytes) -> Departure:
         """Return what it would cost the partitions if a peer left for good."""
@@ -130,6 +150,7 @@ class Partitions:
             self._replicas = LocalReplicas(founding, self._surroundings, now.monotonic_ns)
             overdue_at = self._overdue_at(now.monotonic_ns)
             self._led_until = dict.fromkeys(range(founding.partitions), overdue_at)
+            self._retire_without_right()
 
     def snapshot(self) -> tuple[msgspec.Struct, ...]:
         """Return no records, because the journal holds nothing of the partitions."""
@@ -158,6 +179,9 @@ class Partitions:
                     replica.checksum_computed(command.request, command.digest)
             case MemberUp():
                 self._on_member_up(command, at)
+            case CredentialRenewed():
+                self._members.note_renewed()
+                self._retire_without_right()
             case MemberDown():
                 self._members.note_down(command.peer)
                 self._stop_streaming_to(command.peer)
@@ -250,21 +274,33 @@ class Partitions:
                     if replica.leadership is not None:
                         replica.leadership.hand_over(now)
             case commands.Evacuate():
+                self.require_right()
                 self._evacuations.start(command.peer, self._known().founding.partitions, now)
             case commands.RetireReplicas():
-                if self._replicas is not None:
-                    for stored in list(self._replicas.stored.values()):
-                        self._replicas.retire(stored, "its store may be an older copy")
+                self._retire_all("its store may be an older copy")
             case commands.SurveyReplicas():
+                self.require_right()
                 self._outbox.broadcast(messages.SurveyWanted(command.request))
                 self._on_recovery(self._me, self._survey(command.request), clock)
             case commands.Recover() if command.peer not in (b"", self._me):
+                self.require_right()
                 recovery = messages.RecoveryWanted(command.partition, command.is_empty)
                 self._outbox.send(command.peer, recovery)
             case commands.Recover():
                 self._recover(command.partition, command.is_empty, clock)
             case _:
                 raise Refused("UnknownCommand", f"partitions do not know {type(command).__name__}")
+
+    def _retire_all(self, reason: str) -> None:
+        if self._replicas is not None:
+            for stored in list(self._replicas.stored.values()):
+                self._replicas.retire(stored, reason)
+
+    def _retire_without_right(self) -> None:
+        """Stop acting as a replica if the other peers would ignore and blame this one for it."""
+        if self.lacks_right(self._me):
+            self._retire_all("its peer may no longer hold replicas")
+            self._evacuations.stop()
 
     def _survey(self, request: int) -> messages.SurveyAnswered:
         held = {}
@@ -277,6 +313,7 @@ class Partitions:
         return messages.SurveyAnswered(request, self.count, tuple(held.values()))
 
     def _recover(self, partition: int, is_empty: bool, clock: Now) -> None:
+        self.require_right()
         now = clock.monotonic_ns
         if self._replicas is None and is_empty and partition < DEFAULT_PARTITIONS:
             # Every store of the mesh was lost, and with them the founding.
@@ -379,7 +416,7 @@ class Partitions:
 
     def _on_recovery(self, link: bytes, message: msgspec.Struct, now: Now) -> None:
         match message:
-            case messages.SurveyWanted():
+            case messages.SurveyWanted() if not self.lacks_right(self._me):
                 self._outbox.send(link, self._survey(message.request))
             case messages.SurveyAnswered(request, partitions, replicas):
                 own = tuple([each for each in replicas if peer_of(each.replica) == link])
@@ -392,7 +429,8 @@ class Partitions:
         route = wanted.route
         if not self._on_routes(link, wanted.founding, (route,), now) or self._is_stopping:
             return
-        if route.generation == self._generation_of(route.partition):
+        is_current = route.generation == self._generation_of(route.partition)
+        if is_current and not self.lacks_right(self._me):
             replica = self._known().offer(route, now)
             if replica is not None:
                 offer = messages.ReplicaOffered(route.partition, wanted.request, nonce_of(replica))

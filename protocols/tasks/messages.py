@@ -985,6 +985,8 @@ AboutOne = FindTask | CancelTask | ExportWanted | MoveWanted | MessageGiven | An
 """Requests about one task, which go to its partition."""
 AboutAll = TasksWanted | RedriveWanted | QuestionsWanted | KeeperWanted
 """Requests that go to all members."""
+FROM_LEADERS = (ClaimKeys, ClaimsUnused, VerifyClaims, SwapAnswer)
+"""Only a partition's leader sends these, so the sender must have the right to hold replicas."""
 
 KINDS = (
     Assign, Rejected, Results, ResultsAck, Beat, Parked, CancelJobs, Progress,

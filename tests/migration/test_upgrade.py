@@ -12,9 +12,11 @@ from mesh.local.discovery import SeedEntry
 from mesh.migration.automatic import migrate_if_needed
 from mesh.migration.upgrade import export, migrate
 from mesh.migration.versions import has_old_journal
+from mesh.storage.authority import renew
 from mesh.storage.founding import FoundingSettings
 from mesh.storage.lock import FolderLock
 from mesh.storage.set_aside import keep_aside, kept_aside
+from protocols.credentials import ROLE_NO_REPLICAS
 from protocols.errors import ConfigurationError, StorageCorrupt
 from protocols.gossip.records import IncarnationsReserved
 from protocols.identity import text_id
@@ -64,6 +66,13 @@ def test_every_founder_gets_the_same_rows(old):
     assert old.rows(0) == old.rows(1) == old.rows(2)
     assert sorted(old.rows(0)) == [0, 1, 2, 3]
     assert any(old.rows(0).values())
+
+
+def test_a_peer_that_may_not_hold_replicas_gives_its_tasks_and_is_no_founder(old):
+    renew(old.folder, old.names[0], [ROLE_NO_REPLICAS])
+    report = migrate(old.folder, settings=FoundingSettings(partitions=4))
+    assert (report.tasks, report.founders) == (4, old.names[1:])
+    assert not old.rows(0)
 
 
 def test_a_journal_keeps_everything_but_tasks_and_shards(old):

@@ -6,12 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from mesh.storage.authority import create_mesh, enrol, load_peer
+from mesh.storage.authority import create_mesh, enrol, load_peer, renew
 from mesh.storage.copied_folder import recover_copied_folder
 from mesh.storage.folder import MeshFolder
 from mesh.storage.founding import FoundingSettings, found_partitions
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
+from protocols.credentials import ROLE_NO_REPLICAS
 from protocols.errors import ConfigurationError
 from protocols.partitions.layout import read_founding, read_replicas
 
@@ -57,6 +58,23 @@ def test_all_founders_get_the_same_founding(tmp_path: Path) -> None:
     (founding,) = {stored(folder, name)[0] for name in "abcde"}
     assert (founding.partitions, founding.replication) == (2, 5)
     assert [len(stored(folder, name)[1]) for name in "abcde"] == [2] * 5
+
+
+def test_a_peer_that_may_not_hold_replicas_is_no_founder(tmp_path: Path) -> None:
+    folder = folder_of(tmp_path, "")
+    enrol(folder, "a", [ROLE_NO_REPLICAS])
+    enrol(folder, "b")
+    found_partitions(folder)
+    assert [len(stored(folder, name)[1]) for name in "ab"] == [0, 4]
+
+
+def test_a_copied_folder_is_not_recovered_at_a_peer_that_lost_the_right(tmp_path: Path) -> None:
+    folder = folder_of(tmp_path, "ab")
+    found_partitions(folder)
+    renew(folder, "a", [ROLE_NO_REPLICAS])
+    copy = copy_of(folder)
+    assert recover_copied_folder(copy)
+    assert [len(stored(copy, name)[1]) for name in "ab"] == [0, 4]
 
 
 def test_founding_replicas_are_spread_over_zones(tmp_path: Path) -> None:

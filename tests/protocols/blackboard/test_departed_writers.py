@@ -5,6 +5,7 @@ import pytest
 from protocols.blackboard import writers
 from protocols.blackboard.messages import WritersShown
 from protocols.blackboard.records import WriterKnown
+from protocols.credentials import ROLE_NO_REPLICAS
 from protocols.signals import LEFT, MemberDown, MemberForgotten
 from protocols.wire import encode
 from tests.protocols.blackboard.boards import Boards, Peer
@@ -62,6 +63,18 @@ def test_a_credential_that_is_needed_is_kept(why):
     tell(boards, one, MemberForgotten(gone.peer))
     depart(boards, join(boards, 10, one), one)
     assert gone.credential in credentials(one)
+
+
+def test_lacking_the_right_to_hold_replicas_is_no_reason_to_keep_a_credential():
+    boards = Boards(1)
+    (one,), gone = boards.peers, Peer(9)
+    boards.by_id[gone.peer] = gone
+    gone.roles = (ROLE_NO_REPLICAS,)
+    gone.restart(boards.now)
+    boards.meet(one, gone)
+    depart(boards, gone, one)
+    depart(boards, join(boards, 10, one), one)
+    assert gone.credential not in credentials(one)
 
 
 def test_a_write_that_turns_up_after_its_writer_was_forgotten_is_accepted():

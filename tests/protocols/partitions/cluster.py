@@ -71,6 +71,7 @@ class Cluster:
         self.now = 0
         self.peers = {name: Peer(name, "", "") for name in founders}
         self.revoked = set()
+        self.without_right = set()
         self.blames = []
         self.sent = []
         self.drops = lambda sender, receiver, message: False
@@ -95,7 +96,9 @@ class Cluster:
         peer.store.open()
         peer.boot += 1
         rng = random.Random(self.rng.getrandbits(64))
-        peer.machine = Partitions(peer.id, self.parameters, peer.store, rng, self.revoked)
+        peer.machine = Partitions(
+            peer.id, self.parameters, peer.store, rng, self.revoked, self._has_right
+        )
         peer.machine.restore((), self._clock())
         for command in first_commands:
             self.submit(name, command)
@@ -184,6 +187,9 @@ class Cluster:
         end = self.now + int(seconds * SECOND_NS)
         while not condition():
             assert self._step(end), "the condition did not come true in time"
+
+    def _has_right(self, peer):
+        return peer not in self.without_right
 
     def _clock(self):
         return Now(self.now, self.now)
