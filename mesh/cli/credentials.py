@@ -16,7 +16,14 @@ from mesh.cli.local_peers import (
     running_peers,
     some_peer,
 )
-from mesh.cli.options import DirOption, JsonOption, RoleOption, parse_seconds
+from mesh.cli.options import (
+    DirOption,
+    JsonOption,
+    NoReplicasOption,
+    RoleOption,
+    parse_seconds,
+    roles_to_grant,
+)
 from mesh.cli.output import FAILED, TIMED_OUT, fail, print_json, print_table
 from mesh.cli.remove import evacuated
 
@@ -148,13 +155,20 @@ def renew(
         ),
     ] = None,
     roles: RoleOption = None,
+    no_replicas: NoReplicasOption = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Renew the credentials of running local peers now, from any issuer that is up.
 
-    With --role, the peers also get that role, signed with the issuer's key in this folder.
+    With --role, the peers also get that role, signed with the issuer's key in this folder. With
+    --no-replicas, which needs that key too, their replicas are first moved to other peers.
     """
+    from protocols.credentials import ROLE_NO_REPLICAS
+
+    roles = roles_to_grant(roles, no_replicas)
+    if ROLE_NO_REPLICAS in roles and not peers:
+        raise typer.BadParameter("name each PEER that is to lose the right to hold replicas")
     folder = open_folder(at)
     entries = [folder.peer(name) for name in peers] if peers else running_peers(folder)
     for entry in entries:

@@ -12,7 +12,15 @@ import typer
 
 from mesh.cli.inputs import STDIN, text_from_stdin
 from mesh.cli.local_peers import ask_peer, open_folder, some_peer
-from mesh.cli.options import DirOption, JsonOption, PartitionsOption, ReplicasOption, RoleOption
+from mesh.cli.options import (
+    DirOption,
+    JsonOption,
+    NoReplicasOption,
+    PartitionsOption,
+    ReplicasOption,
+    RoleOption,
+    roles_to_grant,
+)
 from mesh.cli.output import FAILED, NO_PEER, dir_words, fail, print_json, say
 from mesh.cli.settings import checked_secrets, checked_target, founding_settings
 
@@ -96,6 +104,7 @@ def invite(
         ),
     ] = None,
     roles: RoleOption = None,
+    no_replicas: NoReplicasOption = False,
     peer: Annotated[
         str | None,
         typer.Option("--peer", metavar="NAME", help="The local peer that issues the invitation."),
@@ -105,6 +114,7 @@ def invite(
 ) -> None:
     """Print a short-lived, single-use token that lets a new peer join the mesh."""
     from mesh.cli.options import parse_seconds
+    from protocols.credentials import ROLE_NO_REPLICAS
     from protocols.identity import peer_of_text
     from protocols.invitations.token import (
         DOORS_LIMIT,
@@ -120,7 +130,8 @@ def invite(
     mesh = peer_of_text(folder.read().mesh)
     secret = os.urandom(SECRET_BYTES)  # drawn here: the peer learns the public half only
     key = invitation_keyring(secret, mesh).peer.hex()
-    wanted = {"key": key, "valid_s": valid_s, "roles": roles or []}
+    roles = roles_to_grant(roles, no_replicas)
+    wanted = {"key": key, "valid_s": valid_s, "roles": roles}
     told = _ask_to_invite(folder, entry, wanted)
     addresses = _addresses([*(doors or []), *told["doors"]], "--door")
     if len(addresses) > DOORS_LIMIT:
@@ -142,10 +153,12 @@ def invite(
                 "doors": list(addresses),
                 "not_after": told["not_after"],
                 "peer": entry.name,
+                "may_hold_replicas": ROLE_NO_REPLICAS not in roles,
             }
         )
         return
-    say(f"valid for {valid}, for one newcomer; on its host:  mesh join TOKEN")
+    newcomer = "one newcomer" + (" that may not hold replicas" if ROLE_NO_REPLICAS in roles else "")
+    say(f"valid for {valid}, for {newcomer}; on its host:  mesh join TOKEN")
     print(text)
 
 

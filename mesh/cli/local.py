@@ -369,6 +369,7 @@ def _row(folder: Any, entry: Any, pid: int | None) -> dict[str, Any]:
         "breakers": [],
         "standing": None,
         "credential_ends": None,
+        "may_hold_replicas": folder.peer_folder(entry.name).may_hold_replicas(),
     }
 
 
@@ -381,6 +382,8 @@ def _print_peers(rows: list[dict[str, Any]]) -> None:
     for row in rows:
         if row["labels"]:
             print(f"{row['name']}: labels {' '.join(row['labels'])}")
+        if row["may_hold_replicas"] is False:
+            print(f"{row['name']}: may not hold replicas")
         if row["standing"] and row["standing"]["state"] in STANDINGS:
             print(f"{row['name']}: {STANDINGS[row['standing']['state']]}")
         ends = row["credential_ends"]

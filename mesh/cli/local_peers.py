@@ -41,11 +41,17 @@ def _nobody_runs(folder: Any) -> NoReturn:
     )
 
 
+def eligible_first(folder: Any, entries: list[Any]) -> list[Any]:
+    """Put the peers that may hold replicas first, because only they can move or recover any."""
+    return sorted(entries, key=lambda entry: not folder.peer_folder(entry.name).may_hold_replicas())
+
+
 def some_peer(folder: Any, avoid: str | None = None) -> tuple[Any, dict[str, Any]]:
     """A local peer that answers, and what it keeps of the mesh's authorities."""
     from mesh.local.ask import NoAnswer, ask
 
-    entries = sorted(running_peers(folder), key=lambda entry: avoid in (entry.name, entry.id))
+    entries = eligible_first(folder, running_peers(folder))
+    entries.sort(key=lambda entry: avoid in (entry.name, entry.id))
     for entry in entries:
         try:
             told: dict[str, Any] = ask(Path(entry.socket), "trust", timeout_s=ASK_S)

@@ -63,6 +63,23 @@ RoleOption = Annotated[
         callback=_checked_roles,
     ),
 ]
+NoReplicasOption = Annotated[
+    bool,
+    typer.Option(
+        "--no-replicas",
+        help="Issue a credential without the right to hold replicas. Such a peer submits and runs "
+        "tasks, but never stores or leads a partition. Renewals do not give the right back.",
+    ),
+]
+
+
+def roles_to_grant(roles: list[str] | None, no_replicas: bool) -> list[str]:
+    """Return the roles that --role and --no-replicas ask for."""
+    from protocols.credentials import ROLE_NO_REPLICAS
+
+    return list(dict.fromkeys([*(roles or ()), *([ROLE_NO_REPLICAS] if no_replicas else ())]))
+
+
 JsonOption = Annotated[
     bool, typer.Option("--json", help="Print JSON, one object per line, for scripts.")
 ]

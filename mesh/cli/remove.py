@@ -8,7 +8,7 @@ import typer
 
 from mesh.cli.electors import take_off
 from mesh.cli.interrupts import on_interrupt
-from mesh.cli.local_peers import ASK_S, ask_peer, open_folder, running_peers
+from mesh.cli.local_peers import ASK_S, ask_peer, eligible_first, open_folder, running_peers
 from mesh.cli.options import DirOption, JsonOption, duration_option
 from mesh.cli.output import FAILED, TIMED_OUT, fail, print_json, say
 
@@ -123,7 +123,8 @@ def _staying(folder: Any, leaving: list[str]) -> list[Any]:
     from mesh.runtime.process.launcher import running
 
     runs = running(folder)
-    return [each for each in folder.peers() if each.name in runs and each.name not in leaving]
+    staying = [each for each in folder.peers() if each.name in runs and each.name not in leaving]
+    return eligible_first(folder, staying)
 
 
 def _why_blocked(asked: Any, peer: str) -> str:

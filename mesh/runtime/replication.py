@@ -21,6 +21,7 @@ class Replication(msgspec.Struct, frozen=True):
     Attributes:
         partitions: How many the mesh has, or 0 if the peer has not heard of them yet.
         replication: How many voters each has if there are enough peers, or 0 likewise.
+        may_hold_replicas: Whether its credential has that right.
     """
 
     peer: bytes
@@ -28,6 +29,7 @@ class Replication(msgspec.Struct, frozen=True):
     replication: int
     replicas: list[ReplicaStatus]
     routes: list[Route]
+    may_hold_replicas: bool = True
 
     def route(self, partition: int) -> Route | None:
         """Return the route of a partition, if the peer has heard one."""
@@ -37,7 +39,14 @@ class Replication(msgspec.Struct, frozen=True):
 def describe_replication(peer: bytes, partitions: "Partitions") -> object:
     """Answer the local verb."""
     routes = [route for each in range(partitions.count) if (route := partitions.route(each))]
-    state = Replication(peer, partitions.count, partitions.replication, partitions.status(), routes)
+    state = Replication(
+        peer,
+        partitions.count,
+        partitions.replication,
+        partitions.status(),
+        routes,
+        not partitions.lacks_right(peer),
+    )
     return msgspec.to_builtins(state, builtin_types=[bytes])
 
 

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 import pytest
+from trio.lowlevel import checkpoint
 
 from mesh.runtime.membership.renewal import DOORS_LIMIT, Renewal
 from mesh.runtime.transport.dialling import DialFailed, Failure
@@ -172,7 +173,7 @@ async def renewed(
 
     holds: Any = membership or Membership()
     knows: Any = core
-    renewal = Renewal(holds, knows, signer, ask, random.Random(1), lambda event: None)
+    renewal = Renewal(holds, knows, signer, ask, random.Random(1), lambda event: None, checkpoint)
     try:
         return await renewal.renew(), asked
     except Refused as refused:

@@ -318,8 +318,8 @@ def _remedy(member: Missing | None, by: str) -> tuple[str, str]:
     logs = f"`mesh logs --kind gossip --peer {by}`"
     if member is None or not member.may_run:
         why = (
-            "its work is run elsewhere, and in a mesh of three or more peers the others have "
-            "replicas of its tasks"
+            "its work is run elsewhere, and if three or more peers may hold replicas, the others "
+            "have replicas of its tasks"
         )
         return why, f"start it again; if it has moved, `mesh connect HOST:PORT`; or {logs}"
     if member.failure == "data_port_shut":

@@ -13,7 +13,7 @@ NameOf = Callable[[bytes], str]
 
 
 def wanted_voters(replication: int, peers: int) -> int:
-    """Return how many voters a partition should have in a mesh with so many live peers."""
+    """Return how many voters a partition should have if so many live peers may hold replicas."""
     return replication if peers >= replication else 3 if peers >= 3 else 1
 
 
@@ -32,7 +32,7 @@ def partition_row(
         route: The last route that this peer has heard, if any.
         report: What its leader has just said, or None if no leader answered.
         voters_wanted: See `wanted_voters`.
-        alive: The peers that this peer takes to be alive, itself included.
+        alive: The peers that this peer takes to be alive, and that may hold replicas.
         name_of: Gives a peer's name.
     """
 

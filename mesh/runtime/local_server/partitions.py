@@ -85,7 +85,7 @@ class PartitionService:
                 await self._compare(number, asked.compare_ms)
         finally:
             del self._inquiries[number]
-        peers = self._views.alive_peers()
+        peers = self._views.eligible_peers()
         voters = wanted_voters(self._partitions.replication, len(peers))
         return [
             partition_row(

@@ -133,6 +133,7 @@ class Views:
             "labels": list(self._core.labels),
             "boot": self._core.boot,
             "credential_ends": ends_of(myself.credential) if myself else None,
+            "may_hold_replicas": self._core.gossip.may_hold_replicas(self._core.peer),
             "breakers": self.breakers(),
             "members": members,
             "work": self._work(),
@@ -165,6 +166,10 @@ class Views:
         members = self._core.gossip.members()
         return {self._core.peer, *(it.peer for it in members if it.state in ("alive", "suspect"))}
 
+    def eligible_peers(self) -> set[bytes]:
+        """Return the live peers that may hold replicas."""
+        return {peer for peer in self.alive_peers() if self._core.gossip.may_hold_replicas(peer)}
+
     def shards(self) -> list[dict[str, Any]]:
         """How well the tasks of each member are replicated, this peer's own first.
 
@@ -173,7 +178,8 @@ class Views:
         """
         partitions, alive = self._core.partitions, self.alive_peers()
         routes = [partitions.route(partition) for partition in range(partitions.count)]
-        rows = [rough_row(route, alive, self.name_of) for route in routes]
+        eligible = self.eligible_peers()
+        rows = [rough_row(route, eligible, self.name_of) for route in routes]
         term = max((route.term for route in routes if route is not None), default=0)
         told = kept(rows, is_away=True)
         members = [each.peer for each in self._core.gossip.members() if each.state != "left"]
@@ -284,6 +290,7 @@ class Views:
                 "load_ms": member.load,
                 "clock_ms": member.clock_ms,
                 "credential_ends": ends_of(member.credential),
+                "may_hold_replicas": self._core.gossip.may_hold_replicas(member.peer),
             }
             for member in self._core.gossip.members()
         ]

@@ -13,6 +13,10 @@ from protocols.errors import Refused
 from protocols.identity import peer_of_text
 from protocols.partitions.commands import Evacuate
 from protocols.partitions.events import Evacuated
+from protocols.partitions.routes import peer_of
+
+GIVE_UP_S = 30.0
+"""How long a peer that is about to lose the right to hold replicas waits for them to move."""
 
 
 class _Wanted(msgspec.Struct):
@@ -37,6 +41,7 @@ class Departures:
     ) -> None:
         """Take the driver, the core, which is only read, and a way to name peers."""
         self._driver = driver
+        self._me = core.peer
         self._partitions = core.partitions
         self._name_of = name_of
         self._awaited: dict[bytes, trio.Event] = {}
@@ -65,13 +70,31 @@ class Departures:
         away = [self._name_of(each) for each in departure.away]
         if peer not in self._partitions.members_up:
             away.append(name)
-        remedy = "add another peer first"
+        remedy = "add another peer that may hold replicas first"
         if away:
             remedy = (
                 f"start {', '.join(away)} first; if a peer is lost for good, add another one, or "
                 "run `mesh recover` where the majority is gone"
             )
         return f"without {name}, {_named(departure.blocked)} would have no majority: {remedy}"
+
+    async def give_up_replicas(self) -> None:
+        """Move this peer's replicas away, before it loses the right to hold them.
+
+        Raises:
+            Refused: They cannot be moved, or have not moved in time.
+        """
+        if why := self.why_blocked(self._me):
+            raise Refused("NoMajority", f"this peer keeps the right to hold replicas: {why}")
+        done = self.start(self._me)
+        with trio.move_on_after(GIVE_UP_S):
+            await done.wait()
+        if not done.is_set():
+            raise Refused(
+                "Unavailable",
+                "this peer keeps the right to hold replicas for now, because they are still "
+                f"moving away after {GIVE_UP_S:g} s: try again, or restart it to keep them",
+            )
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """Return the verbs that it answers."""
@@ -86,10 +109,16 @@ class Departures:
     async def _evacuate(self, arguments: Any) -> dict[str, bool]:
         """Move a peer's replicas away, and say whether that ended in time."""
         wanted = checked(arguments, _Wanted)
+        if self._partitions.lacks_right(wanted.id) and not self._is_listed(wanted.id):
+            return {"done": True}
         done = self.start(wanted.id)
         with trio.move_on_after(wanted.timeout_s):
             await done.wait()
         return {"done": done.is_set()}
+
+    def _is_listed(self, peer: bytes) -> bool:
+        routes = filter(None, map(self._partitions.route, range(self._partitions.count)))
+        return any(peer in map(peer_of, route.replicas) for route in routes)
 
 
 def _named(partitions: Sequence[int]) -> str:

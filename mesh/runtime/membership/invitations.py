@@ -71,6 +71,8 @@ class InvitationService:
         wanted = checked(arguments, _Wanted)
         if not self._issuer.may_issue():
             raise Refused("NotAnIssuer", NO_ISSUER)
+        if len({ROLE_PEER, *wanted.roles}) > ROLES_LIMIT:
+            raise Refused("InvalidInput", f"a credential may have at most {ROLES_LIMIT} roles")
         request = self._next()
         opened, told = trio.Event(), list[InvitationOpened]()
         self._inviting[request] = opened, told

@@ -63,7 +63,8 @@ class Recovering:
         """Recover the partitions that have no majority, and describe each of them.
 
         Raises:
-            Refused: A member that is up did not answer, and may hold a better replica.
+            Refused: A member that is up did not answer, and may hold a better replica. Or
+                this peer may not hold replicas.
         """
         wanted = checked(arguments, _Wanted)
         async with self._one_at_a_time:
@@ -101,7 +102,9 @@ class Recovering:
         return lost_partitions(count, [each for answer in answers for each in answer.replicas])
 
     def _silent(self) -> set[bytes]:
-        return {self._core.peer, *self._core.partitions.members_up} - self._answers.keys()
+        partitions = self._core.partitions
+        asked = {peer for peer in partitions.members_up if not partitions.lacks_right(peer)}
+        return {self._core.peer, *asked} - self._answers.keys()
 
     def _ask(self, lost: LostPartition) -> None:
         if lost.best is not None:

@@ -23,6 +23,7 @@ from mesh.runtime.membership.membership import Membership
 from mesh.runtime.transport.dialling import DialFailed
 from mesh.runtime.transport.handshake import NO_ISSUER, Answer, Renewed, TurnedAway, encode_renew
 from protocols.credentials import (
+    ROLE_NO_REPLICAS,
     ROLES_LIMIT,
     Credential,
     CredentialRefused,
@@ -63,6 +64,7 @@ class Renewal:
         ask: Ask,
         rng: random.Random,
         show: Callable[[dict[str, Any]], None],
+        give_up_replicas: Callable[[], Awaitable[None]],
         look_every_s: float = LOOK_EVERY_S,
     ) -> None:
         """Takes who it is for, who may sign, and how doors are asked.
@@ -74,6 +76,7 @@ class Renewal:
             ask: asks at a peer's door.
             rng: spreads the peers of a mesh that were made together.
             show: takes events for people.
+            give_up_replicas: moves this peer's replicas away, or raises `Refused`.
             look_every_s: how often it is looked whether renewal is due.
         """
         self._membership = membership
@@ -82,7 +85,9 @@ class Renewal:
         self._ask = ask
         self._rng = rng
         self._show = show
+        self._give_up_replicas = give_up_replicas
         self._look_every_s = look_every_s
+        self._one_at_a_time = trio.Lock()
         self._log = get_logger("mesh.renewal")
 
     async def run(self) -> None:
@@ -109,7 +114,8 @@ class Renewal:
             Refused: nobody gave one; says what each that was asked said.
         """
         wanted = checked(arguments, _Wanted).roles
-        newer, by = await self._newer(wanted)
+        async with self._one_at_a_time:  # A slower renewal would undo the roles of a faster one.
+            newer, by = await self._newer(wanted)
         told = {
             "serial": newer.serial,
             "ends": newer.not_after_s,
@@ -129,6 +135,9 @@ class Renewal:
         if len(roles) > ROLES_LIMIT:
             raise Refused("InvalidInput", f"a credential may have at most {ROLES_LIMIT} roles")
         if self._issuer.may_issue():
+            if ROLE_NO_REPLICAS in more and ROLE_NO_REPLICAS not in mine.roles:
+                # Afterwards its replicas are ignored, and a partition may depend on them.
+                await self._give_up_replicas()
             try:
                 return self._taken(self._issuer.sign(mine.subject, mine.curve, roles))
             except (ConfigurationError, CredentialRefused) as error:
@@ -138,8 +147,8 @@ class Renewal:
                 "NotAnIssuer",
                 "; ".join(said)
                 or "this peer cannot sign credentials, and a renewal by another peer cannot add "
-                "roles: run `mesh invite` with --role on an issuer's host, and join as a new "
-                "peer",
+                "roles: run `mesh invite` with --role or --no-replicas on an issuer's host, and "
+                "join as a new peer",
             )
         for name, contact in self._doors():
             try:

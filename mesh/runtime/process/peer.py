@@ -526,9 +526,13 @@ class PeerProcess:
         )
         self._addresses.use(transport)
         self._renewal = Renewal(
-            self._membership, self._core, self._issuer, transport.ask, rng, self._show
-        )
+            self._membership, self._core, self._issuer, transport.ask, rng, self._show,
+            self._give_up_replicas,
+        )  # fmt: skip
         return transport
+
+    async def _give_up_replicas(self) -> None:
+        await self._departures.give_up_replicas()
 
     def _me(self) -> tuple[str, Seed]:
         """This peer's name, and where it is met."""

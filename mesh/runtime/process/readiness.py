@@ -50,14 +50,15 @@ def _lack(peers: Sequence[Replication], partition: int, replicas: Sequence[Repli
     complete = {each.replica for each in replicas if each.is_complete}
     ids = {peer.peer for peer in peers}
     replication = max(peer.replication for peer in peers)
-    voters = voters_for(len(peers), replication)
+    eligible = sum(peer.may_hold_replicas for peer in peers)
+    voters = voters_for(eligible, replication)
     for peer in peers:
         route = peer.route(partition)
         if route is None or (route.generation, route.term) < latest or route.leader not in leaders:
             return "elect a leader"
         if (
             len(route.voters) < voters
-            or len(route.replicas) < min(len(peers), 2)
+            or len(route.replicas) < min(eligible, 2)
             or any(peer_of(each) in ids and each not in complete for each in route.replicas)
         ):
             return "be replicated"
