@@ -54,8 +54,6 @@ WATCHDOG_NS = 10 * SECOND_NS
 """A process whose disk does not answer for so long ends itself; see `mesh/storage/watchdog.py`."""
 CHECKPOINT_RECORDS = 400
 JOIN_CONTACTS = 3
-OF_PARTITIONS = b"partitions."
-"""How the tags of their messages begin. A tag follows two bytes of headers."""
 
 
 class SimulatedPeer:
@@ -66,8 +64,6 @@ class SimulatedPeer:
         fuse_why: what it then dies of.
         starts: how many processes it had. A restored disk's boot counter repeats; this does not.
         is_gone: nobody starts it any more.
-        may_hold_replicas: if False, none of its messages about partitions arrive, so it is never
-            given a replica. That is for liars, because Raft does not tolerate them.
         liar: what bends this peer's messages, where it is an adversary.
         machine: what it runs on, perhaps with others; they lose power together.
         address: its first door; it may have moved since.
@@ -98,7 +94,6 @@ class SimulatedPeer:
         self.steps = 0
         self.starts = 0
         self.is_gone = False
-        self.may_hold_replicas = True
         self.links: dict[bytes, FrameWriter] = {}
         self._dialling: dict[bytes, PeerCore] = {}
         """The peers that a dial is waiting for, with the process that dials."""
@@ -423,7 +418,7 @@ class SimulatedPeer:
         target = world.by_id.get(to)
         if target is None:
             return
-        if not self.may_hold_replicas or self.liar is not None:
+        if self.liar is not None:
             messages = self._bent(to, rewritten(self.keyring, messages, self._bent))
         writer = self.links.get(to) or self._dial(core, target)
         if writer is not None:
@@ -431,9 +426,7 @@ class SimulatedPeer:
                 world.deliver(self, target, frame)
 
     def _bent(self, to: bytes, messages: tuple[bytes, ...]) -> tuple[bytes, ...]:
-        """Return what a liar, or a peer that may hold no replicas, says instead."""
-        if not self.may_hold_replicas:
-            messages = tuple(each for each in messages if not each.startswith(OF_PARTITIONS, 2))
+        """Return what a liar says instead."""
         if self.liar is not None:
             messages = self.liar.sending(self._world, self, to, messages)
         return messages

@@ -15,6 +15,7 @@ from functools import partial
 import msgspec
 
 from mesh.core.settings import CoreSettings
+from protocols.credentials import ROLE_NO_REPLICAS, decode_chain
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.commands import AttachTasks
 from simulations.adversaries import ADVERSARIES
@@ -308,7 +309,9 @@ class Run:
             layout=Layout(scenario.partition_count, founders=honest - scenario.spares),
         )
         for liar in self.world.peers[honest:]:
-            liar.may_hold_replicas = False
+            # Raft does not tolerate liars, so they lack the right to hold replicas.
+            roles = (*decode_chain(liar.credential)[2].roles[1:], ROLE_NO_REPLICAS)
+            liar.credential = self.world.admit(liar.peer, roles)
         self.world.tracer = tracer
         self.voters.elect(self.world)
         self.electorate.read(self.world)

@@ -28,6 +28,7 @@ from protocols.credentials import (
     Credential,
     encode_chain,
     issue,
+    may_hold_replicas,
 )
 from protocols.errors import Refused
 from protocols.gossip.commands import Proclaim
@@ -241,7 +242,7 @@ class World:
     @property
     def holders(self) -> list[SimulatedPeer]:
         """The members that may hold replicas."""
-        return [peer for peer in self.members if peer.may_hold_replicas]
+        return [peer for peer in self.members if may_hold_replicas(peer.credential)]
 
     @property
     def homes(self) -> list[SimulatedPeer]:
