@@ -32,6 +32,7 @@ PeerOrId = Annotated[
     str | None, typer.Argument(metavar="PEER", help="A peer's name or id, or an issuer's id.")
 ]
 RENEW_S = 60.0
+FORCED = "--force revokes it all the same"
 EVACUATE_S = 30.0
 
 
@@ -82,10 +83,15 @@ def revoke(
         signer = authorities.root(folder, root_key)
     else:
         signer = authorities.issuer(folder, told["issuers"])
-    if subject and not force:
-        _keep_majorities(entry, text_id(subject))
-    electors = _electors_known(entry)
+    statement = signer.revocation(subject, serial or 0, reason)
     replaced = is_issuer and text_id(subject) in authorities.issuers_here(folder)
+    if not force:
+        if is_issuer or serial:
+            renewed = [local.id for local in folder.peers()] if replaced else []
+            _refuse_costly(entry, statement, renewed)
+        if subject:
+            _keep_majorities(entry, text_id(subject))
+    electors = _electors_known(entry)
     if replaced:
         # The peers of this folder change over first, so that none of them is cut off.
         authorities.replace_issuer(folder, signer)
@@ -94,7 +100,6 @@ def revoke(
     is_elector = bool(subject) and text_id(subject) in electors
     # It leaves by the log first: once it is cut off it would be one of the f until then.
     has_left = is_elector and take_off(folder, entry, root_key, text_id(subject))
-    statement = signer.revocation(subject, serial or 0, reason)
     ask_peer(entry, "proclaim", {"statement": statement})
     row = {
         "id": text_id(subject) if subject else None,
@@ -114,18 +119,24 @@ def revoke(
         print(f"{folder.path} has a new issuer.key, and its running peers have new credentials")
 
 
+def _refuse_costly(entry: Any, statement: bytes, renewed: list[str]) -> None:
+    """End the command if a majority depends on the credentials that a revocation would end."""
+    why = ask_peer(entry, "revocation", {"statement": statement, "renewed": renewed})["blocked"]
+    if why:
+        fail(f"nothing was revoked: {why}; {FORCED}", FAILED)
+
+
 def _keep_majorities(entry: Any, peer: str) -> None:
     """Move a peer's replicas away if a majority depends on them, or end the command."""
     departure = ask_peer(entry, "departure", {"peer": peer})
     if not departure["needed"]:
         return
-    forced = "--force revokes it all the same"
     if departure["blocked"]:
-        fail(f"nothing was revoked: {departure['blocked']}; {forced}", FAILED)
+        fail(f"nothing was revoked: {departure['blocked']}; {FORCED}", FAILED)
     if not evacuated(entry, peer, EVACUATE_S):
         fail(
             f"nothing was revoked: partitions need this peer for their majority, and its replicas "
-            f"are still moving away after {EVACUATE_S:g} s; try again, or {forced}",
+            f"are still moving away after {EVACUATE_S:g} s; try again, or {FORCED}",
             TIMED_OUT,
         )
 

@@ -1,6 +1,7 @@
 """What it would cost the partitions if a peer left for good, judged by routes and by gossip."""
 
 from collections.abc import Iterable
+from collections.abc import Set as AbstractSet
 
 import msgspec
 
@@ -45,6 +46,17 @@ def departure_of(peer: bytes, routes: Iterable[Route], members: Members) -> Depa
         if is_needed or is_blocked:
             away |= absent
     return Departure(tuple(needed_by), tuple(blocked), tuple(sorted(away)))
+
+
+def needing(peers: AbstractSet[bytes], routes: Iterable[Route], members: Members) -> list[int]:
+    """Return the partitions that would lack a majority if all of these peers vanished at once."""
+    others = {each for each in members.up if each not in members.revoked} - peers
+    voters = {route.partition: [peer_of(voter) for voter in route.voters] for route in routes}
+    return [
+        partition
+        for partition, its in sorted(voters.items())
+        if not peers.isdisjoint(its) and not _is_majority(its, others)
+    ]
 
 
 def _is_majority(voters: list[bytes], up: set[bytes]) -> bool:

@@ -18,7 +18,7 @@ from protocols.errors import Refused
 from protocols.machine import NEVER, SECOND_NS, Instant, Now
 from protocols.partitions import commands, messages
 from protocols.partitions.commits import Commits
-from protocols.partitions.departure import Departure, departure_of
+from protocols.partitions.departure import Departure, departure_of, needing
 from protocols.partitions.evacuation import Evacuations
 from protocols.partitions.events import LeaderReported, ReplicasSurveyed, RouteChanged
 from protocols.partitions.layout import (
@@ -120,6 +120,10 @@ class Partitions:
         return departure_of(
             peer, [self._routes[each] for each in sorted(self._routes)], self._members
         )
+
+    def needing(self, peers: AbstractSet[bytes]) -> list[int]:
+        """Return the partitions that would lack a majority without all of these peers."""
+        return needing(peers, self._routes.values(), self._members)
 
     def route(self, partition: int) -> Route | None:
         """Return the latest route of a partition that this peer has heard."""

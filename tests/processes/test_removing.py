@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from protocols.credentials import decode_chain
 from tests.processes.rig import LocalMesh, local_mesh, until, until_done
 
 FAILED = 1
@@ -77,6 +78,10 @@ def test_commands_that_would_cost_a_majority_are_refused(tmp_path: Path) -> None
         until(lambda: mesh.status("peer-1")["alive"] == mesh.status("peer-2")["alive"] == 2, "news")
         for verb in ("drain", "remove", "revoke"):
             assert "no majority: start peer-3" in mesh.cli(verb, "peer-2", expect=FAILED).err
+        serial = decode_chain(mesh.folder.peer_folder("peer-2").credential.read_bytes())[2].serial
+        refusal = mesh.cli("revoke", "--serial", str(serial), expect=FAILED).err
+        assert "credentials of peer-2, and" in refusal
+        assert "no majority" in refusal
         assert mesh.status("peer-2")["state"] == "alive"
         mesh.cli("remove", "peer-3", "--force")
         assert replicas(mesh) == {"peer-1", "peer-2"}

@@ -1,5 +1,7 @@
 """Letting a peer go for good, without costing a partition its majority."""
 
+import contextlib
+import copy
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any
 
@@ -10,10 +12,12 @@ from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from protocols.errors import Refused
-from protocols.identity import peer_of_text
+from protocols.identity import peer_of_text, text_id
 from protocols.partitions.commands import Evacuate
 from protocols.partitions.events import Evacuated
 from protocols.partitions.routes import peer_of
+from protocols.statements import Revocation, decode_statement
+from protocols.wire import Signed
 
 GIVE_UP_S = 30.0
 """How long a peer that is about to lose the right to hold replicas waits for them to move."""
@@ -31,6 +35,20 @@ class _Wanted(msgspec.Struct):
             raise Refused("InvalidInput", f"{self.peer[:80]!r} is not a peer's id") from None
 
 
+class _Planned(msgspec.Struct):
+    """A revocation that has not been proclaimed, and the peers that get new credentials first."""
+
+    statement: bytes
+    renewed: list[str] = []
+
+    def opened(self) -> tuple[Revocation, Signed]:
+        with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+            envelope = msgspec.msgpack.decode(self.statement, type=Signed)
+            if isinstance(said := decode_statement(envelope), Revocation):
+                return said, envelope
+        raise Refused("InvalidInput", "this is not a signed revocation")
+
+
 class Departures:
     """Moves replicas away from peers that are about to be removed or revoked."""
 
@@ -43,6 +61,7 @@ class Departures:
         self._driver = driver
         self._me = core.peer
         self._partitions = core.partitions
+        self._core = core
         self._name_of = name_of
         self._awaited: dict[bytes, trio.Event] = {}
 
@@ -98,7 +117,32 @@ class Departures:
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """Return the verbs that it answers."""
-        return {"departure": self._describe, "evacuate": self._evacuate}
+        return {
+            "departure": self._describe,
+            "evacuate": self._evacuate,
+            "revocation": self._weigh_revocation,
+        }
+
+    def _weigh_revocation(self, arguments: Any) -> dict[str, str]:
+        """Say which majorities a revocation would cost by ending credentials. Nothing changes."""
+        planned = checked(arguments, _Planned)
+        gossip = self._core.gossip
+        trust = copy.deepcopy(gossip.trust)
+        trust.restore(*planned.opened())
+        ended = {
+            member.peer
+            for member in (gossip.myself(), *gossip.members())
+            if member is not None and text_id(member.peer) not in planned.renewed
+            if trust.refusal(member.credential) is not None
+        }
+        needing = self._partitions.needing(ended)
+        if not needing:
+            return {"blocked": ""}
+        names = ", ".join(sorted(map(self._name_of, ended)))
+        return {
+            "blocked": f"it ends the credentials of {names}, and {_named(needing)} would have no "
+            "majority: first drain those peers, or give them other credentials with `mesh renew`"
+        }
 
     def _describe(self, arguments: Any) -> dict[str, Any]:
         """Say whether a majority depends on a peer, and why its replicas cannot move, if so."""
