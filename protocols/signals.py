@@ -90,9 +90,15 @@ class MembersRemembered(msgspec.Struct, frozen=True, tag="gossip.members-remembe
 
 
 class MemberForgotten(msgspec.Struct, frozen=True, tag="gossip.member-forgotten"):
-    """Gossip has dropped the record of a peer that was revoked, or has long been dead or gone."""
+    """Gossip has dropped the record of a peer that was revoked, or has long been dead or gone.
+
+    Attributes:
+        may_return: False if the peer was revoked by its id, or had handed everything over when it
+            left. Any other peer may come back with tasks that only its disk holds.
+    """
 
     peer: bytes
+    may_return: bool = True
 
 
 class LoadChanged(msgspec.Struct, frozen=True, tag="gossip.load-changed"):

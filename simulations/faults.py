@@ -296,7 +296,7 @@ class Injector:
 
     def _go(self, world: World, fault: Leave, peer: SimulatedPeer) -> None:
         """Stop a peer that has handed everything over, and count on its disk no more."""
-        peer.submit(SayGoodbye())
+        peer.submit(SayGoodbye(for_good=True))
         del self._leaving[peer]
         self._no_loss_until = world.now + apart_ns(world)
         self._note_loss(peer, is_replaced=True)

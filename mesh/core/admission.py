@@ -103,6 +103,16 @@ class Admission:
         if len(self.isolated) < LINKS_REMEMBERED_LIMIT:
             self.isolated[link] = reason
 
+    def forget(self, peer: bytes) -> None:
+        """Drop what is cached about a peer that gossip has forgotten. It stays isolated if it is.
+
+        The caches of signatures and credentials are emptied, because they are not kept by peer.
+        """
+        self._budgets.pop(peer, None)
+        self._budgets.pop(ENVELOPE_PREFIX + peer, None)
+        self._opened.clear()
+        self._credentials.clear()
+
     def admit(
         self, link: bytes, data: bytes | msgspec.Raw, now: Now, bulk: bool
     ) -> Admitted | None:

@@ -63,7 +63,7 @@ from protocols.gossip.messages import MemberRecord
 from protocols.identity import Keyring
 from protocols.machine import NEVER, Instant, Now
 from protocols.partitions.store import Store
-from protocols.signals import CredentialRenewed, MemberDown, MemberUp, SkillAdvert
+from protocols.signals import CredentialRenewed, MemberDown, MemberForgotten, MemberUp, SkillAdvert
 from protocols.tasks.commands import HostSkills
 from protocols.wire import decode_frame, tag_of
 
@@ -71,7 +71,7 @@ STEP_LIMIT = 100_000
 """Internal events and commands in one step; more can only be a loop between machines."""
 LINKS_LIMIT = 4096
 """Peers whose frame order is remembered; the one first met makes room."""
-OBSERVED = frozenset((MemberUp, MemberDown, EntriesChanged, AnsweredIndirectly))
+OBSERVED = frozenset((MemberUp, MemberDown, MemberForgotten, EntriesChanged, AnsweredIndirectly))
 DIRECT, RELAYED, BULK = range(3)
 """How a message has come: on its sender's link, in an envelope, or in chunks."""
 
@@ -332,6 +332,8 @@ class PeerCore:
         self._gate.touched[name] = self._deadlines.stale[name] = None
 
     def _link_closed(self, command: LinkClosed, now: Now) -> None:
+        if self.gossip.contact(command.peer) is None:
+            return  # The peer has been forgotten, and the machines must not learn of it again.
         self._relay.link_closed(command.peer)
         if not command.refused:
             self._relay.doubt(command.peer, b"", now.monotonic_ns)
@@ -521,6 +523,10 @@ class PeerCore:
         self._reachability.observe(event)
         if isinstance(event, MemberDown):
             self._relay.member_down(event.peer, self._now.monotonic_ns)
+            self._bulk.forget(event.peer)
+        elif isinstance(event, MemberForgotten):
+            self._admission.forget(event.peer)
+            self._orders.pop(event.peer, None)
             self._bulk.forget(event.peer)
         elif isinstance(event, AnsweredIndirectly):
             self._relay.doubt(event.peer, event.helper, self._now.monotonic_ns)

@@ -267,6 +267,18 @@ class MeshFolder:
             if newest != mesh.seeds:
                 self._write(msgspec.structs.replace(mesh, seeds=newest))
 
+    def drop_seed(self, peer_id: str) -> None:
+        """Remove a seed. The last one stays, because it shows that the mesh has other folders.
+
+        Raises:
+            ConfigurationError: the folder is not writable.
+        """
+        with self.locked():
+            mesh = self.read()
+            others = [seed for seed in mesh.seeds if seed.id != peer_id]
+            if others and others != mesh.seeds:
+                self._write(msgspec.structs.replace(mesh, seeds=others))
+
     def update_peer(
         self,
         name: str,

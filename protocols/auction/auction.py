@@ -42,6 +42,7 @@ from protocols.signals import (
     CompletionObserved,
     LoadChanged,
     MemberDown,
+    MemberForgotten,
     MemberUp,
     PeerBarred,
     SlotsReturned,
@@ -133,6 +134,9 @@ class Auction:
                 self._member_up(command, now)
             case MemberDown():
                 self._member_down(command, now)
+            case MemberForgotten():
+                self._issuer.reputations.forget(command.peer)
+                self._bidder.reputations.forget(command.peer)
             case LoadChanged():
                 self._candidates.loaded(command.peer, command.load)
             case _:

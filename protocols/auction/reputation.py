@@ -108,6 +108,10 @@ class Reputations:
             reputation.lapses = 0
             reputation.shunned_until = None
 
+    def forget(self, peer: bytes) -> None:
+        """Drop the reputation of a peer that gossip has forgotten."""
+        self._of.pop(peer, None)
+
     def _own(self, peer: bytes) -> Reputation:
         reputation = self._of.get(peer)
         if reputation is None:

@@ -136,6 +136,8 @@ class Blackboard:
             case DepartureLearned():
                 self._member_down(command.peer, has_left=True)
             case MemberForgotten():
+                self._collector.forget_revoked()
+                self._remote_writes.forget_link(command.peer)
                 self._writers.forget(command.peer, self._needs_credentials_of)
             case _:
                 raise AssertionError(f"{type(command).__name__} is no command of the blackboard")
@@ -160,7 +162,7 @@ class Blackboard:
         self._repair.member_down(peer)
 
     def _needs_credentials_of(self, peer: bytes) -> bool:
-        """Return whether a peer is a member, has ever written, or is gone without having left."""
+        """Return whether a peer is a member, has ever written, or is still waited for."""
         has_written = peer in self._store.chains.generations
         return peer in self._members or has_written or self._collector.waits_for(peer)
 

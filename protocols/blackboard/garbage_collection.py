@@ -126,8 +126,14 @@ class GarbageCollector:
             self.forget(peer)
             self._outbox.persist(FrontierForgotten(peer))
 
+    def forget_revoked(self) -> None:
+        """Drop what revoked peers have stated, because they count in no quorum."""
+        for peer in [*self.statements, *self.unheard]:
+            if peer in self._trust.outcasts:
+                self.member_down(peer, has_left=True)
+
     def waits_for(self, peer: bytes) -> bool:
-        """Return whether a peer has been a member, and is not known to have left."""
+        """Return whether a peer has been a member, and has neither left nor been revoked."""
         return peer in self.statements or peer in self.unheard
 
     def forget(self, peer: bytes) -> None:

@@ -163,6 +163,10 @@ class RemoteWrites:
     def _is_known(self, link: bytes, writer: bytes) -> bool:
         return writer in (link, self._keyring.peer) or writer in self._writers.known
 
+    def forget_link(self, link: bytes) -> None:
+        """Drop the count of signatures that were checked for a peer that is gone."""
+        self._budgets.pop(link, None)
+
     def _within_budget(self, link: bytes, now: Instant) -> bool:
         second = now // SECOND_NS
         begun, used = self._budgets.get(link, (second, 0))

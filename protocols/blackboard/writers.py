@@ -9,9 +9,9 @@ replicas that know the same credentials agree on what each op may do, whichever 
 The one that lasts longest is kept, too: it tells whether the writer may come back
 (`garbage_collection`).
 
-Every member shows its credential, because it may write. If it leaves without having written, and
-has no special role, its credential is dropped when gossip forgets it. Should an op of that peer
-turn up later, the member that brings it is asked for the credential.
+Every member shows its credential, because it may write. If it leaves or is revoked without having
+written, and has no special role, its credential is dropped when gossip forgets it. Should an op of
+that peer turn up later, the member that brings it is asked for the credential.
 
 Invariant:
     board-writers-bounded: the credentials that are kept have a limit, and so have one writer's.

@@ -204,6 +204,11 @@ class AntiEntropy:
             self._detector.watch(member.peer, now)
         return ()
 
+    def forget_answers(self, now: Instant) -> None:
+        """Forget the answers that are too old to hold back another one."""
+        old = now - self._parameters.digest_interval_ns
+        self._answered_at = {key: at for key, at in self._answered_at.items() if at > old}
+
     def _may_answer(self, what: str, link: bytes, now: Instant) -> bool:
         key = (what, link)
         last = self._answered_at.get(key)

@@ -40,7 +40,13 @@ class SetLoad(msgspec.Struct, frozen=True):
 
 
 class Leave(msgspec.Struct, frozen=True):
-    """Say goodbye: a leaving peer is never accused."""
+    """Say goodbye: a leaving peer is never accused.
+
+    Attributes:
+        for_good: The peer has handed over its replicas and tasks, so nobody needs to wait for it.
+    """
+
+    for_good: bool = False
 
 
 class LinkLost(msgspec.Struct, frozen=True):

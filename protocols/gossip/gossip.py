@@ -223,7 +223,7 @@ class Gossip:
             case SetLoad():
                 self._pinger.load = max(0, command.load)
             case Leave():
-                self._leave()
+                self._leave(command.for_good)
             case LinkLost():
                 if not self._own.left:
                     self._detector.link_lost(command.peer, command.refused, at)
@@ -241,10 +241,10 @@ class Gossip:
         for peer in self._contacts.attempt(at):
             self._anti_entropy.introduce(peer)
 
-    def _leave(self) -> None:
+    def _leave(self, for_good: bool) -> None:
         if self._own.left:
             return
-        self._own.leave()
+        self._own.leave(for_good)
         self._contacts.wanted = False
         self._detector.stop()
         if self._own.envelope is not None:
@@ -430,6 +430,7 @@ class Gossip:
         given = self._contacts.given
         strangers = (peer for peer in given if self._roster.present(peer) is None)
         self._anti_entropy.push_pull(strangers, at)
+        self._anti_entropy.forget_answers(at)
         if not self._roster.members:
             self._detector.stop()
 

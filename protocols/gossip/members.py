@@ -404,10 +404,13 @@ class Roster:
         return True
 
     def _forget(self, peer: bytes) -> None:
-        del self.members[peer]
+        is_final = self.members.pop(peer).record.for_good or peer in self.trust.outcasts
         self._observers.pop(peer, None)
-        self._contacts.forget_member(peer)
-        self._outbox.emit(MemberForgotten(peer))
+        if is_final:
+            self._contacts.forget(peer)
+        else:
+            self._contacts.forget_member(peer)
+        self._outbox.emit(MemberForgotten(peer, may_return=not is_final))
 
     def _changed(self) -> None:
         self._alive = self._marks = None

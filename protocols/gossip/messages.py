@@ -50,6 +50,8 @@ class MemberRecord(Message, frozen=True, array_like=True, tag="gossip.member"):
 
     Who names it speaks the mesh's version there, for no other gets past a handshake.
     """
+    for_good: bool = False
+    """It is leaving, and has handed over all its replicas and tasks."""
 
 
 class Accusation(Message, frozen=True, array_like=True, tag="gossip.accusation"):

@@ -150,10 +150,11 @@ class OwnRecord:
             self.record = msgspec.structs.replace(self.record, credential=credential)
             self._renew(0, leaving=False)
 
-    def leave(self) -> None:
+    def leave(self, for_good: bool) -> None:
         """Says goodbye, once."""
         self.left = True
         if self.record is not None:
+            self.record = msgspec.structs.replace(self.record, for_good=for_good)
             self._renew(0, leaving=True)
 
     def refute(self, seen: int, now: Instant) -> bool:

@@ -15,6 +15,7 @@ from protocols.gossip.records import StatementKept
 from protocols.identity import Keyring
 from protocols.machine import Instant
 from protocols.outbox import Outbox
+from protocols.signals import MemberForgotten
 from protocols.statements import (
     IssuerNamed,
     Revocation,
@@ -105,6 +106,9 @@ class Statements:
         if said.subject and said.subject not in self._roster.members:
             # The door must know too, whoever it is; and so must this peer, of itself.
             self._gone(said.subject, "", REVOKED, said, envelope)
+            if said.subject != self._roster.me:
+                # Other protocols may still be waiting for a peer that gossip forgot long ago.
+                self._outbox.emit(MemberForgotten(said.subject, may_return=False))
         for member in tuple(self._roster.members.values()):
             refusal = self._trust.refusal(member.record.credential)
             if refusal is not None or member.peer == said.subject:

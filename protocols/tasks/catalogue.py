@@ -63,7 +63,7 @@ class Catalogue:
         self._loads: dict[bytes, int] = {}
         """The load that each member last advertised, in milliseconds."""
         self._names: dict[bytes, str] = {}
-        """The names of peers, including those that are gone. The oldest are evicted first."""
+        """The names of members, and of former ones that may return. The oldest are evicted."""
         self._remembered: dict[bytes, str] = {}
         """The names of the peers that were members before this peer restarted."""
         self._departed: set[bytes] = set()
@@ -120,6 +120,12 @@ class Catalogue:
         if peer in self._names or peer in self._remembered:
             self._departed.add(peer)
 
+    def forget(self, peer: bytes) -> None:
+        """Stop counting a peer as away, because it will not come back with any task."""
+        self._names.pop(peer, None)
+        self._remembered.pop(peer, None)
+        self._departed.discard(peer)
+
     def loaded(self, command: LoadChanged) -> None:
         """Record the load of a member or of this peer."""
         if command.peer in self.members or command.peer == self._me:
@@ -175,8 +181,8 @@ class Catalogue:
         return peer == self._me or peer in self.members
 
     def is_gone(self, peer: bytes) -> bool:
-        """Return whether a peer was a member and no longer is."""
-        return peer in self._names and not self.is_here(peer)
+        """Return whether a peer is away or has been revoked."""
+        return (peer in self._names or self.is_revoked(peer)) and not self.is_here(peer)
 
     def has_departed(self, peer: bytes) -> bool:
         """Return whether a peer has left in an orderly way, and has not come back."""

@@ -260,6 +260,12 @@ class Custodian:
         self.attempts.peer_lost(command.peer, why, command.has_ended, now)
         self.touch_spread()
 
+    def forget_peer(self, peer: bytes) -> None:
+        """Drop what is known about a peer that gossip has forgotten. Its attempts are long lost."""
+        self._boots.pop(peer, None)
+        self.breakers.forget_peer(peer)
+        self.pools.forget_absent()
+
     def beat(self, link: bytes, message: Beat, now: Now) -> None:
         """Handle a worker's heartbeat."""
         self.attempts.beat(link, message, now)

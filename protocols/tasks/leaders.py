@@ -93,6 +93,10 @@ class Leaders:
         self._heard_at[peer] = now
         self._denied_until.pop(partition, None)
 
+    def forget_peer(self, peer: bytes) -> None:
+        """Drop what is known about a peer that gossip has forgotten."""
+        self._heard_at.pop(peer, None)
+
     def member_up(self, peer: bytes) -> None:
         """Ask a member that is back again for the partitions that it led."""
         for partition, route in self._routes.items():

@@ -19,6 +19,7 @@ from protocols.signals import (
     DepartureLearned,
     LoadChanged,
     MemberDown,
+    MemberForgotten,
     MembersRemembered,
     MemberSuspected,
     MemberUp,
@@ -409,6 +410,13 @@ class Tasks:
             self._leaders.changed(now.monotonic_ns)
             self._leaders_changed(now, command.peer)
 
+    def _on_member_forgotten(self, command: MemberForgotten, now: Now) -> None:
+        self._custodian.forget_peer(command.peer)
+        self._worker.forget_peer(command.peer)
+        self._leaders.forget_peer(command.peer)
+        if not command.may_return:
+            self._catalogue.forget(command.peer)
+
     def _on_described(self, link: bytes, message: messages.SkillDescribed, now: Now) -> None:
         if self._catalogue.described(link, message):
             self._specs_changed(now)
@@ -529,6 +537,7 @@ class Tasks:
         MemberDown: _on_member_down,
         MembersRemembered: lambda self, command, now: self._catalogue.remember(command.peers),
         DepartureLearned: lambda self, command, now: self._catalogue.departed(command.peer),
+        MemberForgotten: _on_member_forgotten,
         LoadChanged: _on_member_load,
         commands.HostSkills: _on_host_skills,
         commands.AttachTasks: _on_attach,

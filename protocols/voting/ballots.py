@@ -555,6 +555,7 @@ class Ballots:
         rolls = (self._roll, *(ballot.roll for ballot in self._open.values()))
         if not any(roll is not None and peer in roll.electors for roll in rolls):
             self._down.pop(peer, None)
+        self._replies.forget(peer)
 
     def _peer_down(self, peer: bytes, now: Now) -> None:
         self._down[peer] = None
@@ -821,6 +822,11 @@ class Replies:
         """Whoever still speaks of a ballot that is just settled is not behind: it has all."""
         for elector in ballot.roll.electors:
             self._note((elector, ballot.id, "decided"), now.monotonic_ns + SETTLING_NS)
+
+    def forget(self, peer: bytes) -> None:
+        """Forget what was said to a peer."""
+        for key in [key for key in self._replied if key[0] == peer]:
+            del self._replied[key]
 
     def _may_reply(self, to: bytes, ballot: bytes, what: str, now: Now) -> bool:
         key = (to, ballot, what)

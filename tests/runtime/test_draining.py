@@ -46,7 +46,7 @@ class Steps:
     async def has_left(self) -> bool:
         with trio.move_on_after(60):
             await self.draining.run()
-        return Leave() in self.given
+        return any(isinstance(command, Leave) for command in self.given)
 
 
 @pytest.mark.parametrize("running", [0, 2])
@@ -70,6 +70,7 @@ async def test_a_peer_leaves_once_its_replicas_and_its_local_store_have_moved(
     assert not await steps.has_left()
     steps.tasks.importing = 0
     assert await steps.has_left()
+    assert steps.given[-1] == Leave(for_good=True)
 
 
 async def test_the_last_peer_keeps_its_replicas_and_leaves_when_its_tasks_have_ended(

@@ -1,6 +1,7 @@
 """Members that gossip has introduced come to the data port without knocking at the door."""
 
 import pytest
+import trio
 
 from mesh.runtime.transport.handshake import TurnedAway
 from mesh.runtime.transport.member_keys import KEYS_LIMIT, MemberKeys
@@ -8,10 +9,11 @@ from mesh.runtime.transport.monitor import LinkEvent
 from protocols.credentials import Credential, CredentialRefused
 from protocols.gossip.commands import Contact
 from protocols.gossip.messages import MemberRecord
-from protocols.signals import CredentialRenewed, LoadChanged, MemberDown, MemberUp
+from protocols.signals import CredentialRenewed, LoadChanged, MemberDown, MemberForgotten, MemberUp
 from tests.runtime.curve import new_curve_keys
 from tests.runtime.strangers import bent, hello, newcomer, stranger
-from tests.runtime.transport_rig import Authority, Neighbour, eventually, pack
+from tests.runtime.transport_rig import PATIENCE_S, Authority, Neighbour, eventually, pack
+from tests.simulation.object_graph import texts_in
 
 
 def two() -> tuple[Neighbour, Neighbour]:
@@ -203,3 +205,58 @@ def test_a_key_that_two_members_name_is_shown_for_neither() -> None:
     roster.introductions.notify(MemberDown(other, "x", 1, "left"))
     roster.meet(other)
     assert roster.introductions.credential(CURVE) == b""
+
+
+def mentions_of(peer: Neighbour, root: object, *skipped: object) -> set[tuple[str, ...]]:
+    signs = (peer.id, peer.keys.public, peer.keys.public.hex().encode())
+    return {path for path, text in texts_in(root, skipped) if any(sign in text for sign in signs)}
+
+
+@pytest.mark.parametrize("is_introduced", [False, True])
+async def test_a_forgotten_peer_that_is_still_connected_is_admitted_again(
+    is_introduced: bool,
+) -> None:
+    anna, bert = two()
+    if is_introduced:
+        anna.hear_of(bert)
+        bert.hear_of(anna)
+    async with anna.up(), bert.up():
+        anna.say(bert, pack("hello"))
+        await bert.core.until(lambda: bool(bert.core.heard))
+        bert.introduced.clear()
+        bert.transport.forget(anna.id)
+        with trio.fail_after(PATIENCE_S):
+            while pack("again") not in bert.core.said_by(anna.id):
+                anna.say(bert, pack("again"))
+                await trio.sleep(0.05)
+
+
+async def test_the_transport_keeps_nothing_of_a_forgotten_peer(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("mesh.runtime.transport.handshake.HELLO_WINDOW_NS", 1)
+    anna, bert = two()
+    carl = Neighbour(bert.authority, 4, bert.contacts)
+    async with bert.up():
+        async with anna.up():
+            anna.say(bert, pack("hello"))
+            await bert.core.until(lambda: bool(bert.core.heard))
+            bert.say(anna, pack("hello too"))
+            await anna.core.until(lambda: bool(anna.core.heard))
+        bert.transport.forget(anna.id)
+        async with carl.up():
+            # The counts of handshakes and of bytes expire as other traffic arrives.
+            with trio.fail_after(PATIENCE_S):
+                while mentions_of(anna, bert.transport, bert, bert.driver, bert.contacts):
+                    carl.say(bert, pack("hello"))
+                    await trio.sleep(0.05)
+
+
+def test_the_key_of_a_forgotten_member_is_dropped() -> None:
+    anna, _ = two()
+    records = {anna.id: MemberRecord(anna.id, 1, False, "anna", "", 1, (), anna.credential)}
+    keys = MemberKeys(records.get)
+    keys.notify(MemberUp(anna.id, "anna", "", 1, 1, ()))
+    records.clear()
+    keys.notify(MemberForgotten(anna.id, may_return=False))
+    assert mentions_of(anna, keys) == set()

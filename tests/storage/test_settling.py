@@ -1,10 +1,12 @@
 """A newcomer's folder: whole, resumed, or as it was before."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from mesh.local.discovery import SeedEntry
+from mesh.runtime.membership.addresses import MemberAddresses
 from mesh.storage import authority
 from mesh.storage.authority import NotAdmitted, create_mesh, enrol, load_peer, sign_peer
 from mesh.storage.folder import SEEDS_LIMIT, MeshFolder
@@ -12,7 +14,9 @@ from mesh.storage.keys import load_key
 from mesh.storage.settling import Settling
 from protocols.credentials import CLOCK_TOLERANCE_S
 from protocols.errors import ConfigurationError
+from protocols.gossip.commands import Contact
 from protocols.identity import text_id
+from protocols.signals import MemberForgotten, MemberUp
 
 
 @pytest.fixture(autouse=True)
@@ -114,6 +118,21 @@ def test_a_second_peer_may_settle_in_a_folder_of_the_mesh(founder: MeshFolder) -
     folder = settling.settle(chain, "ours", [])
     assert [entry.name for entry in folder.peers()] == ["anna", "bert"]
     assert load_peer(folder, "bert").keys == settling.keys
+
+
+def test_a_seed_that_is_gone_for_good_makes_room_for_a_live_member(founder: MeshFolder) -> None:
+    gone, *others, new = (number.to_bytes(32, "big") for number in range(SEEDS_LIMIT + 1))
+    core = SimpleNamespace(
+        contact=lambda peer: Contact(peer, "tcp://10.0.0.1:1", b"\0"),
+        gossip=SimpleNamespace(alive=lambda: (*others, new), record_of=lambda peer: None),
+    )
+    addresses = MemberAddresses(core, lambda command: None, founder)
+    for peer in (gone, *others, new):
+        addresses.notify(MemberUp(peer, "", "", 1, 1, ()))
+    addresses.notify(MemberForgotten(gone))
+    assert founder.read().seeds[0].id == text_id(gone)
+    addresses.notify(MemberForgotten(gone, may_return=False))
+    assert [each.id for each in founder.read().seeds] == list(map(text_id, (*others, new)))
 
 
 def test_the_newest_seeds_are_kept(founder: MeshFolder) -> None:

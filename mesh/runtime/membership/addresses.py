@@ -4,6 +4,7 @@ Peers remember where others were. Where all of them start again at new addresses
 another, and one address mends that: behind it is a door that proves its CURVE key, and this
 peer knows whose that is. Gossip does the rest. Some of the members on other hosts are noted
 in `mesh.json` for that: gossip forgets who says goodbye, as all do that are stopped in order.
+A member that is gone for good makes room there for another one.
 """
 
 import contextlib
@@ -22,7 +23,7 @@ from mesh.storage.folder import SEEDS_LIMIT, MeshFolder
 from protocols.errors import ConfigurationError, Refused
 from protocols.gossip.commands import Contact, Join
 from protocols.identity import text_id
-from protocols.signals import MemberUp
+from protocols.signals import MemberForgotten, MemberUp
 
 TOLD_LIMIT = 64
 """Addresses that were told, and that gossip has not confirmed."""
@@ -37,7 +38,7 @@ RETRY_S = (2.0, 60.0)
 class MemberAddresses:
     """Where one peer finds the others, also those that its gossip has lost or never met."""
 
-    hears = (MemberUp,)
+    hears = (MemberUp, MemberForgotten)
 
     def __init__(
         self, core: PeerCore, submit: Callable[[msgspec.Struct], None], folder: MeshFolder
@@ -71,15 +72,29 @@ class MemberAddresses:
         if isinstance(event, MemberUp):
             self._met.set()
             self._met = trio.Event()
-            self._note(event)
+            self._note(event.peer)
+        elif isinstance(event, MemberForgotten):
+            self._told.pop(event.peer, None)
+            self._noted.pop(text_id(event.peer), None)
+            if not event.may_return:
+                self._replace_seed(text_id(event.peer))
 
-    def _note(self, member: MemberUp) -> None:
-        known = self._core.contact(member.peer)
-        peer = text_id(member.peer)
+    def _replace_seed(self, peer: str) -> None:
+        """Drop a peer from the seeds if it is one, and note live members in its place."""
+        with contextlib.suppress(ConfigurationError):
+            if any(seed.id == peer for seed in self._folder.read().seeds):
+                self._folder.drop_seed(peer)
+                self._noted.clear()
+                for member in self._core.gossip.alive():
+                    self._note(member)
+
+    def _note(self, member: bytes) -> None:
+        known = self._core.contact(member)
+        peer = text_id(member)
         if known is None or peer in self._local or self._noted.get(peer) == known.door:
             return
         self._noted[peer] = known.door
-        seed = SeedEntry(id=peer, door=known.door, curve=known.curve.hex(), name=member.name)
+        seed = SeedEntry(id=peer, door=known.door, curve=known.curve.hex(), name=self._name(member))
         with contextlib.suppress(ConfigurationError):  # a disk that is full is told by the journal
             mesh = self._folder.read()
             self._local.update(entry.id for entry in mesh.peers)  # some may be new

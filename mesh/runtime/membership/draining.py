@@ -50,10 +50,10 @@ class Draining:
         """Takes no new work."""
         self._steps.submit(Drain())
 
-    def leave(self) -> None:
-        """Says goodbye."""
+    def leave(self, for_good: bool = False) -> None:
+        """Say goodbye. `for_good` tells the others that nothing on this disk is needed."""
         self._has_left = True
-        self._steps.submit(Leave())
+        self._steps.submit(Leave(for_good))
         self._steps.flush()
 
     def notify(self, event: msgspec.Struct) -> None:
@@ -99,7 +99,7 @@ class Draining:
                 break
             await trio.sleep(CHECK_EVERY_S)
             self._evacuate()
-        self.leave()
+        self.leave(for_good=not self._is_last)
 
     @property
     def _is_last(self) -> bool:

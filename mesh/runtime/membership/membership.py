@@ -31,7 +31,7 @@ from protocols.gossip.commands import Proclaim, ShowCredential
 from protocols.gossip.events import PeerRevoked, RootRotated
 from protocols.identity import Keyring, text_id
 from protocols.machine import SECOND_NS, Now
-from protocols.signals import CredentialRenewed
+from protocols.signals import CredentialRenewed, MemberForgotten
 from protocols.statements import Revocation, decode_statement
 from protocols.wire import Signed, encode
 
@@ -48,7 +48,7 @@ class Membership:
         ended: why this peer is none any more; "" while it is one.
     """
 
-    hears = (PeerRevoked, RootRotated, CredentialRenewed)
+    hears = (PeerRevoked, RootRotated, CredentialRenewed, MemberForgotten)
 
     def __init__(
         self,
@@ -109,6 +109,8 @@ class Membership:
                 self._transport.reconsider()
             case CredentialRenewed():
                 self._transport.renewed(event.peer, event.credential)
+            case MemberForgotten():
+                self._transport.forget(event.peer)
 
     def _look_at_oneself(self) -> None:
         trust, me = self._core.trust, self._core.peer

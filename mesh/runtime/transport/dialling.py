@@ -28,7 +28,7 @@ from mesh.runtime.transport.sockets import (
     resolve,
     until_readable,
 )
-from protocols.credentials import NO_CURVE, CredentialRefused
+from protocols.credentials import NO_CURVE, CredentialRefused, decode_chain
 from protocols.gossip.commands import Contact
 
 DIAL_TIMEOUT_S = 3.0
@@ -318,6 +318,12 @@ class Dialler:
             raise DialFailed(
                 Failure.IMPOSTOR, f"{contact.door} is the handshake port of another peer"
             )
+
+    def forget(self, peer: bytes) -> None:
+        """Drop the credentials that a peer has shown."""
+        for curve, credential in list(self.credentials.items()):
+            if decode_chain(credential)[2].subject == peer:
+                del self.credentials[curve]
 
     def _remember(self, contact: Contact, credential: bytes) -> None:
         self.credentials.pop(contact.curve, None)

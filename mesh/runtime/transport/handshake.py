@@ -368,9 +368,10 @@ class HandshakeServer:
 
     def _within_rate(self, key: str) -> bool:
         now = self._now().monotonic_ns
+        # The keys are in the order in which their windows began.
+        while self._hellos and now - next(iter(self._hellos.values()))[0] >= HELLO_WINDOW_NS:
+            del self._hellos[next(iter(self._hellos))]
         begun, count = self._hellos.get(key, (now, 0))
-        if now - begun >= HELLO_WINDOW_NS:
-            begun, count = now, 0
         if key not in self._hellos and len(self._hellos) >= HELLO_KEYS_LIMIT:
             self._hellos.pop(next(iter(self._hellos)))
         self._hellos[key] = (begun, count + 1)

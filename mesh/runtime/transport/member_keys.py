@@ -15,7 +15,7 @@ import msgspec
 from protocols.credentials import decode_chain
 from protocols.errors import Malformed
 from protocols.gossip.messages import MemberRecord
-from protocols.signals import CredentialRenewed, MemberDown, MemberUp
+from protocols.signals import CredentialRenewed, MemberDown, MemberForgotten, MemberUp
 
 NOBODY = b""
 KEYS_LIMIT = 4096
@@ -25,7 +25,7 @@ KEYS_LIMIT = 4096
 class MemberKeys:
     """The CURVE keys of live members, and what gossip shows for them."""
 
-    hears = (MemberUp, MemberDown, CredentialRenewed)
+    hears = (MemberUp, MemberDown, CredentialRenewed, MemberForgotten)
 
     def __init__(self, record_of: Callable[[bytes], MemberRecord | None]) -> None:
         """Takes the newest record of a member, as `Gossip.record_of` gives it."""
@@ -43,6 +43,8 @@ class MemberKeys:
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core; those of others are passed over."""
+        if isinstance(event, MemberForgotten):
+            self._members = {key: peer for key, peer in self._members.items() if peer != event.peer}
         if not isinstance(event, MemberUp | MemberDown | CredentialRenewed):
             return
         record = self._record_of(event.peer)

@@ -151,6 +151,11 @@ class Transport:
         self._admitted.revoke(peer)
         self.links.revoke(peer)
 
+    def forget(self, peer: bytes) -> None:
+        """Drop what admits a peer that gossip has forgotten. If it returns, it shakes hands."""
+        self._admitted.dismiss(peer)
+        self._dialler.forget(peer)
+
     def renewed(self, peer: bytes, credential: bytes) -> None:
         """A peer showed a newer credential, which is good: its links may last as long."""
         try:

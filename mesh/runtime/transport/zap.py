@@ -38,6 +38,8 @@ class AdmittedPeer(msgspec.Struct, frozen=True):
     """Wall time at which its credential ends."""
     credential: bytes = b""
     """The chain that it came with, or showed later."""
+    is_introduced: bool = False
+    """Gossip has shown that chain, and the peer itself never came to the handshake port."""
 
 
 class AdmittedPeers:
@@ -51,8 +53,7 @@ class AdmittedPeers:
         self._by_key: dict[str, AdmittedPeer] = {}
         self._by_peer: dict[bytes, AdmittedPeer] = {}
         self._revoked: dict[bytes, None] = {}
-        self._revoked_keys: dict[str, None] = {}
-        self._introduced: dict[str, None] = {}
+        self._expired: dict[str, AdmittedPeer] = {}
         self._turned_away: dict[str, int] = {}
 
     def admit(
@@ -80,14 +81,9 @@ class AdmittedPeers:
             if len(self._by_peer) >= ADMITTED_LIMIT:
                 return False
         self._dismiss(peer)
-        known = AdmittedPeer(peer, curve.hex(), not_after_ns, credential)
+        known = AdmittedPeer(peer, curve.hex(), not_after_ns, credential, introduced)
         self._by_peer[peer] = known
         self._by_key[known.key] = known
-        self._introduced.pop(known.key, None)
-        if introduced:
-            self._introduced[known.key] = None
-            if len(self._introduced) > ADMITTED_LIMIT:
-                del self._introduced[next(iter(self._introduced))]
         return True
 
     def peer_of(self, user_id: str) -> bytes | None:
@@ -99,7 +95,7 @@ class AdmittedPeers:
         """An admitted peer showed a newer credential for the same key: it may stay for longer."""
         known = self._by_peer.get(peer)
         if known is not None and known.key == curve.hex():
-            self.admit(peer, curve, not_after_ns, credential, known.key in self._introduced)
+            self.admit(peer, curve, not_after_ns, credential, known.is_introduced)
 
     def refused(self, is_good: Callable[[bytes], bool]) -> tuple[bytes, ...]:
         """The admitted whose credential is not good any more."""
@@ -116,9 +112,6 @@ class AdmittedPeers:
     def revoke(self, peer: bytes) -> None:
         """Shows a peer out, and never lets it in again."""
         self._revoked[peer] = None
-        known = self._by_peer.get(peer)
-        if known is not None:
-            self._revoked_keys[known.key] = None
         self._dismiss(peer)
 
     def is_revoked(self, peer: bytes) -> bool:
@@ -128,10 +121,12 @@ class AdmittedPeers:
     def must_handshake(self, user_id: str) -> bool:
         """Whether somebody who is admitted no more is to notice that, and shake hands again.
 
-        One that was revoked hears there by which statement. One that was introduced does not
-        know which of its credentials let it in, nor thus that this one has ended.
+        A revoked peer learns there why, and a forgotten one is admitted again. A peer whose
+        credential has expired knows that itself, unless it was introduced: then it does not know
+        which of its credentials let it in. One that was turned away has lost its connection.
         """
-        return user_id in self._revoked_keys or user_id in self._introduced
+        expired = self._expired.get(user_id)
+        return (expired is None or expired.is_introduced) and not self.is_turned_away(user_id)
 
     def dismiss_expired(self) -> None:
         """Shows out everybody whose credential has ended, and back in where it has not after all.
@@ -143,13 +138,14 @@ class AdmittedPeers:
         for known in self._by_peer.values():
             if known.not_after_ns < wall_ns:
                 self._by_key.pop(known.key, None)
+                self._expired[known.key] = known
             else:
+                self._expired.pop(known.key, None)
                 self._by_key[known.key] = known
 
     def turn_away(self, key: str) -> None:
         """Stops listening to a key for a while; the oldest entry makes room."""
         self._turned_away.pop(key, None)
-        self._introduced.pop(key, None)
         if len(self._turned_away) >= TURNED_AWAY_LIMIT:
             self._turned_away.pop(next(iter(self._turned_away)))
         self._turned_away[key] = self._now().monotonic_ns + TURNED_AWAY_NS
@@ -168,6 +164,7 @@ class AdmittedPeers:
         known = self._by_peer.pop(peer, None)
         if known is not None:
             self._by_key.pop(known.key, None)
+            self._expired.pop(known.key, None)
 
 
 class ZapHandler:

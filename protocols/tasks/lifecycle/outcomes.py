@@ -795,7 +795,8 @@ class Suspicions:
         mono = now.monotonic_ns
         recent = [death for death in self._deaths if mono - death.when <= UNREST_NS]
         task = tasks[0] if len(tasks) == 1 and self._has_just_begun(tasks[0], now) else None
-        self._deaths.append(_Death(mono, peer, "" if task is None else task.id))
+        latest = _Death(mono, peer, "" if task is None else task.id)
+        self._deaths = deque((*recent, latest), maxlen=DEATHS_LIMIT)
         if task is None or task.current is None or task.current.has_advanced:
             return None
         known = (*task.suspicions, peer)

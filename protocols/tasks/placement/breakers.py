@@ -124,7 +124,14 @@ class Breakers:
 
     def _forget_one(self) -> None:
         closed = (key for key, each in self._breakers.items() if each.state == CLOSED)
-        key = next(closed, None) or next(iter(self._breakers))
+        self._forget(next(closed, None) or next(iter(self._breakers)))
+
+    def forget_peer(self, peer: bytes) -> None:
+        """Drop the breakers of all skills at a peer."""
+        for key in [key for key in self._breakers if key[2] == peer]:
+            self._forget(key)
+
+    def _forget(self, key: Key) -> None:
         forgotten = self._breakers.pop(key)
         alike = self._of_skill[key[:2]]
         del alike[forgotten]

@@ -105,7 +105,7 @@ class Pools:
         pool = self._pools.get(key)
         if pool is None:
             if len(self._pools) >= POOLS_LIMIT:
-                self._forget_empty()
+                self._forget_empty(self.all())
             pool = self._pools[key] = self._make(key)
         return pool
 
@@ -131,10 +131,15 @@ class Pools:
         """Return the current pool for a task whose own pool may have been evicted."""
         return self.get(*task.pool.key)
 
-    def _forget_empty(self) -> None:
-        for key, pool in tuple(self._pools.items()):
+    def forget_absent(self) -> None:
+        """Drop the empty ``direct`` pools of peers that are not members."""
+        is_here = self._catalogue.is_here
+        self._forget_empty([pool for pool in self.all() if pool.to and not is_here(pool.to)])
+
+    def _forget_empty(self, pools: list[Pool]) -> None:
+        for pool in pools:
             if pool.is_empty and pool not in self._timed and not pool.asked:
-                del self._pools[key]
+                del self._pools[pool.key]
 
     def touch(self, pool: Pool) -> None:
         """Mark a pool as changed, so that it is checked at the end of the step."""

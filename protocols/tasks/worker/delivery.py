@@ -146,6 +146,11 @@ class Delivery:
             self._recent.popitem(last=False)
         return done
 
+    def forget_acknowledged(self, custodian: bytes) -> None:
+        """Drop the outcomes that a leader has acknowledged."""
+        for key in [key for key in self._recent if key[0] == custodian]:
+            del self._recent[key]
+
     def take_back(self, custodian: bytes, attempts: Container[tuple[str, int]]) -> list[Outcome]:
         """Remove and return the results of these attempts, which a new leader has adopted."""
         taken: list[Outcome] = []

@@ -414,6 +414,12 @@ class Worker:
         held = self._jobs.get(custodian, {}).values()
         self.cancel(custodian, CancelJobs(tuple(map(key_of, held))))
 
+    def forget_peer(self, custodian: bytes) -> None:
+        """Drop what only serves to recognise repeated messages from a forgotten leader."""
+        self._delivery.forget_acknowledged(custodian)
+        for key in [key for key in self._given_back if key[0] == custodian]:
+            del self._given_back[key]
+
     def _let_go(self, custodian: bytes, outcomes: list[Outcome]) -> None:
         jobs = self._jobs.get(custodian, {})
         for outcome in outcomes:
