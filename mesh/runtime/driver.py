@@ -16,7 +16,7 @@ to 30 ms, in which no ping is answered; gossip waits for 500.
 If the journal fails, nothing that waited for it ever leaves: `run` ends with
 `JournalFailed`. A commit that hangs cannot be left from this thread; the
 journal's watchdog calls `end_hung_process` from its own. Writes to the partition store
-are jobs, which `partitions.py` carries out on another thread.
+are jobs, which `partitions.py` carries out.
 """
 
 import contextlib
@@ -152,9 +152,15 @@ class Batch(Protocol):
     def __exit__(self, *error: object) -> None:
         """Sends, where it is the outermost."""
 
+    def send(self) -> None:
+        """Send what has been gathered so far."""
+
 
 class _NoBatch(contextlib.nullcontext[None]):
     depth = 0
+
+    def send(self) -> None:
+        pass
 
 
 class Alarm:
@@ -204,6 +210,7 @@ class Driver:
         self._hosts: list[Host] = []
         self._transmit: Callable[[bytes, tuple[bytes, ...]], None] | None = None
         self._batch: Batch | _NoBatch = _NoBatch()
+        self._deferred: list[Callable[[], None]] = []
         self._dirty = True
         self._flushing = False
         self._failure: MeshError | None = None
@@ -238,6 +245,10 @@ class Driver:
         self._core.receive(peer, frame, self._clock.now())
         self._dirty = True
 
+    def defer(self, work: Callable[[], None]) -> None:
+        """Do work that may block in this flush, after everything that is ready has been sent."""
+        self._deferred.append(work)
+
     def flush(self) -> None:
         """Writes what is to be written, and releases what may leave.
 
@@ -251,6 +262,11 @@ class Driver:
             self._flushing = True
             try:
                 for _ in range(ROUNDS_PER_FLUSH):
+                    if self._deferred and not (self._dirty or self._failure):
+                        self._batch.send()
+                        deferred, self._deferred = self._deferred, []
+                        for work in deferred:
+                            work()
                     if not self._dirty or self._failure:
                         break
                     self._dirty = False
@@ -284,7 +300,8 @@ class Driver:
             self._alarm.set(0)  # whoever submits may flush itself, which sets it anew
 
     def _set_alarm(self) -> None:
-        self._alarm.set(0 if self._dirty or self._failure else self._core.deadline())
+        is_due = self._dirty or self._deferred or self._failure
+        self._alarm.set(0 if is_due else self._core.deadline())
 
     async def _wake(self) -> None:
         self._refuse_after_failure()

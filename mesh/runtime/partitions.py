@@ -1,10 +1,12 @@
 """What a running peer does for its partitions: it drives their store, and hands over as it stops.
 
 The core reads the store directly. Its writes go to the store's thread, and their answers come back
-as commands. An error of the store ends `PeerStore.run`, and with it the peer, before the write
-that failed is reported.
+as commands. A small write to a fast disk is made on the event loop instead, once the messages of
+the same flush have left. An error of the store ends `PeerStore.run`, and with it the peer, before
+the write that failed is reported.
 """
 
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -18,7 +20,7 @@ from mesh.storage.store.writer import StoreWriter
 from mesh.storage.watchdog import Watchdog
 from protocols.partitions.commands import RetireReplicas, TransferLeaderships
 from protocols.partitions.events import LeadershipEnded
-from protocols.partitions.store import Write
+from protocols.partitions.store import Write, Written
 
 HAND_OVER_S = 1.0
 """How long a peer that stops waits for other voters to take over its partitions."""
@@ -51,6 +53,7 @@ class PeerStore:
 
     def begin(self, driver: Driver) -> None:
         """Start taking writes. Call it before the driver gives the restored core anything else."""
+        self._driver = driver
         self.reader.on_failure = driver.fail
         if self._writer.is_copy:
             self._writes_until_retired = RETIREMENT_WRITES
@@ -60,8 +63,17 @@ class PeerStore:
 
     def write(self, write: Write) -> None:
         """Begin a write that the core has released."""
-        self._threads.submit(write, completes_retirement=self._writes_until_retired == 1)
-        self._writes_until_retired = max(0, self._writes_until_retired - 1)
+        if self._writes_until_retired:
+            self._writes_until_retired -= 1
+            self._threads.submit(write, completes_retirement=not self._writes_until_retired)
+        elif self._threads.is_quick(write):
+            self._driver.defer(partial(self._write_on_loop, write))
+        else:
+            self._threads.submit(write)
+
+    def _write_on_loop(self, write: Write) -> None:
+        if self._threads.write_here(write):
+            self._driver.submit(Written())
 
     async def run(self, driver: CommandSink) -> None:
         """Give the store's answers to the core until cancelled.

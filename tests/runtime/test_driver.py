@@ -61,6 +61,20 @@ async def settle() -> None:
     await trio.testing.wait_all_tasks_blocked()
 
 
+async def test_deferred_work_runs_after_the_messages_have_left_and_is_flushed_too(rig: Rig) -> None:
+    sent_before = []
+
+    def work() -> None:
+        sent_before.extend(rig.sent)
+        rig.driver.submit(Fact(1))
+
+    rig.driver.defer(work)
+    rig.driver.submit(Say(PEER, (b"first",)))
+    rig.driver.flush()
+    assert sent_before == [(PEER, (b"first",))]
+    assert rig.host.events == [Fact(1)]
+
+
 async def test_what_is_submitted_in_one_turn_shares_one_commit(
     rig: Rig, nursery: trio.Nursery
 ) -> None:

@@ -31,6 +31,10 @@ class NotingDriver:
         if Written() in self.commands:
             self.flushed.set()
 
+    def defer(self, work) -> None:
+        work()
+        self.flush()
+
     def fail(self, error: Exception) -> None:
         raise AssertionError(error)
 

@@ -85,7 +85,7 @@ class Flusher:
     def __exit__(self, *error: object) -> None:
         self.depth -= 1
         if self._dirty and not self.depth:
-            self._flush()
+            self.send()
 
     def mark(self, connection: "LocalConnection") -> None:
         """A connection has something to send."""
@@ -107,9 +107,10 @@ class Flusher:
                 await self._wanted.wait()
                 await trio.lowlevel.checkpoint()
                 self._wanted = trio.Event()
-                self._flush()
+                self.send()
 
-    def _flush(self) -> None:
+    def send(self) -> None:
+        """Send what the connections have gathered so far."""
         dirty, self._dirty = self._dirty, []
         for connection in dirty:
             connection.flush()

@@ -4,6 +4,9 @@ The event loop hands in a `Write`, waits until `StoreThreads.fileno` is readable
 answers. Between two writes the writing thread deletes a few rows of dropped spaces. For a write
 that asks for checksums it opens a read transaction, which keeps that state of the store for the
 other thread while later writes go on.
+
+Handing a write to a thread and back costs more than a small write to a fast disk does. So the
+event loop may make such a write itself, with `StoreThreads.write_here`.
 """
 
 import contextlib
@@ -11,16 +14,36 @@ import itertools
 import os
 import queue
 import threading
+import time
 from collections import deque
 from collections.abc import Callable
 
+from mesh.storage.errors import StorageFailed
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
+from protocols.errors import StorageCorrupt
 from protocols.partitions.checksum import checksum_of
-from protocols.partitions.store import LAST_KEY, ChecksumComputed, ComputeChecksum, Write, Written
+from protocols.partitions.store import (
+    LAST_KEY,
+    ChangeRows,
+    ChecksumComputed,
+    ComputeChecksum,
+    Write,
+    Written,
+)
 
 SNAPSHOTS_LIMIT = 512
 """Writes whose checksums wait to be computed. One more makes the writing thread wait."""
+SMALL_BYTES = 64 * 1024
+SMALL_ROWS = 256
+"""A write with more bytes or rows than these is always made on the writing thread."""
+FAST_SYNC_S = 0.0015
+"""A disk is fast if one of its latest syncs took no longer. The others may have waited for a
+processor, and not for the disk."""
+STALL_S = 0.05
+STALL_PENALTY = 100
+"""If a write held the event loop up for longer than `STALL_S`, the writes of this many times its
+duration are made on the writing thread."""
 
 Answer = Written | ChecksumComputed
 _Snapshot = tuple[StoreReader, list[ComputeChecksum]]
@@ -37,6 +60,11 @@ class StoreThreads:
         self._answers: deque[Answer] = deque()
         self._failure: Exception | None = None
         self._is_closing = False
+        self._writer_lock = threading.Lock()
+        self._on_thread_until = 0.0
+        self._snapshots_opened = self._snapshots_closed = 0
+        self._may_have_long_log = False
+        """A snapshot keeps SQLite from checkpointing, and the next write after it catches up."""
         self._wakeup, self._waker = os.pipe()
         os.set_blocking(self._wakeup, False)
         os.set_blocking(self._waker, False)
@@ -46,6 +74,47 @@ class StoreThreads:
     def submit(self, write: Write, completes_retirement: bool = False) -> None:
         """Begin a write, with the arguments of `StoreWriter.apply`."""
         self._writes.put((write, completes_retirement))
+
+    def is_quick(self, write: Write) -> bool:
+        """Return whether a write can be expected to take about a millisecond at most."""
+        rows = size = 0
+        for operation in write.operations:
+            if type(operation) is not ChangeRows:
+                return False
+            rows += len(operation.changes)
+            if rows > SMALL_ROWS:
+                return False
+            for change in operation.changes:
+                size += len(change.value or b"")
+        return (
+            size <= SMALL_BYTES
+            and min(self._writer.latest_syncs_s) <= FAST_SYNC_S
+            and time.monotonic() >= self._on_thread_until
+        )
+
+    def write_here(self, write: Write) -> bool:
+        """Carry out a write on the caller's thread if the writer is free, or else submit it.
+
+        Returns:
+            True if it has been written. Otherwise `take_answers` gives its answer or its error.
+        """
+        if self._is_closing or not self._writer_lock.acquire(blocking=False):
+            self.submit(write)
+            return False
+        try:
+            if self._may_have_long_log:
+                self.submit(write)
+                return False
+            began = time.monotonic()
+            self._writer.apply(write)
+            if (took := time.monotonic() - began) > STALL_S:
+                self._on_thread_until = began + STALL_PENALTY * took
+        except (StorageFailed, StorageCorrupt) as error:
+            self._fail(error)
+            return False
+        finally:
+            self._writer_lock.release()
+        return True
 
     def fileno(self) -> int:
         """Return a descriptor that is readable when `take_answers` has something to say."""
@@ -87,13 +156,16 @@ class StoreThreads:
                     job = self._writes.get()
                     if job is None:
                         return
-                    self._write(*job)
+                    with self._writer_lock:
+                        self._write(*job)
                 if writer.has_dropped_rows:
-                    writer.clean_up()
+                    with self._writer_lock:
+                        writer.clean_up()
         except Exception as error:  # noqa: BLE001  # raised again by `take_answers`
             self._fail(error)
 
     def _write(self, write: Write, completes_retirement: bool) -> None:
+        self._may_have_long_log = self._snapshots_opened > self._snapshots_closed
         self._writer.apply(write, completes_retirement)
         self._answer(Written())
         requests = [each for each in write.operations if isinstance(each, ComputeChecksum)]
@@ -103,6 +175,8 @@ class StoreThreads:
                 opened.callback(reader.close)
                 reader.hold_snapshot()
                 opened.pop_all()
+            self._snapshots_opened += 1
+            self._may_have_long_log = True
             self._snapshots.put((reader, requests))
 
     def _compute_all(self) -> None:
@@ -114,6 +188,7 @@ class StoreThreads:
                         self._compute(reader, request)
             except Exception as error:  # noqa: BLE001  # raised again by `take_answers`
                 self._fail(error)
+            self._snapshots_closed += 1
 
     def _compute(self, reader: StoreReader, request: ComputeChecksum) -> None:
         with contextlib.closing(reader.rows(request.space, b"", LAST_KEY)) as rows:

@@ -12,8 +12,10 @@ in ``meta`` until its replicas are retired, because the stamp is renewed before 
 """
 
 import contextlib
+import math
 import os
 import sqlite3
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -32,6 +34,7 @@ CLEANUP_ROWS = 256
 CLEANUP_BYTES = 2 * 1024 * 1024
 """Fewer are deleted at a time if their values take more than this."""
 CACHE_KIB = 8 * 1024
+SYNCS_TIMED = 4
 
 Statement = tuple[str, Sequence[object]]
 
@@ -67,6 +70,7 @@ class StoreWriter:
     Attributes:
         is_copy: Whether the store may be an older copy whose replicas are not retired yet.
         has_dropped_rows: Whether `clean_up` may have work to do.
+        latest_syncs_s: How long the last few syncs took. A new writer has infinity here.
     """
 
     def __init__(
@@ -92,6 +96,7 @@ class StoreWriter:
         self.path = path
         self.is_copy = False
         self.has_dropped_rows = True
+        self.latest_syncs_s = [math.inf] * SYNCS_TIMED
         self._stamp = Stamp(path)
         self._database = Database(path, STORE, watchdog)
         with contextlib.ExitStack() as opened:
@@ -194,10 +199,12 @@ class StoreWriter:
             database.execute(sql, parameters)
         if sync:
             database.watch()
+            began = time.monotonic()
             try:
                 _sync_file(self._log)
             finally:
                 database.unwatch()
+            self.latest_syncs_s = [*self.latest_syncs_s[1:], time.monotonic() - began]
 
     @contextlib.contextmanager
     def _reporting(self, action: str) -> Iterator[None]:
