@@ -64,8 +64,10 @@ from protocols.tasks.worker.worker import Worker
 from protocols.trust import Trust
 
 OF_PARTITIONS = frozenset((PartitionLed, PartitionLost, PartitionRouted, RowsCommitted))
-FOR_THE_WORKER = frozenset((messages.Assign, messages.ResultsAck))
-"""Messages that occur for every task and concern only the worker, so they skip the custodian."""
+FOR_THE_WORKER = frozenset(
+    (messages.Assign, messages.ResultsAck, messages.StepsTold, commands.KeepStep)
+)
+"""These occur for every task or step and concern only the worker, so they skip the custodian."""
 
 
 class Tasks:
@@ -141,6 +143,8 @@ class Tasks:
         if handler is None:
             raise Refused("UnknownCommand", f"tasks do not know {type(command).__name__}")
         handler(self, command, now)
+        if type(command) in FOR_THE_WORKER:
+            return self._end_workers_step(now)
         return self._end_step(now)
 
     def receive(
