@@ -23,9 +23,10 @@ from protocols.partitions.store import DropSpace
 from protocols.partitions.stored_replica import StoredReplica
 from protocols.partitions.surroundings import Surroundings
 
-APPLY_DELAY_NS = 50 * MILLISECOND_NS
+APPLY_DELAY_NS = 200 * MILLISECOND_NS
 """Committed entries are collected for this long, and then applied in one write. No commit waits
-for that, and applying each with the next write would make every sync slower."""
+for that, and applying each with the next write would make every sync slower. A write that is
+made anyway takes them along after half of this time."""
 
 
 class LocalReplicas:
@@ -45,6 +46,10 @@ class LocalReplicas:
         self._starting: dict[int, tuple[int, StoredReplica]] = {}
         """By partition: the write that a new replica waits for, and the replica."""
         self._touched: dict[int, None] = {}
+        self._processed: dict[int, None] = {}
+        """The partitions that may have added something to the next write."""
+        self._writing: list[RunningReplica] = []
+        """The replicas that may have something in the write that is under way."""
         self._apply_at = NEVER
         used = {PEER_SPACE}
         for record in read_replicas(surroundings.store):
@@ -169,9 +174,10 @@ class LocalReplicas:
 
     def written(self, now: Instant) -> None:
         """Go on with what waited for the write that has ended."""
-        for partition, replica in self.running.items():
-            if replica.after_write(now):
-                self._touched[partition] = None
+        writing, self._writing = self._writing, []
+        for replica in writing:
+            if self.running.get(replica.partition) is replica and replica.after_write(now):
+                self._touched[replica.partition] = None
         for partition, (write, stored) in list(self._starting.items()):
             if write <= self._surroundings.writes.written:
                 del self._starting[partition]
@@ -181,6 +187,7 @@ class LocalReplicas:
         """Process the replicas that took part in this step. Return the routes of those leading."""
         routes = []
         touched, self._touched = self._touched, {}
+        self._processed |= touched
         for partition in touched:
             replica = self.running.get(partition)
             if replica is None:
@@ -201,15 +208,21 @@ class LocalReplicas:
         writes = self._surroundings.writes
         if writes.is_writing or not (writes.is_wanted or self._apply_at <= now):
             return
-        should_apply = self._apply_at <= now
+        should_apply = self._apply_at <= now + APPLY_DELAY_NS // 2
         if should_apply:
             self._apply_at = NEVER
-        for replica in self.running.values():
-            replica.before_write(now, should_apply)
+        for partition in self.running if should_apply else self._processed:
+            if (replica := self.running.get(partition)) is not None:
+                replica.before_write(now, should_apply)
+                self._writing.append(replica)
+        self._processed.clear()
         for stored in self.stored.values():
-            stored.save()
+            if stored.is_changed:
+                stored.save()
         if writes.is_wanted:
             self._surroundings.outbox.perform(writes.start())
+        else:
+            self._writing.clear()
 
     def check(self) -> None:
         """Assert the invariants in the module's docstring."""

@@ -30,6 +30,9 @@ EARLY_VOTES = 5
 """How often a replica asks for pre-votes before its election timeout, after gossip's news."""
 EARLY_VOTE_NS = 40 * MILLISECOND_NS
 """The voters ask one after the other, this far apart. The pauses between tries double."""
+SPARE_DELAY_NS = 100 * MILLISECOND_NS
+"""A voter that commits do not need writes this often under load, instead of once for each commit.
+It is also the longest that a commit waits if the voter that they did need stalls."""
 CHECKSUMS_LIMIT = 4
 """Checksums that one replica has under way. It answers further requests without one."""
 
@@ -57,6 +60,7 @@ class RunningReplica:
             max_uncommitted_bytes=parameters.backlog_bytes + COMMIT_BYTES_LIMIT,
             # Only the leader reads rows, so followers may learn of a commit with the next message.
             announce_commits=False,
+            spare_delay_ns=SPARE_DELAY_NS,
         )
         self.raft = Replica(
             record.replica,
@@ -105,6 +109,7 @@ class RunningReplica:
                 commits = self.leadership.commits
                 if commits is not None and not commits.is_collecting(now):
                     commits.propose(now)
+                raft.release_due_spares(now)
             if not raft.has_output:
                 break
             output = raft.take_output()
@@ -115,6 +120,8 @@ class RunningReplica:
                 self._raft_write = write.number
             for receiver, message in output.messages:
                 outbox.send_raft(self.partition, raft.id, receiver, message)
+            if not output.events:
+                break
             for event in output.events:
                 self._on_event(event, now)
         deadline = raft.deadline()

@@ -24,14 +24,18 @@ from protocols.wire import encode
 
 
 class StoredReplica:
-    """The durable state of a replica, running or retired."""
+    """The durable state of a replica, running or retired.
+
+    Attributes:
+        is_changed: Whether its record has changed since it was saved.
+    """
 
     def __init__(self, record: ReplicaRecord, surroundings: Surroundings) -> None:
         self.record = record
         self._surroundings = surroundings
         self._writes = surroundings.writes
         self.log = StoredLog(record.log, surroundings.store, self._writes, surroundings.parameters)
-        self._is_changed = False
+        self.is_changed = False
 
     @classmethod
     def create(
@@ -131,7 +135,7 @@ class StoredReplica:
             self._writes.add(ChangeRows(record.rows_space, tuple(changes)))
         self.log.compact(record.applied.index, needed)
         record.applied = last
-        self._is_changed = True
+        self.is_changed = True
 
     # The end of its life.
 
@@ -162,17 +166,16 @@ class StoredReplica:
         self._writes.add(DropSpace(self.record.rows_space))
 
     def save(self) -> None:
-        """Add the record to the write that is about to start, if it has changed."""
-        if self._is_changed:
-            self._save(encode(self.record))
+        """Add the record to the write that is about to start."""
+        self._save(encode(self.record))
 
     def _save(self, value: bytes | None) -> None:
-        self._is_changed = False
+        self.is_changed = False
         change = Change(REPLICA_PREFIX + self.record.replica, value)
         self._writes.add(ChangeRows(PEER_SPACE, (change,)))
 
     def _sync(self) -> None:
-        self._is_changed = True
+        self.is_changed = True
         self._writes.require_sync()
 
     def _note(self, configuration: Configuration, term: int, index: int) -> None:

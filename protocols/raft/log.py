@@ -153,6 +153,8 @@ class Log:
 
     def configuration_at(self, index: int) -> Configuration:
         """Return the configuration as of an index that is not below the applied index."""
+        if self._configurations[-1][0] <= index:
+            return self._configurations[-1][1]
         return next(found for start, found in reversed(self._configurations) if start <= index)
 
     def _note_configurations(self, entries: Sequence[Entry]) -> None:

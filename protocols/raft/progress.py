@@ -37,6 +37,7 @@ class Progress:
         state: how entries are sent.
         last_heard_ns: when the follower last responded, or None if not yet in this term.
         is_active: whether it has responded since the last quorum check.
+        is_spare: whether new entries are collected for it, instead of being sent at once.
         read_round: the latest round of reads that it has confirmed.
         sent_commit_index: the highest commit index that the messages sent so far give it.
         is_append_due: whether to send one `Append` even without new entries or room.
@@ -49,6 +50,7 @@ class Progress:
         "_inflight_bytes",
         "is_active",
         "is_append_due",
+        "is_spare",
         "last_heard_ns",
         "match_index",
         "next_index",
@@ -64,6 +66,7 @@ class Progress:
         self.state = Flow.PROBE
         self.last_heard_ns: int | None = None
         self.is_active = is_active
+        self.is_spare = False
         self.read_round = 0
         self.sent_commit_index = 0
         self.is_append_due = True
@@ -78,7 +81,8 @@ class Progress:
             # A probe is repeated without its entries, which may be large and still on their way.
             return self.state is Flow.PROBE and self.is_append_due and not self._has_probed
         return (
-            len(self._inflight) < settings.max_inflight_messages
+            not self.is_spare
+            and len(self._inflight) < settings.max_inflight_messages
             and self._inflight_bytes < settings.max_inflight_bytes
         )
 
@@ -121,6 +125,6 @@ class Progress:
     def _enter(self, state: Flow, next_index: int) -> None:
         self.state = state
         self.next_index = next_index
-        self.is_append_due = self._has_probed = False
+        self.is_append_due = self.is_spare = self._has_probed = False
         self._inflight.clear()
         self._inflight_bytes = 0

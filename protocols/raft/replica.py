@@ -30,6 +30,9 @@ Requests for votes, votes and responses to appends leave only when the state tha
 were made in is durable. Everything else leaves at once, so a leader replicates entries
 while it writes them, and counts itself when its own write is synced (thesis 10.2.1).
 
+With `spare_delay_ns`, a voter that the last commit did not need is a *spare*, and gets the
+entries of that period in one batch. To the rest of Raft this looks like a slow network.
+
 Invariants:
     raft-election-safety: at most one replica leads in any term.
     raft-leader-append-only: a leader never overwrites or deletes entries of its log.
@@ -113,6 +116,7 @@ class Replica:
         "_read_round",
         "_rng",
         "_settings",
+        "_spares_due_ns",
         "_timeout_ns",
         "_transfer_deadline_ns",
         "_unapplied_bytes",
@@ -163,6 +167,7 @@ class Replica:
         self._read_round = self._confirmed_round = self._unapplied_bytes = 0
         self._lease_end_ns = self._transfer_deadline_ns = 0
         self._timeout_ns = 0
+        self._spares_due_ns: int | None = None
         # The election timeout or, at a leader, the next quorum check.
         self._deadline_ns = now
         self._draw_timeout(now)
@@ -311,6 +316,11 @@ class Replica:
         """Return when `wake` must next be called, or None if it need not be."""
         if self.transfer_target is not None:
             return min(self._deadline_ns, self._transfer_deadline_ns)
+        if self._spares_due_ns is not None:
+            last_index = self._log.last_index
+            for progress in self._followers.values():
+                if progress.is_spare and progress.next_index <= last_index:
+                    return min(self._deadline_ns, self._spares_due_ns)
         if self.role is Role.LEADER or self._may_campaign():
             return self._deadline_ns
         return None
@@ -319,6 +329,7 @@ class Replica:
         """Act on the timeouts that have passed, if any have."""
         if self.transfer_target is not None and now >= self._transfer_deadline_ns:
             self._cancel_transfer(now)
+        self.release_due_spares(now)
         if now < self._deadline_ns:
             return
         if self.role is Role.LEADER:
@@ -458,6 +469,7 @@ class Replica:
         self.leader = self.transfer_target = None
         self._votes = {}
         self._followers = {}
+        self._spares_due_ns = None
         self._must_replicate = self._is_read_waiting = False
         self.term_start_index = self._unapplied_bytes = 0
         self._confirmed_round = self._read_round
@@ -726,7 +738,8 @@ class Replica:
                 self._on_heartbeat_response(progress, response)
             case AppendAccepted():
                 progress.accepted(response.index, self._log.first_index)
-                self._must_replicate = True
+                is_behind = progress.next_index <= self._log.last_index
+                self._must_replicate |= is_behind or self._settings.announce_commits
                 if sender == self.transfer_target:
                     self._hand_over_if_caught_up()
                 if response.index > self._log.commit_index:
@@ -760,9 +773,44 @@ class Replica:
         index = quorum_value(log.configuration, matches)
         if index > log.commit_index and index >= self.term_start_index:
             log.commit(index)
-            self._must_replicate = True
+            self._must_replicate |= self._settings.announce_commits
+            self._choose_spares(now)
             self._confirm_reads()
             self._continue_change(now)
+
+    def _choose_spares(self, now: int) -> None:
+        """Collect entries for the voters without which a quorum has just been reached.
+
+        If one of the others stalls, the spares get the entries when their delay is over, form
+        the next quorum, and so take its place. A follower that is catching up is no spare.
+        """
+        log, delay_ns = self._log, self._settings.spare_delay_ns
+        if not delay_ns or self.transfer_target is not None or log.configuration.is_joint:
+            return
+        for follower, progress in self._followers.items():
+            if (
+                progress.match_index < log.commit_index < progress.next_index
+                and progress.state is Flow.REPLICATE
+                and follower in log.configuration.voters
+            ):
+                progress.is_spare = True
+                if self._spares_due_ns is None:
+                    self._spares_due_ns = now + delay_ns
+
+    def release_due_spares(self, now: int) -> None:
+        """Send to all followers again if the spares' delay is over. `wake` does this too.
+
+        A host that calls this before it takes the output is not woken for the first entry after
+        a quiet period.
+        """
+        if self._spares_due_ns is not None and now >= self._spares_due_ns:
+            self._release_spares()
+
+    def _release_spares(self) -> None:
+        self._spares_due_ns = None
+        for progress in self._followers.values():
+            if progress.is_spare:
+                progress.is_spare, self._must_replicate = False, True
 
     # Membership changes
 
@@ -785,6 +833,7 @@ class Replica:
 
     def _append_configuration(self, configuration: Configuration) -> int:
         index = self._append(configuration=configuration)
+        self._release_spares()
         # A new member has had no chance to respond, so it passes the next quorum check.
         self._track_members(is_active=True)
         return index
@@ -809,6 +858,7 @@ class Replica:
         elif self.id not in current.voters:
             # Handing over spares the group an election timeout without a leader.
             successor = max(current.voters, key=lambda voter: self._followers[voter].match_index)
+            self._release_spares()
             for follower, progress in self._followers.items():
                 self._replicate(follower, progress)
             self._messages.append((successor, TimeoutNow(self.term)))
@@ -831,6 +881,7 @@ class Replica:
         elif target != self.transfer_target:
             self.transfer_target = target
             self._transfer_deadline_ns = now + self._settings.election_timeout_ns
+            self._release_spares()
             self._hand_over_if_caught_up()
         return None
 

@@ -20,6 +20,8 @@ class RaftSettings(msgspec.Struct, frozen=True, kw_only=True):
         max_apply_bytes: one batch of committed entries.
         announce_commits: whether a leader sends an empty `Append` to announce a new commit
             index. Otherwise followers learn it from the next entries or heartbeat.
+        spare_delay_ns: for how long new entries are collected for a voter that the last commit
+            did not need. With 0, every follower is sent each entry at once.
     """
 
     election_timeout_ns: int = 1_000_000_000
@@ -29,3 +31,4 @@ class RaftSettings(msgspec.Struct, frozen=True, kw_only=True):
     max_uncommitted_bytes: int = 32 * MIB
     max_apply_bytes: int = MIB
     announce_commits: bool = True
+    spare_delay_ns: int = 0

@@ -28,6 +28,7 @@ class Schedule:
             max_uncommitted_bytes=rng.choice([200, 10_000]),
             max_apply_bytes=rng.choice([1, 1000]),
             announce_commits=rng.random() < 0.5,
+            spare_delay_ns=rng.choice([0, TIMEOUT // 10]),
         )
         faults = {
             self.lose: 3, self.duplicate: 3, self.replay: 2, self.crash: 0.5, self.partition: 0.5,
