@@ -14,6 +14,7 @@ from mesh.cli.output import FAILED, TIMED_OUT, fail, print_json, say
 
 DRAIN_S = 600.0
 DONE = "nothing is left to do"
+ONLY_COPY = "it is the last peer, so its folder has the only copy of the mesh's tasks and schedules"
 
 DEAD_LISTED = 10_000
 LOOK_S = 0.2
@@ -77,7 +78,10 @@ def remove(
         if why:
             say(f"the replicas of {entry.name} stay in its folder: {why}")
         elif entry.name in runs:
-            refuse_undrained(entry.name, drained(entry, timeout, as_json), timeout)
+            told = drained(entry, timeout, as_json)
+            refuse_undrained(entry.name, told, timeout)
+            if told.get("only_copy") and not force:
+                fail(f"{entry.name} is not removed: {ONLY_COPY}; --force removes it anyway", FAILED)
         elif not evacuated(asked, entry.id, timeout):
             fail(f"the replicas of {entry.name} were not replaced within {timeout:g} s", TIMED_OUT)
         if entry.name in runs:
@@ -188,6 +192,8 @@ def drain(
         print(f"{peer} has left the mesh and can be stopped")
     else:
         print(f"{peer} drains: {_left_to_do(told)}")
+    if told.get("only_copy"):
+        say(f"keep the folder of {peer} unless you are giving up the mesh: {ONLY_COPY}")
     if wait:
         refuse_undrained(peer, told, timeout)
 
@@ -213,7 +219,7 @@ def refuse_undrained(peer: str, told: dict[str, Any], timeout_s: float) -> None:
         fail(
             f"{peer} has not left after {timeout_s:g} s: {_left_to_do(told)}; it keeps draining. "
             "If you stop it now, its unfinished tasks continue on another peer, or when it "
-            "restarts",
+            "restarts. Keep its folder until it has left",
             TIMED_OUT,
         )
 
@@ -224,4 +230,6 @@ def _left_to_do(told: dict[str, Any]) -> str:
         parts.append(f"{told['undecided']} tasks that it accepted have not finished")
     elif told.get("keeps"):
         parts.append("its replicas or tasks have not all moved to other peers yet")
+    if told.get("blocked"):
+        parts.append(f"it cannot leave now, because {told['blocked']}")
     return ", ".join(parts) or DONE

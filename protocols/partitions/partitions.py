@@ -18,7 +18,7 @@ from protocols.errors import Refused
 from protocols.machine import NEVER, SECOND_NS, Instant, Now
 from protocols.partitions import commands, messages
 from protocols.partitions.commits import Commits
-from protocols.partitions.departure import Departure, departure_of, needing
+from protocols.partitions.departure import Departure, Holders, departure_of, needing
 from protocols.partitions.evacuation import Evacuations
 from protocols.partitions.events import LeaderReported, ReplicasSurveyed, RouteChanged
 from protocols.partitions.layout import (
@@ -117,13 +117,18 @@ class Partitions:
 
     def departure(self, peer: bytes) -> Departure:
         """Return what it would cost the partitions if a peer left for good."""
-        return departure_of(
-            peer, [self._routes[each] for each in sorted(self._routes)], self._members
-        )
+        partitions = self._holders()
+        if peer == self._me:  # This peer knows that it holds no replica of an unknown partition.
+            partitions = [each for each in partitions if each.voters]
+        return departure_of(peer, partitions, self._members)
+
+    def is_only_holder(self) -> bool:
+        """Return whether this peer holds every partition, and no other peer has a replica."""
+        return all(each.peers == {self._me} for each in self._holders())
 
     def needing(self, peers: AbstractSet[bytes]) -> list[int]:
         """Return the partitions that would lack a majority without all of these peers."""
-        return needing(peers, self._routes.values(), self._members)
+        return needing(peers, self._holders(), self._members)
 
     def route(self, partition: int) -> Route | None:
         """Return the latest route of a partition that this peer has heard."""
@@ -489,6 +494,17 @@ class Partitions:
         self._routes[route.partition] = route
         self._outbox.emit(RouteChanged(route, self.count))
         return True
+
+    def _holders(self) -> list[Holders]:
+        """Return who holds each partition, by its route or else by this peer's own replica."""
+        # Every mesh has a partition 0, even if this peer has not heard of it.
+        found = [Holders(partition) for partition in range(max(self.count, 1))]
+        for held in sorted(self._survey(0).replicas, key=lambda each: not each.is_retired):
+            voters, others = held.configuration.voters, (*held.configuration.members, held.replica)
+            found[held.partition] = Holders.of(held.partition, voters, others)
+        for route in self._routes.values():
+            found[route.partition] = Holders.of(route.partition, route.voters, route.learners)
+        return found
 
     def _own_routes(self) -> tuple[Route, ...]:
         running = () if self._replicas is None else self._replicas.running.values()

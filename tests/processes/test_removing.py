@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from mesh.runtime.process import launcher
 from protocols.credentials import decode_chain
 from tests.processes.rig import LocalMesh, local_mesh, until, until_done
 
@@ -85,6 +86,22 @@ def test_commands_that_would_cost_a_majority_are_refused(tmp_path: Path) -> None
         assert mesh.status("peer-2")["state"] == "alive"
         mesh.cli("remove", "peer-3", "--force")
         assert replicas(mesh) == {"peer-1", "peer-2"}
+
+
+@pytest.mark.slow
+def test_the_only_peer_that_is_up_drains_only_if_it_is_the_last_one(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        mesh.cli("down")
+        launcher.start(mesh.folder, ["peer-1"])
+        until(lambda: mesh.cli("peers", expect=None).rows[0]["state"] == "alive", "it to start")
+        for verb in ("drain", "remove", "revoke"):
+            assert "no majority: start" in mesh.cli(verb, "peer-1", expect=FAILED).err
+        mesh.cli("up", "--detach")
+        for name in mesh.names():
+            mesh.cli("drain", name)
+        drains = [mesh.cli("drain", name, "--wait") for name in mesh.names()]
+        (last,) = [each for each in drains if each.row["only_copy"]]
+        assert "has the only copy" in last.err
 
 
 @pytest.mark.slow

@@ -29,8 +29,15 @@ class Steps:
         self.given: list[msgspec.Struct] = []
         self.departure = Departure((), (), ())
         self.tasks = SimpleNamespace(undecided=0, kept_undecided=0, importing=0)
-        partitions = SimpleNamespace(
-            members_up=set(up), status=lambda: ["a replica"], departure=lambda _: self.departure
+        self.is_only_holder = False
+        self.route: Any = None
+        self.partitions = partitions = SimpleNamespace(
+            members_up=set(up),
+            count=1,
+            route=lambda _: self.route,
+            status=lambda: ["a replica"],
+            departure=lambda _: self.departure,
+            is_only_holder=lambda: self.is_only_holder,
         )
         core: Any = SimpleNamespace(peer=ME, tasks=self.tasks, partitions=partitions)
         self.departures = Departures(self, core, NAMES.__getitem__)
@@ -53,7 +60,7 @@ class Steps:
 def test_the_first_answer_tells_whether_anything_runs(running: int) -> None:
     steps = Steps(running)
     told = {"state": "draining", "idle": not running, "undecided": 0, "keeps": True}
-    assert steps.draining.order() == told
+    assert steps.draining.order() == told | {"only_copy": False, "blocked": ""}
 
 
 async def test_a_peer_leaves_once_its_replicas_and_its_local_store_have_moved(
@@ -78,16 +85,40 @@ async def test_the_last_peer_keeps_its_replicas_and_leaves_when_its_tasks_have_e
 ) -> None:
     steps = Steps(up=(ME,))
     steps.departure = Departure((0,), (0,), ())
+    steps.is_only_holder = True
     steps.tasks.kept_undecided = 3
     assert steps.draining.order()["undecided"] == 3
     assert not await steps.has_left()
     steps.tasks.kept_undecided = 0
     assert await steps.has_left()
     assert steps.given == [Drain(), Leave()]
+    assert steps.draining.order()["only_copy"]
 
 
-def test_a_drain_that_would_cost_a_majority_is_refused_and_changes_nothing() -> None:
+async def test_a_draining_peer_does_not_leave_because_the_others_go_down(autojump_clock) -> None:
     steps = Steps()
+    steps.draining.order()
+    steps.partitions.members_up = {ME}
+    steps.departure = Departure((0,), (0,), (OTHER,))
+    assert not await steps.has_left()
+    assert "start other first" in steps.draining.order()["blocked"]
+
+
+async def test_a_peer_that_was_given_a_replica_again_does_not_leave(autojump_clock) -> None:
+    steps = Steps()
+    steps.draining.order()
+    steps.departures.notify(Evacuated(ME))
+    steps.route = SimpleNamespace(replicas=[ME + bytes(8)])
+    assert not await steps.has_left()
+    steps.route = SimpleNamespace(replicas=[OTHER + bytes(8)])
+    assert await steps.has_left()
+
+
+@pytest.mark.parametrize("up", [(ME, OTHER), (ME,)])
+def test_a_drain_that_would_cost_a_majority_is_refused_and_changes_nothing(
+    up: tuple[bytes, ...],
+) -> None:
+    steps = Steps(up=up)
     steps.departure = Departure((4,), (4,), (AWAY,))
     with pytest.raises(Refused, match="partition 4 would have no majority: start away first"):
         steps.draining.order()

@@ -87,9 +87,12 @@ class Departures:
             return ""
         name = self._name_of(peer)
         away = [self._name_of(each) for each in departure.away]
-        if peer not in self._partitions.members_up:
+        if peer not in self._partitions.members_up and peer not in self._core.trust.outcasts:
             away.append(name)
-        remedy = "add another peer that may hold replicas first"
+        remedy = (
+            "add another peer that may hold replicas first, start the peers that are down, or run "
+            "`mesh recover` if a majority is lost for good"
+        )
         if away:
             remedy = (
                 f"start {', '.join(away)} first; if a peer is lost for good, add another one, or "
@@ -153,14 +156,15 @@ class Departures:
     async def _evacuate(self, arguments: Any) -> dict[str, bool]:
         """Move a peer's replicas away, and say whether that ended in time."""
         wanted = checked(arguments, _Wanted)
-        if self._partitions.lacks_right(wanted.id) and not self._is_listed(wanted.id):
+        if self._partitions.lacks_right(wanted.id) and not self.is_listed(wanted.id):
             return {"done": True}
         done = self.start(wanted.id)
         with trio.move_on_after(wanted.timeout_s):
             await done.wait()
         return {"done": done.is_set()}
 
-    def _is_listed(self, peer: bytes) -> bool:
+    def is_listed(self, peer: bytes) -> bool:
+        """Return whether the latest route of any partition names a replica at a peer."""
         routes = filter(None, map(self._partitions.route, range(self._partitions.count)))
         return any(peer in map(peer_of, route.replicas) for route in routes)
 

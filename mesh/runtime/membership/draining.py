@@ -4,8 +4,11 @@
 
 A draining peer takes no submissions and no attempts, gives its slots back, and finishes what runs.
 Meanwhile its replicas move to other peers, and its local store is imported into the partitions.
-Then it says goodbye, and its process goes on until it is stopped. The last peer that is up has
-nobody to give its replicas to. It keeps them on its disk, and leaves when its tasks have ended.
+Then it says goodbye, and its process goes on until it is stopped.
+
+The last peer of a mesh has nobody to give its replicas to. It keeps them on its disk, leaves when
+its tasks have ended, and says that it has the only copy. A peer is not the last merely because the
+others are down: it refuses the order then, or waits for them if it is draining already.
 
 A peer that is stopped without an order keeps its replicas, because it may be back soon.
 """
@@ -44,6 +47,7 @@ class Draining:
         self._ordered = trio.Event()
         self._evacuated: trio.Event | None = None
         self._has_left = False
+        self._left_as_last = False
         self.drained = trio.Event()
 
     def begin(self) -> None:
@@ -67,13 +71,17 @@ class Draining:
             Refused: Leaving would cost a partition its majority. The peer goes on serving.
         """
         if not self._ordered.is_set():
-            if not self._is_last and (why := self._departures.why_blocked(self._core.peer)):
+            if why := self._why_blocked():
                 raise Refused("NoMajority", f"cannot drain this peer: {why}")
             self._ordered.set()
             self.begin()
             self._evacuate()
             self._steps.flush()  # where nothing runs, that is told at once
-        return self.told()
+        told = self.told()
+        return told | {
+            "only_copy": self._left_as_last if self._has_left else self._is_last,
+            "blocked": self._why_blocked() if told["keeps"] else "",
+        }
 
     def told(self) -> dict[str, Any]:
         """How far it is: whether anything runs here, its undecided tasks, and if it `keeps` any."""
@@ -99,11 +107,16 @@ class Draining:
                 break
             await trio.sleep(CHECK_EVERY_S)
             self._evacuate()
-        self.leave(for_good=not self._is_last)
+        self._left_as_last = self._is_last
+        self.leave(for_good=not self._left_as_last)
+
+    def _why_blocked(self) -> str:
+        return "" if self._is_last else self._departures.why_blocked(self._core.peer)
 
     @property
     def _is_last(self) -> bool:
-        return self._core.partitions.members_up <= {self._core.peer}
+        partitions = self._core.partitions
+        return partitions.members_up <= {self._core.peer} and partitions.is_only_holder()
 
     @property
     def _keeps(self) -> bool:
@@ -112,7 +125,9 @@ class Draining:
             return False
         is_evacuated = self._evacuated is not None and self._evacuated.is_set()
         holds_replicas = not is_evacuated and bool(self._core.partitions.status())
-        return holds_replicas or bool(self._core.tasks.importing)
+        # A leader that was cut off from this peer may have given it a replica again.
+        is_listed = self._departures.is_listed(self._core.peer)
+        return holds_replicas or is_listed or bool(self._core.tasks.importing)
 
     def _evacuate(self) -> None:
         if self._evacuated is None and not self._is_last:

@@ -39,6 +39,39 @@ def test_the_voter_of_two_is_needed_and_can_hand_over_only_while_both_are_up():
     assert departure(cluster, "a", seen_by="b") == Departure((0,), (0,), ())
 
 
+def test_the_learner_of_two_is_needed_while_the_voter_is_down():
+    cluster = Cluster("ab")
+    cluster.run(1)
+    cluster.kill("a")
+    assert departure(cluster, "b", seen_by="b") == Departure((0,), (0,), (id_of("a"),))
+    assert cluster["b"].machine.needing({id_of("b")}) == [0]
+
+
+def test_a_peer_that_restarts_without_a_majority_judges_by_its_own_replicas():
+    cluster = Cluster("abc")
+    cluster.run(1)
+    for name in "abc":
+        cluster.kill(name)
+    cluster.start("a")
+    assert departure(cluster, "a") == Departure((0,), (0,), (id_of("b"), id_of("c")))
+    assert departure(cluster, "b") == Departure((0,), (0,), (id_of("c"),))
+    assert cluster["a"].machine.needing({id_of("b")}) == [0]
+    assert not cluster["a"].machine.is_only_holder()
+
+
+def test_a_peer_that_knows_nothing_of_a_partition_assumes_that_the_others_hold_it():
+    cluster = Cluster("abc")
+    cluster.start("d")
+    cluster.run(1)
+    assert cluster.voters() == "abc"
+    for name in "abcd":
+        cluster.kill(name)
+    cluster.start("d")
+    assert departure(cluster, "a", seen_by="d") == Departure((0,), (0,), ())
+    assert departure(cluster, "d", seen_by="d") == FREE
+    assert not cluster["d"].machine.is_only_holder()
+
+
 def test_nobody_waits_for_a_revoked_peer():
     cluster = Cluster("abc")
     cluster.revoked.add(id_of("c"))
@@ -56,6 +89,7 @@ def test_of_peers_that_all_drain_at_once_one_stays_for_the_others():
         cluster.submit(name, Evacuate(id_of(name)))
     cluster.until(lambda: cluster["b"].saw(Evacuated) and cluster["c"].saw(Evacuated))
     assert cluster["a"].saw(Evacuated) == []
+    assert cluster["a"].machine.is_only_holder()
     assert cluster["a"].rows() == {b"key": b"value"}
 
 
