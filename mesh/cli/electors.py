@@ -7,7 +7,15 @@ from typing import Annotated, Any
 import typer
 
 from mesh.cli.interrupts import on_interrupt
-from mesh.cli.local_peers import ID_SHOWN, ask_peer, id_of, open_folder, running_peers, some_peer
+from mesh.cli.local_peers import (
+    ASK_S,
+    ID_SHOWN,
+    ask_peer,
+    id_of,
+    open_folder,
+    running_peers,
+    some_peer,
+)
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import TIMED_OUT, fail, print_json, print_table
 
@@ -316,6 +324,27 @@ def take_off(folder: Any, entry: Any, root_key: Path | None, elector: str) -> bo
     bundle = make_bundle(root, epoch, tuple(map(peer_of_text, others)))
     ask_peer(entry, "propose-electorate", {"bundle": bundle})
     return elector not in _is_epoch(entry, epoch)["electors"]
+
+
+def quorum_warning(entry: Any) -> str:
+    """Return a warning if the electors have no quorum without a local peer, or else ""."""
+    from mesh.local.ask import NoAnswer, QuestionRefused, ask
+
+    try:
+        told = ask(Path(entry.socket), "electorate", timeout_s=ASK_S)
+        members = ask(Path(entry.socket), "peers", timeout_s=ASK_S)
+    except (NoAnswer, QuestionRefused):
+        return ""
+    others = {row["id"] for row in members if row["state"] in THERE} - {entry.id}
+    electors = told["electors"]
+    if entry.id not in electors or len(others.intersection(electors)) >= told["quorum"]:
+        return ""
+    name = entry.name
+    lack = "is the only elector" if len(electors) == 1 else "is needed for the electors' quorum"
+    return (
+        f"warning: {name} {lack}, so nothing can be decided by vote without it. Before you "
+        f"discard its folder, restart it and run `mesh electors replace {name} PEER`"
+    )
 
 
 def _check_list(electors: list[str]) -> None:

@@ -158,7 +158,7 @@ def _missing(folder: Any, runs: dict[str, int]) -> list[str]:
     names = [entry.name for entry in folder.peers() if entry.name not in runs]
     revoked = [name for name in names if folder.peer_folder(name).revoked.exists()]
     if revoked:
-        say(f"revoked, and not started: {', '.join(revoked)}")
+        say(f"revoked, and not started: {', '.join(revoked)}{_how_to_replace(folder, revoked)}")
     names = [name for name in names if name not in revoked]
     lost = [name for name in names if not folder.peer_folder(name).key.exists()]
     if lost:
@@ -168,6 +168,16 @@ def _missing(folder: Any, runs: dict[str, int]) -> list[str]:
             "up -n`"
         )
     return [name for name in names if name not in lost]
+
+
+def _how_to_replace(folder: Any, names: list[str]) -> str:
+    """Return a further sentence on these revoked peers, unless the folder has no others."""
+    if len(names) == len(folder.peers()):
+        return ""
+    return (
+        f". Run `mesh remove {' '.join(names)}`, and then `mesh up -n {len(folder.peers())}` if "
+        "you want a replacement with new keys"
+    )
 
 
 def _why_none(folder: Any) -> str:
@@ -183,6 +193,9 @@ def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> N
     convergence = converging.wait_converged(folder, CONVERGE_S, expected=started)
     seconds = time.monotonic() - begin
     summary = converging.summary(folder, convergence, seconds)
+    revoked = [name for name in started if folder.peer_folder(name).revoked.exists()]
+    if revoked:
+        say(f"revoked, and stopped: {', '.join(revoked)}{_how_to_replace(folder, revoked)}")
     if as_json:
         print_json(summary)
     else:
@@ -192,7 +205,11 @@ def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> N
                 f"{name} was drained and has left: to restart it, run `mesh down {name}`, then "
                 "`mesh up`"
             )
-        silent = set(launcher.running(folder)) - {*convergence.statuses, *convergence.left}
+        silent = set(launcher.running(folder)) - {
+            *convergence.statuses,
+            *convergence.left,
+            *revoked,
+        }
         for name in sorted(silent):
             say(f"{name} is running but does not answer: if it is paused, run `mesh resume {name}`")
     if not convergence.converged:

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from mesh.cli.electors import take_off
+from mesh.cli.electors import quorum_warning, take_off
 from mesh.cli.interrupts import on_interrupt
 from mesh.cli.local_peers import ASK_S, ask_peer, eligible_first, open_folder, running_peers
 from mesh.cli.options import DirOption, JsonOption, duration_option
@@ -65,9 +65,11 @@ def remove(
             FAILED,
         )
     runs = launcher.running(folder)
+    _note_revocations(folder, [entry for entry in entries if entry.name not in runs], peers)
     if not force:
         for entry in entries:
-            _refuse_unfit(entry, entry.name in runs)
+            if entry.name in runs or not folder.peer_folder(entry.name).revoked.exists():
+                _refuse_unfit(entry, entry.name in runs)
     for entry in entries:
         staying = _staying(folder, peers)
         asked = entry if entry.name in runs else next(iter(staying), None)
@@ -94,6 +96,20 @@ def remove(
             print(
                 f"{entry.name} was removed; its keys, and any data that only it had, are in {place}"
             )
+
+
+def _note_revocations(folder: Any, stopped: list[Any], leaving: list[str]) -> None:
+    """Mark the folders of the peers that were revoked while they were down, and do not know it."""
+    from mesh.storage.files import write_atomically
+
+    staying = _staying(folder, leaving)
+    if not stopped or not staying:
+        return
+    revoked = {row["id"] for row in ask_peer(staying[0], "trust", None)["revocations"]}
+    for entry in stopped:
+        place = folder.peer_folder(entry.name)
+        if entry.id in revoked and place.path.is_dir() and not place.revoked.exists():
+            write_atomically(place.revoked, f"this peer, {entry.id}, was revoked".encode())
 
 
 def _refuse_unfit(entry: Any, runs: bool) -> None:
@@ -184,6 +200,7 @@ def drain(
     Afterwards, stop it with `mesh down PEER`.
     """
     entry = open_folder(at).peer(peer)
+    warning = quorum_warning(entry)
     with on_interrupt(lambda: f"{peer} goes on draining, and leaves when nothing is left to do"):
         told = drained(entry, timeout if wait else 0.0, quiet=as_json)
     if as_json:
@@ -194,6 +211,8 @@ def drain(
         print(f"{peer} drains: {_left_to_do(told)}")
     if told.get("only_copy"):
         say(f"keep the folder of {peer} unless you are giving up the mesh: {ONLY_COPY}")
+    elif warning:
+        say(warning)
     if wait:
         refuse_undrained(peer, told, timeout)
 

@@ -117,6 +117,37 @@ def test_the_only_voter_hands_over_its_partitions_before_it_is_revoked(tmp_path:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_started", [True, False])
+def test_a_peer_that_was_revoked_while_it_was_down_stops_nobody_and_can_be_replaced(
+    tmp_path: Path, is_started: bool
+) -> None:
+    with local_mesh(tmp_path, 4) as mesh:
+        mesh.kill("peer-4")
+        mesh.cli("revoke", "peer-4")
+        if is_started:
+            mesh.cli("down")
+            started = mesh.cli("up", "--detach")
+            assert "Run `mesh remove peer-4`" in started.err
+            assert [peer["name"] for peer in started.row["peers"]] == mesh.names()[:3]
+            until(lambda: not mesh.pid("peer-4"), "the revoked peer to end")
+        mesh.cli("remove", "peer-4")
+        assert mesh.cli("up", "-n", "4", "--detach").row["converged"]
+        assert mesh.names() == ["peer-1", "peer-2", "peer-3", "peer-5"]
+
+
+@pytest.mark.slow
+def test_draining_the_only_elector_gives_a_warning(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 1) as mesh:
+        mesh.cli("up", "-n", "3", "--detach")
+        assert "elector" not in mesh.cli("drain", "peer-3", "--wait").err
+        assert "peer-1 is the only elector" in mesh.cli("drain", "peer-1", "--wait").err
+        mesh.cli("down", "peer-1", "peer-3")
+        mesh.cli("up", "--detach")
+        mesh.cli("electors", "replace", "peer-1", "peer-2")
+        assert "elector" not in mesh.cli("drain", "peer-1", "--wait").err
+
+
+@pytest.mark.slow
 def test_stopping_peers_changes_no_membership(tmp_path: Path) -> None:
     with local_mesh(tmp_path, 3) as mesh:
         mesh.cli("down", "peer-1")

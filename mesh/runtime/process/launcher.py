@@ -6,6 +6,7 @@ processes. When it is gone the peers go on.
 
 import contextlib
 import fcntl
+import itertools
 import json
 import os
 import shutil
@@ -130,8 +131,10 @@ def _prepare(
             "remove the extra peers permanently, or use another --dir for a smaller mesh"
         )
     names = {entry.name for entry in present}
-    fresh = [peer for peer in (f"peer-{n}" for n in range(1, wanted + 1)) if peer not in names]
-    fresh = fresh[: wanted - len(present)]
+    unused = (peer for peer in (f"peer-{n}" for n in itertools.count(1)) if peer not in names)
+    # A removed peer comes back under its name and with its keys, unless those were revoked.
+    usable = (peer for peer in unused if not folder.peer_folder(peer).revoked.exists())
+    fresh = list(itertools.islice(usable, wanted - len(present)))
     placed = place_agents(agents, [*(entry.name for entry in present), *fresh])
     for entry in present:
         if agents:
