@@ -99,10 +99,10 @@ class Contacts:
 
     def door(self, peer: bytes) -> KnownDoor | None:
         """Where a contact or an acquaintance can be met."""
-        contact = self.given.get(peer)
+        contact, envelope = self.given.get(peer), self.acquaintances.get(peer)
         if contact is not None:
-            return KnownDoor(contact.peer, contact.door, contact.curve)
-        envelope = self.acquaintances.get(peer)
+            name = "" if envelope is None else _record_decoder.decode(envelope.body).name
+            return KnownDoor(contact.peer, contact.door, contact.curve, name)
         if envelope is None:
             return None
         # It may have started again since: its door stays where it is, its data port does not.

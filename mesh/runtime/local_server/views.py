@@ -111,7 +111,10 @@ class Views:
         if peer == self._core.peer:
             return self._name
         if peer not in self._names or time.monotonic() > self._names_until:
-            self._names = {member.peer: member.name for member in self._core.gossip.members()}
+            gossip = self._core.gossip
+            # After a restart, a member that is still away is known only from the journal.
+            self._names = {each.peer: each.name for each in gossip.unmet()}
+            self._names |= {member.peer: member.name for member in gossip.members()}
             self._names_until = time.monotonic() + NAMES_S
         return self._names.get(peer) or text_id(peer)
 

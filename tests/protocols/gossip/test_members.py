@@ -164,6 +164,14 @@ def test_a_restarted_peer_reports_the_members_that_it_remembers_once() -> None:
     assert not events(again.submit(Join(())), MembersRemembered)
 
 
+def test_a_remembered_member_keeps_its_name_when_it_is_also_a_contact() -> None:
+    again = One(boot=2, disk=One(members=1).gossip.snapshot())
+    again.submit(Join((Contact(peer_id(1), "tcp://moved:1", bytes(32)),)))
+    assert [(each.name, each.door) for each in again.gossip.unmet()] == [
+        ("peer-1", "tcp://moved:1")
+    ]
+
+
 def test_saying_the_same_again_says_nothing() -> None:
     one = One(members=1)
     before = one.incarnation
