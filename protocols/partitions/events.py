@@ -91,3 +91,20 @@ class ReplicaRetired(msgspec.Struct, frozen=True, tag="partitions.replica-retire
 
     partition: int
     reason: str
+
+
+class PartitionRecovered(msgspec.Struct, frozen=True, tag="partitions.recovered"):
+    """An operator's recovery has started a new generation at this peer, from its rows or empty."""
+
+    partition: int
+    is_empty: bool
+
+
+class BackupSuperseded(msgspec.Struct, frozen=True, tag="partitions.backup-superseded"):
+    """This peer was restored from an old backup, and has given up what it committed since.
+
+    Attributes:
+        leader: The peer whose routes showed that the mesh had gone on.
+    """
+
+    leader: bytes

@@ -19,10 +19,13 @@ T = TypeVar("T")
 
 PEER_SPACE = 0
 FOUNDING_KEY = b"founding"
+ORIGIN_KEY = b"origin"
 REPLICA_PREFIX = b"replica/"
 FOUNDING_SPACES = 2 * PARTITIONS_LIMIT
 """The spaces from 1 to this number belong to founding replicas. All others are drawn at random."""
 DIGEST_BYTES = 16
+LINEAGE_BYTES = 8
+"""A refounding keeps this many bytes at the start of the digest."""
 PAGE_ROWS = 256
 PAGE_BYTES = 1024 * 1024
 
@@ -38,6 +41,17 @@ class Founding(msgspec.Struct, frozen=True, array_like=True):
     digest: Annotated[bytes, msgspec.Meta(min_length=DIGEST_BYTES, max_length=DIGEST_BYTES)]
     partitions: Annotated[int, msgspec.Meta(ge=1, le=PARTITIONS_LIMIT)]
     replication: Annotated[int, msgspec.Meta(ge=3, le=5)]
+
+
+class Origin(msgspec.Struct, frozen=True, array_like=True):
+    """What a lone peer's store was a copy of when it was refounded.
+
+    Attributes:
+        positions: For each partition, the generation, term and index of the copy's last entry.
+    """
+
+    founding: Founding
+    positions: tuple[tuple[Generation, int, int], ...]
 
 
 class Segment(msgspec.Struct, array_like=True):
@@ -120,6 +134,12 @@ def read_founding(store: Store) -> Founding | None:
     """Return the founding, or None if this peer has not heard of it yet."""
     data = store.get(PEER_SPACE, FOUNDING_KEY)
     return None if data is None else decode_stored(data, Founding)
+
+
+def read_origin(store: Store) -> Origin | None:
+    """Return the origin, or None unless the store is a refounded copy that no other peer shares."""
+    data = store.get(PEER_SPACE, ORIGIN_KEY)
+    return None if data is None else decode_stored(data, Origin)
 
 
 def read_replicas(store: Store) -> list[ReplicaRecord]:

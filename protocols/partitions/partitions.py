@@ -8,7 +8,7 @@ It relies on its peer to withhold `messages.FROM_REPLICAS` unless their sender m
 
 import contextlib
 import random
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Sequence
 from collections.abc import Set as AbstractSet
 
 import msgspec
@@ -20,7 +20,12 @@ from protocols.partitions import commands, messages
 from protocols.partitions.commits import Commits
 from protocols.partitions.departure import Departure, Holders, departure_of, needing
 from protocols.partitions.evacuation import Evacuations
-from protocols.partitions.events import LeaderReported, ReplicasSurveyed, RouteChanged
+from protocols.partitions.events import (
+    LeaderReported,
+    PartitionRecovered,
+    ReplicasSurveyed,
+    RouteChanged,
+)
 from protocols.partitions.layout import (
     DIGEST_BYTES,
     FOUNDING_KEY,
@@ -39,6 +44,7 @@ from protocols.partitions.parameters import (
 )
 from protocols.partitions.raft_outbox import RaftOutbox
 from protocols.partitions.reports import Report
+from protocols.partitions.restored_copy import RestoredCopy
 from protocols.partitions.routes import Generation, Route, nonce_of, peer_of
 from protocols.partitions.running_replica import RunningReplica
 from protocols.partitions.status import ReplicaStatus, held_replica, status_of
@@ -75,6 +81,9 @@ class Partitions:
         self._evacuations = Evacuations(self._surroundings)
         self._replicas: LocalReplicas | None = None
         """None until this peer knows the founding."""
+        self._restored_copy = RestoredCopy(self._surroundings)
+        self._separate: set[bytes] = set()
+        """The members that have announced another founding than this peer's."""
         self._routes: dict[int, Route] = {}
         self._led_until: dict[int, Instant] = {}
         """When the next announcement of each partition is overdue."""
@@ -97,6 +106,11 @@ class Partitions:
     def members_up(self) -> AbstractSet[bytes]:
         """The peers that gossip reports as up, this one included."""
         return self._members.up.keys()
+
+    @property
+    def separate_members(self) -> AbstractSet[bytes]:
+        """The members whose partitions were founded separately, so that the mesh is split."""
+        return self._separate
 
     def lacks_right(self, peer: bytes) -> bool:
         """Return whether a peer's credential is known to forbid it to hold replicas."""
@@ -193,6 +207,7 @@ class Partitions:
                 self._retire_without_right()
             case MemberDown():
                 self._members.note_down(command.peer)
+                self._separate.discard(command.peer)
                 self._stop_streaming_to(command.peer)
                 if command.has_ended or command.reason == LEFT:
                     self._forget_leaders_at(command.peer, at)
@@ -216,9 +231,9 @@ class Partitions:
                 if replica is not None:
                     replica.take_chunk(link + message.sender, message, at)
             case messages.Announcement():
-                if self._on_routes(link, message.founding, message.routes, at):
-                    self._outbox.send(link, messages.Available())
+                self._on_announcement(link, message, at)
             case messages.Available():
+                self._separate.discard(link)
                 self._members.note_available(link)
             case messages.ReplicaWanted():
                 self._on_replica_wanted(link, message, at)
@@ -341,7 +356,9 @@ class Partitions:
             )
         number = max(self._generation_of(partition).number + 1, clock.wall_ns // SECOND_NS)
         generation = Generation(number, self._surroundings.rng.getrandbits(62))
+        has_rows = any(each.is_complete for each in self.status() if each.partition == partition)
         replicas.recover(partition, generation, is_empty)
+        self._outbox.emit(PartitionRecovered(partition, is_empty=not has_rows))
 
     def _on_member_up(self, member: MemberUp, now: Instant) -> None:
         is_new = member.peer not in self._members.up
@@ -400,8 +417,15 @@ class Partitions:
             case messages.ChecksumReport():
                 leadership.comparison.reported(link + message.sender, message.index, message.digest)
 
+    def _on_announcement(self, link: bytes, message: messages.Announcement, now: Instant) -> None:
+        if self._on_routes(link, message.founding, message.routes, now):
+            self._outbox.send(link, messages.Available())
+        elif link in self._separate and message.routes and not self.lacks_right(self._me):
+            # A peer that leads nothing announces nothing, so the sender might never see the split.
+            self._outbox.send(link, messages.Announcement(self._known().founding, ()))
+
     def _on_routes(
-        self, link: bytes, founding: Founding, routes: Iterable[Route], now: Instant
+        self, link: bytes, founding: Founding, routes: Sequence[Route], now: Instant
     ) -> bool:
         """Take the routes that a leader announces. Return whether they can be true."""
         if any(peer_of(r.leader) != link or r.partition >= founding.partitions for r in routes):
@@ -410,8 +434,16 @@ class Partitions:
         if self._replicas is None:
             self._adopt(founding, now)
         elif founding != self._replicas.founding:
-            self._outbox.blame(link, "its partitions were founded separately from this peer's")
-            return False
+            if not self._restored_copy.is_superseded_by(founding, routes):
+                if link in self._members.up:
+                    self._separate.add(link)
+                self._outbox.blame(link, "its partitions were founded separately from this peer's")
+                return False
+            self._restored_copy.give_way(self._replicas, founding, link)
+            self._routes.clear()
+            self._separate.clear()
+            self._led_until = dict.fromkeys(range(founding.partitions), self._overdue_at(now))
+        self._separate.discard(link)
         for route in routes:
             self._learn(route)
             self._led_until[route.partition] = self._overdue_at(now)
@@ -428,7 +460,8 @@ class Partitions:
             case messages.SurveyWanted() if not self.lacks_right(self._me):
                 self._outbox.send(link, self._survey(message.request))
             case messages.SurveyAnswered(request, partitions, replicas):
-                own = tuple([each for each in replicas if peer_of(each.replica) == link])
+                usable = () if link in self._separate else replicas
+                own = tuple([each for each in usable if peer_of(each.replica) == link])
                 self._outbox.emit(ReplicasSurveyed(request, link, partitions, own))
             case messages.RecoveryWanted():
                 with contextlib.suppress(Refused):  # The sender's next survey shows it.
@@ -481,6 +514,8 @@ class Partitions:
         if any(peer_of(report.route.leader) != link for report in message.reports):
             self._outbox.blame(link, "it reported on a partition that it cannot be leading")
             return
+        if link in self._separate:
+            return
         known = [report for report in message.reports if report.route.partition < self.count]
         self._outbox.emit(LeaderReported(message.request, tuple(known)))
 
@@ -492,6 +527,7 @@ class Partitions:
         if route is known or (known is not None and not route.is_newer_than(known)):
             return False
         self._routes[route.partition] = route
+        self._restored_copy.note_route(route)
         self._outbox.emit(RouteChanged(route, self.count))
         return True
 

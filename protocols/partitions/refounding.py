@@ -2,7 +2,8 @@
 
 The copies get a new founding as well as new generations. Nobody has confirmed that the original
 mesh is gone, and a new generation alone would make the original's replicas delete themselves if
-the two ever met. Peers of different foundings ignore each other's partitions instead.
+the two ever met. Peers of different foundings ignore each other's partitions instead. A peer
+that was alone also stores its origin, so that it can return to that mesh; see `restored_copy.py`.
 """
 
 import random
@@ -13,8 +14,12 @@ import msgspec
 from protocols.partitions.layout import (
     DIGEST_BYTES,
     FOUNDING_KEY,
+    LINEAGE_BYTES,
+    ORIGIN_KEY,
     PEER_SPACE,
+    Origin,
     read_founding,
+    read_origin,
     read_replicas,
 )
 from protocols.partitions.members import Members
@@ -65,8 +70,14 @@ def refound(
         else:
             replica.retire()
             replica.save()
-    founding = msgspec.structs.replace(founding, digest=rng.randbytes(DIGEST_BYTES))
+    in_order = sorted(best.values(), key=lambda each: each.partition)
+    origin = Origin(founding, tuple([each.progress for each in in_order]))
+    digest = founding.digest[:LINEAGE_BYTES] + rng.randbytes(DIGEST_BYTES - LINEAGE_BYTES)
+    founding = msgspec.structs.replace(founding, digest=digest)
     for peer in peers.values():
+        # A copy of a copy that was never shared still has the first one's origin.
+        kept = encode(read_origin(peer.store) or origin) if holders == {peer.me} else None
+        peer.writes.add(ChangeRows(PEER_SPACE, (Change(ORIGIN_KEY, kept),)))
         peer.writes.add(ChangeRows(PEER_SPACE, (Change(FOUNDING_KEY, encode(founding)),)))
         peer.writes.require_sync()
     return {peer.me: peer.writes.start() for peer in peers.values()}

@@ -32,6 +32,8 @@ class Generation(msgspec.Struct, frozen=True, array_like=True, order=True, gc=Fa
     nonce: CountField
 
 
+NO_GENERATION = Generation(0, 0)
+"""It ranks below every generation that a partition can have."""
 FIRST_GENERATION = Generation(1, 0)
 
 

@@ -277,12 +277,14 @@ def test_what_peers_complained_of_lately_is_told(folder: MeshFolder) -> None:
         {"time": time.time() - 7200, "event": "core.blamed", "unsaid": 4},
         {"time": time.time() - 60, "event": "core.blamed", "unsaid": 2},
         {"time": time.time() - 50, "event": "log.lost", "count": 7},
+        {"time": time.time() - 40, "event": "partitions.backup-superseded"},
     ]
     log.write_bytes(b"".join(msgspec.json.encode(row) + b"\n" for row in rows))
     found = [each for each in peer_checks.look(folder, []) if each.check == "events"]
     assert [(each.level, each.found) for each in found] == [
         ("warning", "3 core.blamed in the last hour"),
         ("warning", "7 log.lost in the last hour"),
+        ("warning", "1 partitions.backup-superseded in the last hour"),
     ]
 
 

@@ -195,6 +195,12 @@ def test_the_bytes_are_frozen(value, text):
     assert msgspec.msgpack.decode(data, type=type(value)) == value
 
 
+def test_the_origin_of_a_restored_copy_is_frozen():
+    origin = layout.Origin(FOUNDING, ((Generation(2, 3), 4, 5),))
+    assert layout.ORIGIN_KEY == b"origin"
+    assert encode(origin) == b"\x92" + encode(FOUNDING) + bytes.fromhex("91 93 920203 04 05")
+
+
 def test_every_message_is_frozen():
     assert set(messages.KINDS) <= {type(value) for value, _ in FROZEN}
 

@@ -1,5 +1,6 @@
 """What `mesh doctor` finds out about the partitions: leaders, copies and checksums."""
 
+import time
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,6 +13,7 @@ from mesh.local.replication import Row, ask_partitions, named
 WAIT_S = 5.0
 """Long enough for an election, so that a failover is not reported as a lost majority."""
 COMPARE_S = 20.0
+RECOVERED_LATELY_S = 3600
 
 
 def look(sockets: list[Path], compare: bool) -> Iterator[Finding]:
@@ -26,13 +28,43 @@ def findings(rows: list[Row], were_compared: bool) -> Iterator[Finding]:
     if not rows:
         yield Finding(
             "partitions", "mesh", "problem", "no local peer has heard from a partition's leader",
-            "tasks cannot be replicated or looked up, and keyed work is refused as Unavailable",
-            "start the peers that hold the replicas: `mesh up`, or `mesh serve` on their hosts",
+            "tasks cannot be replicated or looked up, and work with a key waits",
+            "start the peers that hold the replicas: `mesh up`, or `mesh serve` on their hosts. If "
+            "they all run, or most of their stores are lost for good: `mesh recover`",
         )  # fmt: skip
         return
+    yield from _split(rows)
+    yield from _recoveries(rows)
     yield from _leaders(rows)
     yield from _copies(rows)
     yield from _checksums([row for row in rows if row["leader"]], were_compared)
+
+
+def _split(rows: list[Row]) -> Iterator[Finding]:
+    if separate := sorted({name for row in rows for name in row.get("separate", ())}):
+        yield Finding(
+            "split", "mesh", "problem",
+            f"the partitions at {', '.join(separate)} were founded separately from those here",
+            "one side was probably restored from a backup. Each side has its own tasks, so a key "
+            "can run on both, and the tasks of one are unknown on the other",
+            "on the side that you give up, stop the peers (`mesh down`), move the files "
+            "partitions.db* out of their folders, and start them again (`mesh up`). If the other "
+            "side has no leaders, run `mesh recover` there",
+        )  # fmt: skip
+
+
+def _recoveries(rows: list[Row]) -> Iterator[Finding]:
+    """A recovery numbers its generation by the wall clock's second, so every host can see it."""
+    since = time.time() - RECOVERED_LATELY_S
+    if recovered := [row for row in rows if row["generation"] >= since]:
+        yield Finding(
+            "recovery", _named(recovered), "warning",
+            "restarted by `mesh recover` in the last hour",
+            "changes that only the missing peers had are lost, and so is everything in a partition "
+            "that --allow-empty started empty",
+            "check `mesh tasks` and `mesh schedule ls`, and submit again what is missing. `mesh "
+            "logs --kind partitions.recovered` on the recovering hosts shows which started empty",
+        )  # fmt: skip
 
 
 def _leaders(rows: list[Row]) -> Iterator[Finding]:

@@ -21,6 +21,11 @@ LATELY_S = 3600
 LATELY = {
     "core.blamed": "peers violated a protocol, or appeared to",
     "log.lost": "events were lost because they could not be written to disk",
+    "partitions.backup-superseded": (
+        "this peer was restored from an old backup, and rejoined when it heard from the mesh. "
+        "Tasks and schedules that it accepted in between are lost, and their keys may have run "
+        "twice: submit them again if they are still wanted"
+    ),
     "recording.stopped": "flight recordings ended early",
 }
 DEAD_LISTED = 10_000
@@ -472,4 +477,5 @@ def _lately(folder: Any) -> Iterator[Finding]:
             f"`mesh logs --kind {kind} --peer {writer} --since 1h`",
         )  # fmt: skip
     if not counts:
-        yield Finding("events", "mesh", "ok", "nobody blamed and nothing lost in the last hour")
+        found = "nobody was blamed, and the event logs have no gaps in the last hour"
+        yield Finding("events", "mesh", "ok", found)

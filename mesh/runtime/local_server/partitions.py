@@ -87,6 +87,7 @@ class PartitionService:
             del self._inquiries[number]
         peers = self._views.eligible_peers()
         voters = wanted_voters(self._partitions.replication, len(peers))
+        separate = sorted(map(self._views.name_of, self._partitions.separate_members))
         return [
             partition_row(
                 partition,
@@ -96,6 +97,7 @@ class PartitionService:
                 peers,
                 self._views.name_of,
             )
+            | {"separate": separate}
             for partition in range(self._count)
         ]
 

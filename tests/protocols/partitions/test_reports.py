@@ -1,5 +1,7 @@
 """What leaders report to a peer that asks, and how `mesh partitions` and `doctor` judge that."""
 
+import time
+
 from mesh.cli.doctor.partitions import findings
 from mesh.runtime.local_server.partition_rows import LAG_LIMIT, partition_row, wanted_voters
 from protocols.partitions.commands import RequestReports
@@ -83,6 +85,24 @@ def test_without_a_majority_there_is_no_leader_and_doctor_names_recover():
     (finding,) = findings([row], True)
     assert (finding.level, finding.subject) == ("problem", "partition 0")
     assert "`mesh recover`" in finding.remedy
+
+
+def test_doctor_names_recover_at_a_wiped_peer_that_hears_no_leader():
+    (finding,) = findings([], True)
+    assert "`mesh recover`" in finding.remedy
+
+
+def test_doctor_warns_for_an_hour_after_a_recovery():
+    cluster = filled("a")
+    row = row_at(cluster, "a", cluster.route(), "a")
+    assert levels(row | {"generation": int(time.time()) - 60})["recovery"] == "warning"
+    assert "recovery" not in levels(row | {"generation": int(time.time()) - 7200})
+
+
+def test_a_member_that_was_founded_separately_is_a_problem_for_doctor():
+    cluster = filled("a")
+    row = row_at(cluster, "a", cluster.route(), "a")
+    assert levels(row | {"separate": ["b"]})["split"] == "problem"
 
 
 def test_a_mesh_of_one_is_healthy_until_there_are_peers_for_more_copies():

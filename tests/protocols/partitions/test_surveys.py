@@ -3,7 +3,7 @@
 import random
 
 from protocols.partitions.commands import Recover, RetireReplicas, SurveyReplicas
-from protocols.partitions.events import ReplicasSurveyed
+from protocols.partitions.events import PartitionRecovered, ReplicasSurveyed
 from protocols.partitions.recovery import LostPartition, lost_partitions
 from protocols.partitions.refounding import refound
 from protocols.partitions.routes import peer_of
@@ -82,6 +82,7 @@ def test_a_partition_without_any_replica_can_start_empty():
     cluster.commit({b"new": b"value"})
     cluster.run(1)
     assert cluster[survivor].rows() == {b"new": b"value"}
+    assert cluster[survivor].saw(PartitionRecovered) == [PartitionRecovered(0, is_empty=True)]
 
 
 def test_a_mesh_that_lost_every_store_is_founded_again_by_an_empty_recovery():
@@ -105,20 +106,3 @@ def test_copies_of_all_stores_are_refounded_even_after_an_interruption():
     cluster.until(lambda: cluster.voters(0) == cluster.voters(1) == "abc")
     assert [cluster[name].rows(1) for name in "abc"] == [{b"key": b"value"}] * 3
     assert cluster.blames == []
-
-
-def test_an_old_copy_of_a_founder_does_no_harm_to_the_mesh_that_has_grown_since():
-    backup = Cluster("a")["a"].store
-    cluster = Cluster("a")
-    cluster.start("b")
-    cluster.start("c")
-    cluster.until(lambda: cluster.voters() == "abc")
-    cluster.commit({b"key": b"value"})
-    cluster.kill("a")
-    cluster["a"].store = backup
-    backup.lose_power()
-    assert refound_copies(cluster, "a")
-    cluster.start("a")
-    cluster.run(30)
-    assert cluster["b"].rows() == cluster["c"].rows() == {b"key": b"value"}
-    assert ("a", "its partitions were founded separately from this peer's") in cluster.blames

@@ -1,0 +1,132 @@
+"""A backup from the time when a peer was alone, restored into the mesh as it is later."""
+
+import copy
+
+import pytest
+
+from protocols.partitions.commands import Recover
+from protocols.partitions.events import BackupSuperseded
+from protocols.partitions.layout import read_founding, read_origin, read_replicas
+from tests.protocols.partitions.cluster import Cluster, id_of
+from tests.protocols.partitions.test_reports import report_at
+from tests.protocols.partitions.test_surveys import refound_copies, survey
+
+
+def back_up(cluster, name="a"):
+    cluster.kill(name)
+    backup = copy.deepcopy(cluster[name].store)
+    cluster.start(name)
+    cluster.commit({})
+    return backup
+
+
+def restore(cluster, backup=None, name="a"):
+    """Start a peer from a backup, or from a copy of its present store."""
+    cluster.kill(name)
+    cluster[name].store = copy.deepcopy(backup or cluster[name].store)
+    assert refound_copies(cluster, name)
+    cluster.start(name)
+
+
+def grow(cluster):
+    cluster.start("b")
+    cluster.start("c")
+    cluster.until(
+        lambda: all(cluster.voters(it) == "abc" for it in range(cluster["a"].machine.count))
+    )
+    cluster.commit({b"key": b"value"})
+    cluster.run(1)
+
+
+def superseded(cluster):
+    return [peer.name for peer in cluster.running() if peer.saw(BackupSuperseded)]
+
+
+@pytest.mark.parametrize("history", ["plain", "the mesh was moved", "the backup was moved"])
+def test_a_restored_founder_rejoins_the_mesh_that_has_grown_since(history):
+    cluster = Cluster("a", partitions=2)
+    backup = back_up(cluster)
+    if history == "the mesh was moved":
+        restore(cluster)
+    grow(cluster)
+    cluster.isolate("a")
+    restore(cluster, backup)
+    if history == "the backup was moved":
+        cluster.run(5)
+        restore(cluster)
+    cluster.until(lambda: cluster["a"].leads == {0, 1})
+    number = cluster.propose("a", {b"stale": b"value"})
+    cluster.until(lambda: cluster.acknowledgement("a", number))
+    cluster.heal()
+    cluster.until(lambda: superseded(cluster))
+    assert not cluster["a"].leads
+    cluster.run(30)
+    assert superseded(cluster) == ["a"]
+    assert cluster.voters(0) == cluster.voters(1) == "abc"
+    assert [cluster[name].rows() for name in "abc"] == [{b"key": b"value"}] * 3
+    assert len(read_replicas(cluster["a"].store)) == 2
+    assert not any(peer.machine.separate_members for peer in cluster.running())
+
+
+@pytest.mark.parametrize("seconds", [0, 0.002, 0.004, 0.5])
+def test_a_power_cut_while_it_gives_way_does_not_stop_it_from_rejoining(seconds):
+    cluster = Cluster("a")
+    backup = back_up(cluster)
+    grow(cluster)
+    restore(cluster, backup)
+    cluster.until(lambda: superseded(cluster))
+    cluster.run(seconds)
+    cluster.kill("a")
+    cluster.start("a")
+    cluster.run(30)
+    assert [cluster[name].rows() for name in "abc"] == [{b"key": b"value"}] * 3
+
+
+def test_a_moved_mesh_that_has_grown_never_gives_way_to_its_original():
+    cluster = Cluster("a")
+    original = back_up(cluster)
+    restore(cluster)
+    grow(cluster)
+    assert read_origin(cluster["a"].store) is None
+    cluster.kill("a")
+    cluster["a"].store = original
+    cluster.start("a")
+    cluster.run(30)
+    assert superseded(cluster) == []
+    assert cluster["b"].rows() == {b"key": b"value"}
+    assert cluster["b"].machine.separate_members == {id_of("a")}
+    assert report_at(cluster, "b").route == cluster["b"].machine.route(0)
+
+
+def test_a_moved_survivor_of_a_recovery_does_not_give_way_to_the_peers_that_were_given_up():
+    cluster = Cluster("abc")
+    cluster.kill("b")
+    cluster.kill("c")
+    cluster.run(10)
+    cluster.submit("a", Recover(0))
+    cluster.commit({b"key": b"value"})
+    restore(cluster)
+    cluster.start("b")
+    cluster.start("c")
+    cluster.run(30)
+    assert superseded(cluster) == []
+    assert cluster["a"].rows() == {b"key": b"value"}
+
+
+def test_in_a_mesh_of_two_both_see_the_split_and_a_recovery_at_the_learner_ends_it():
+    cluster = Cluster("a")
+    backup = back_up(cluster)
+    cluster.start("b")
+    cluster.until(lambda: cluster.learners() == "b")
+    cluster.commit({b"key": b"value"})
+    cluster.run(2)
+    restore(cluster, backup)
+    cluster.run(15)
+    assert cluster["a"].machine.separate_members == {id_of("b")}
+    assert cluster["b"].machine.separate_members == {id_of("a")}
+    (lost,) = survey(cluster, "b")
+    assert lost.missing == (id_of("a"),)
+    cluster.submit("b", Recover(0))
+    cluster.run(15)
+    assert read_founding(cluster["a"].store) == read_founding(cluster["b"].store)
+    assert cluster["a"].rows() == cluster["b"].rows() == {b"key": b"value"}
