@@ -12,6 +12,7 @@ from unittest import mock
 
 from mesh import Refused, TaskFailed
 from mesh.testing import LocalMesh
+from protocols.tasks.lifecycle.redrive_plan import ADVICE
 from tests.differential.interpreter import (
     BLOCKS,
     FAILURE,
@@ -236,7 +237,7 @@ class Driver:
         while True:
             answer = self.mesh.client.redrive(task)
             refusal = "".join(each["reason"] for each in answer["refused"])
-            if answer["redriven"] or "submit it as a new task" in refusal:
+            if answer["redriven"] or ADVICE in refusal:
                 run.refusal = refusal
                 return not refusal
             assert self.mesh.now < PATIENCE_S, answer

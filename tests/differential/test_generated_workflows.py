@@ -6,7 +6,7 @@ printed, one on each line, and that pass now.
 
 from pathlib import Path
 
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, Phase, given, settings
 
 from tests.differential import programs
 from tests.differential.comparing import cases, compare, other_process
@@ -15,8 +15,8 @@ from tests.differential.running import Conditions
 
 def test_generated_programs_have_the_same_results_and_effects_under_faults():
     with other_process() as process:
-
-        @settings(max_examples=30, suppress_health_check=list(HealthCheck))
+        # A case takes seconds, so shrinking a failure could take hours.
+        @settings(max_examples=30, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
         @given(cases())
         def agree(case):
             compare(*case, process)

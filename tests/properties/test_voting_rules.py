@@ -192,7 +192,7 @@ def _completions(choices: list[bytes], missing: int) -> Iterator[list[bytes]]:
     ],
 )  # fmt: skip
 def test_a_rule_that_is_none_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match=r"rule|share|supermajority"):
+    with pytest.raises(ValueError, match=r"rule|fraction|supermajority"):
         parse_rule(text)
 
 
