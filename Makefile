@@ -5,6 +5,7 @@ SHELL := /bin/sh
 
 BIN := .venv/bin
 STAMP := .venv/.ready
+DEMO_STAMP := .venv/.ready-for-demo
 # More than two cores: many tests wait for processes and clocks. Each costs an import of all.
 PYTEST_WORKERS ?= 3
 JOBS ?= 2
@@ -15,6 +16,8 @@ PYTEST_ARGS ?=
 LOCK_ARGS ?=
 PICTURES_ARGS ?=
 TORTURE_ARGS ?=
+COMPILE := env -u PIP_FIND_LINKS CUSTOM_COMPILE_COMMAND="make lock" $(BIN)/pip-compile --quiet \
+	--generate-hashes --allow-unsafe --strip-extras --no-emit-options
 
 # pip's settings from the environment may say where packages come from, but not
 # where they go or which are taken; and nothing may shadow what .venv holds.
@@ -32,7 +35,9 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-8s %s\n", $$1, $$2 }' Makefile
 
 .PHONY: demo
-demo: $(STAMP) ## agents audit a source tree together, and lose a peer half-way
+# Only the page and the language model need more than the demo's own packages.
+demo: $(if $(filter --ui --ask%,$(DEMO_ARGS)),$(STAMP),$(DEMO_STAMP))
+demo: ## agents audit a source tree together, and lose a peer half-way
 	$(BIN)/mesh demo $(DEMO_ARGS)
 
 .PHONY: test
@@ -80,9 +85,9 @@ torture: $(STAMP) ## five real hosts under faults, as root; TORTURE_ARGS=--help 
 
 .PHONY: lock
 lock: $(STAMP) ## pin what pyproject.toml asks for, with hashes; LOCK_ARGS=--upgrade for newer
-	env -u PIP_FIND_LINKS CUSTOM_COMPILE_COMMAND="make lock" $(BIN)/pip-compile --quiet \
-		$(LOCK_ARGS) --generate-hashes --allow-unsafe --strip-extras --no-emit-options \
-		--all-extras --output-file requirements.lock pyproject.toml
+	$(COMPILE) $(LOCK_ARGS) --all-extras --output-file requirements.lock pyproject.toml
+	$(COMPILE) --constraint requirements.lock --extra demo --build-deps-for wheel --no-annotate \
+		--output-file requirements-demo.lock pyproject.toml
 
 .PHONY: clean
 clean: ## remove .venv and everything that was generated
@@ -92,4 +97,7 @@ clean: ## remove .venv and everything that was generated
 
 # An interrupted run leaves no stamp, and the next one starts .venv anew.
 $(STAMP): requirements.lock pyproject.toml .ci/venv
-	@.ci/venv $(STAMP)
+	@.ci/venv requirements.lock $(STAMP) $(DEMO_STAMP)
+
+$(DEMO_STAMP): requirements-demo.lock pyproject.toml .ci/venv
+	@.ci/venv requirements-demo.lock $(DEMO_STAMP)

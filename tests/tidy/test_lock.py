@@ -86,6 +86,18 @@ def names(requirements: Iterable[str]) -> set[str]:
     return {canonical(re.split(r"[<>=!~\[; ]", each)[0]) for each in requirements}
 
 
+def test_the_lock_of_the_demo_is_a_part_of_the_whole_lock() -> None:
+    def lines(name: str) -> set[str]:
+        return set((ROOT / name).read_text(encoding="utf-8").splitlines())
+
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    of_demo = lines("requirements-demo.lock")
+    assert of_demo < lines("requirements.lock")
+    assert names(project["dependencies"] + project["optional-dependencies"]["demo"]) <= {
+        canonical(entry[1]) for entry in map(ENTRY.match, of_demo) if entry
+    }
+
+
 def test_every_pin_has_hashes() -> None:
     counts = locked()
     assert counts
