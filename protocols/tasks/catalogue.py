@@ -67,7 +67,7 @@ class Catalogue:
         self._remembered: dict[bytes, str] = {}
         """The names of the peers that were members before this peer restarted."""
         self._departed: set[bytes] = set()
-        """The acquaintances that have left in an orderly way, and have not come back."""
+        """The peers that have left in an orderly way, and have not come back."""
         self._hosts: dict[tuple[str, str], dict[bytes, bytes]] = {}
         self._own: dict[tuple[str, str], SkillSpec] = {}
         self._labels: frozenset[str] = frozenset()
@@ -117,8 +117,7 @@ class Catalogue:
 
     def departed(self, peer: bytes) -> None:
         """Record that a peer has left in an orderly way."""
-        if peer in self._names or peer in self._remembered:
-            self._departed.add(peer)
+        self._departed.add(peer)
 
     def forget(self, peer: bytes) -> None:
         """Stop counting a peer as away, because it will not come back with any task."""

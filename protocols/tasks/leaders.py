@@ -139,8 +139,16 @@ class Leaders:
 
     def absent_keepers(self, task: str) -> list[bytes]:
         """Return the absent peers that have to answer before a task is reported as unknown."""
-        replicas = self.replicas(self.partition_of(task)) if self._may_roam(task) else ()
-        return [peer for peer in self.away() if peer in replicas or self._is_named(peer, task)]
+        if self.is_standalone or not self._may_roam(task):
+            return [peer for peer in self.away() if self._is_named(peer, task)]
+        replicas = self.replicas(self.partition_of(task))
+        return [
+            peer
+            for peer in self.away()
+            if peer in replicas
+            or self._is_named(peer, task)
+            or not self._catalogue.has_departed(peer)
+        ]
 
     def _is_named(self, peer: bytes, task: str) -> bool:
         """Return whether an id names a peer as a keeper of its task."""

@@ -418,7 +418,7 @@ class Tasks:
         self._custodian.forget_peer(command.peer)
         self._worker.forget_peer(command.peer)
         self._leaders.forget_peer(command.peer)
-        if not command.may_return:
+        if not command.may_return or command.peer not in self._leaders.away():
             self._catalogue.forget(command.peer)
 
     def _on_described(self, link: bytes, message: messages.SkillDescribed, now: Now) -> None:

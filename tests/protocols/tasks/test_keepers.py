@@ -3,7 +3,7 @@
 import pytest
 
 from protocols.machine import SECOND_NS
-from protocols.signals import DepartureLearned, MembersRemembered
+from protocols.signals import DepartureLearned, MemberForgotten, MembersRemembered
 from protocols.tasks import commands, events
 from protocols.tasks.ids import hint_for, was_drawn_for_local_store
 from protocols.tasks.messages import FindTask, FollowTasks
@@ -177,3 +177,35 @@ def test_a_peer_that_left_and_came_back_is_missed_again():
     made.start("w")
     made.crash("w")
     assert refusal_of_answer(made, "mistyped") == "Unreachable"
+
+
+def test_a_restarted_peer_does_not_miss_the_questions_of_a_replica_that_has_left():
+    made = founded()
+    made.crash("c")
+    made.crash("b")
+    made.start("b")
+    made["b"].command(DepartureLearned(made["c"].id))
+    assert refusal_of_answer(made, "mistyped") == "UnknownQuestion"
+    made["b"].command(MemberForgotten(made["c"].id))
+    assert refusal_of_answer(made, "mistyped") == "UnknownQuestion"
+
+
+def with_a_call_that_moved_to_a_peer_without_replicas():
+    made = founded(founders="ab", workers="w")
+    given = spec(key=made.drawn_key("a"))
+    (task,) = made.submit("w", given, is_awaited=True)
+    made.run(SECOND_NS)
+    assert made.look_up("b", task).view.custodian == made["w"].id
+    made.crash("w")
+    return made, task
+
+
+def test_any_absent_member_may_have_a_call_of_a_partition_with_one_voter():
+    made, task = with_a_call_that_moved_to_a_peer_without_replicas()
+    assert "local store of w," in made.look_up("b", task).unavailable
+
+
+def test_a_member_that_has_left_is_missed_only_for_ids_that_name_it():
+    made, task = with_a_call_that_moved_to_a_peer_without_replicas()
+    made["b"].command(DepartureLearned(made["w"].id))
+    assert not made.look_up("b", task).unavailable
