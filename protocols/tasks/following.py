@@ -3,7 +3,8 @@
 Each task is asked for at the peer that last said that it has it. While that peer is silent, or
 after it has denied having the task, the leader of the task's partition is asked. If the leader does
 not know the task either, the keepers that its id names are asked for their local stores, and then
-the leader once more, because the task may have been imported meanwhile. Only then is it unknown.
+the other members. After each search the leader is asked once more, because the task may have been
+imported meanwhile. Only then is it unknown.
 
 Questions carry a round number. A leader's "unknown" counts only if it was asked for after the last
 thing that was learnt about the task.
@@ -51,11 +52,11 @@ class _Followed:
         claimed_by: The partition that has claimed its id, or `LOCAL` if none is known to have.
         round: Answers to earlier rounds say nothing of whether it exists.
         spec: What it takes to submit it again, and when it was first submitted.
-        is_searched: Its keepers have been asked since anybody last had it.
+        searched: How many searches have begun since anybody last had it: of keepers, then others.
         serial: A number that distinguishes it from earlier tasks with the same key and id.
     """
 
-    __slots__ = ("awaiters", "claimed_by", "is_searched", "peer", "round", "serial", "spec")
+    __slots__ = ("awaiters", "claimed_by", "peer", "round", "searched", "serial", "spec")
 
     def __init__(self, round_: int, serial: int) -> None:
         self.serial = serial
@@ -64,7 +65,7 @@ class _Followed:
         self.claimed_by = LOCAL
         self.round = round_
         self.spec: tuple[TaskSpec, int] | None = None
-        self.is_searched = False
+        self.searched = 0
 
 
 class _Attaching(msgspec.Struct):
@@ -223,7 +224,7 @@ class Following:
         return followed.claimed_by if is_claimed else self._leaders.partition_of(task)
 
     def _found(self, link: bytes, task: str, followed: _Followed, has_ended: bool) -> None:
-        followed.peer, followed.is_searched = link, False
+        followed.peer, followed.searched = link, 0
         self._unanswered.pop(task, None)
         self._searches.pop(task, None)
         if has_ended:
@@ -275,12 +276,19 @@ class Following:
             self._forget(task)
         elif self._may_come_back(task, followed):
             return
-        elif not followed.is_searched and (keepers := self._leaders.keepers(task)):
-            followed.is_searched = True
-            self._searches[task] = set(keepers)
+        elif peers := self._next_search(task, followed):
+            self._searches[task] = set(peers)
             self._to_ask[task] = None
         else:
             self._unknown(task, ends)
+
+    def _next_search(self, task: str, followed: _Followed) -> list[bytes]:
+        """Return the peers whose local stores are to be asked next, or none if all have been."""
+        for whom in (self._leaders.keepers, self._leaders.others)[followed.searched :]:
+            followed.searched += 1
+            if peers := whom(task):
+                return peers
+        return []
 
     def _may_come_back(self, task: str, followed: _Followed) -> bool:
         """Return whether a peer that is away may have a task in its local store."""
@@ -358,7 +366,7 @@ class Following:
             self._retry_at = NEVER
             for task, silent in tuple(self._searches.items()):
                 for gone in [peer for peer in silent if not self._catalogue.is_here(peer)]:
-                    self._tasks[task].is_searched = False  # It may return before the verdict.
+                    self._tasks[task].searched = 0  # It may return before the verdict.
                     self._lacks(gone, task, self._tasks[task])
             self._to_ask |= self._unanswered
         if self._poll_at <= now:

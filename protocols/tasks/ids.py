@@ -3,8 +3,9 @@
 The last three characters of an id decide its partition. The id of a caller's key is a hash, so
 keys spread evenly. Whoever draws an id, or a key, chooses the partition by ending it with a *hint*.
 
-A hint also names the task's *keepers*, which are the only peers that may have the task in their
-local stores. A lookup that misses in the partition therefore knows whom else to ask.
+A hint also names the task's *keepers*, which are the peers that may have the task in their local
+stores. A lookup that misses in the partition therefore knows whom to ask first. Only a call of a
+partition with a single voter can end at another peer.
 
     partition               a task that is replicated from the start
     tag, partition          a task without a key, which may start at the peer with that tag

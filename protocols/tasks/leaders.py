@@ -137,6 +137,14 @@ class Leaders:
         may_roam = self._may_roam(task)
         return [p for p in self._catalogue.everybody() if may_roam or self._is_named(p, task)]
 
+    def others(self, task: str) -> list[bytes]:
+        """Return the live peers to ask after the keepers, before a task is reported as unknown.
+
+        A call stays where it ended, also if its partition has gained voters since (`_may_roam`).
+        """
+        peers = self._catalogue.everybody() if self._has_hint(task) else ()
+        return [peer for peer in peers if not self._is_named(peer, task)]
+
     def absent_keepers(self, task: str) -> list[bytes]:
         """Return the absent peers that have to answer before a task is reported as unknown."""
         if self.is_standalone or not self._may_roam(task):

@@ -2,9 +2,10 @@
 
 The leader of the id's partition is asked, and may redirect to the partition that has claimed the
 id. Only if the partition does not have the task, or has no leader, are the keepers that the id
-names (`ids.py`) asked for their local stores. After them the leader is asked once more, because the
-task may have been imported meanwhile. A task is unknown only if all of them have said so; otherwise
-it is unavailable. The id of a caller's key has no keepers, so the leader's answer is final.
+names (`ids.py`) asked for their local stores, and if they lack it too, the other members. After
+them the leader is asked once more, because the task may have been imported meanwhile. A task is
+unknown only if all of them have said so; otherwise it is unavailable. The id of a caller's key is
+in no local store, so the leader's answer is final.
 
 Messages may be lost, so each is sent again. All of these requests can be repeated safely.
 """
@@ -37,8 +38,9 @@ EXPORT_AGAIN_NS = 2 * SECOND_NS
 SOON_NS = 50 * MILLISECOND_NS
 BUSY_NS = 100 * MILLISECOND_NS
 ID_LIMIT = 64
-HERE, LEADER, KEEPERS, LEADER_AGAIN = range(4)
+HERE, LEADER, KEEPERS, OTHERS, LEADER_AGAIN = range(5)
 """Who is being asked."""
+LOCAL_STORES = (KEEPERS, OTHERS)
 
 Command = (
     commands.LookUpTask
@@ -61,7 +63,7 @@ class _Lookup:
         leader: The peer that was asked as the leader under the last number, or no bytes.
         asked: The peers that were asked, which alone may answer.
         absent: The keepers that were away when the others were asked.
-        silent: The keepers that have not said yet whether their local stores have the task.
+        silent: The peers that have not said yet whether their local stores have the task.
     """
 
     __slots__ = (
@@ -181,9 +183,20 @@ class Lookups:
         if phase == KEEPERS:
             lookup.silent = dict.fromkeys(self._leaders.keepers(lookup.task))
             lookup.absent = self._leaders.absent_keepers(lookup.task)
+        elif phase == OTHERS:
+            lookup.silent |= dict.fromkeys(self._leaders.others(lookup.task))
+        if phase in LOCAL_STORES:
             lookup.phase_ends = now + self._parameters.lookup_ns
+            if not lookup.silent:
+                self._go_on(lookup, now)
+                return
         if not pause:
             self._ask(lookup, now)
+
+    def _go_on(self, lookup: _Lookup, now: int) -> None:
+        """End a phase in which local stores were asked."""
+        has_others = lookup.phase == KEEPERS and self._leaders.others(lookup.task)
+        self._enter(lookup, OTHERS if has_others else LEADER_AGAIN, now)
 
     def _partition(self, lookup: _Lookup) -> int:
         is_claimed = lookup.claimed_by != LOCAL
@@ -195,7 +208,7 @@ class Lookups:
         partition, me = LOCAL, self._keyring.peer
         if lookup.phase == HERE:
             peers = [me]
-        elif lookup.phase == KEEPERS:
+        elif lookup.phase in LOCAL_STORES:
             peers = list(lookup.silent)
         elif leader := self._leaders.of(self._partition(lookup), now):
             peers, partition = [leader], self._partition(lookup)
@@ -229,10 +242,10 @@ class Lookups:
             self._enter(lookup, LEADER, now, SOON_NS)
         elif lookup.phase == HERE:
             self._enter(lookup, LEADER, now)
-        elif lookup.phase == KEEPERS:
+        elif lookup.phase in LOCAL_STORES:
             lookup.silent.pop(link, None)
             if not lookup.silent:
-                self._enter(lookup, LEADER_AGAIN, now)
+                self._go_on(lookup, now)
         elif link != lookup.leader or link != self._leaders.of(self._partition(lookup), now):
             return
         elif verdict == NOT_HERE:
@@ -241,7 +254,9 @@ class Lookups:
         elif verdict != UNKNOWN:
             lookup.claimed_by = verdict
             self._enter(lookup, lookup.phase, now)
-        elif lookup.phase == LEADER and self._leaders.keepers(lookup.task):
+        elif lookup.phase == LEADER and (
+            self._leaders.keepers(lookup.task) or self._leaders.others(lookup.task)
+        ):
             self._enter(lookup, KEEPERS, now)
         else:
             self._fail(lookup, self._why_unsure(lookup))
@@ -318,7 +333,7 @@ class Lookups:
     def leaders_changed(self) -> None:
         """Ask again at once, because another peer may have the answers now."""
         for lookup in self._lookups:
-            if lookup.phase != KEEPERS:
+            if lookup.phase not in LOCAL_STORES:
                 lookup.again_at = 0
 
     def wake(self, now: int) -> None:
@@ -328,7 +343,7 @@ class Lookups:
                 self._fail(lookup, self._leaders.why_unavailable(self._partition(lookup)))
             elif lookup.phase_ends <= now:
                 lookup.silent = dict.fromkeys(filter(self._catalogue.is_here, lookup.silent))
-                self._enter(lookup, LEADER_AGAIN, now)
+                self._go_on(lookup, now)
             elif lookup.again_at <= now:
                 self._ask(lookup, now)
 

@@ -1,8 +1,9 @@
-"""An id names the peers whose local stores may have its task. Only those are asked and missed."""
+"""An id names the peers whose local stores may have its task. Those are asked first, and missed."""
 
 import pytest
 
 from protocols.machine import SECOND_NS
+from protocols.partitions.parameters import PartitionParameters
 from protocols.signals import DepartureLearned, MemberForgotten, MembersRemembered
 from protocols.tasks import commands, events
 from protocols.tasks.ids import hint_for, was_drawn_for_local_store
@@ -11,7 +12,7 @@ from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
 from tests.protocols.tasks.handlers import ask
 from tests.protocols.tasks.mesh import hanging, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh_with_partitions import HOSTED, MeshWithPartitions, founded, id_of
 
 
 def seven():
@@ -40,17 +41,25 @@ def asked(made):
 
 
 @pytest.mark.parametrize("is_unknown", [look_up, attach])
-def test_a_miss_asks_only_the_leader_and_the_peers_that_the_id_names(is_unknown):
+def test_a_miss_asks_all_members_only_for_an_id_that_a_call_may_have(is_unknown):
     made = seven()
     for key, expected in (
         ("a caller's key", "a"),
-        (made.drawn_key("a"), "aaa"),
-        (made.drawn_key("w"), "aaaw"),
-        (made.drawn_key("x", is_local=True), "aax"),
+        (made.drawn_key("a"), "abcwxyz"),
+        (made.drawn_key("w"), "abcwxyz"),
+        (made.drawn_key("x", is_local=True), "ax"),
     ):
         made.sent.clear()
         assert is_unknown(made, id_of(key))
-        assert asked(made) == expected
+        assert set(asked(made)) == set(expected)
+
+
+def test_a_lookup_that_finds_a_call_at_a_keeper_asks_nobody_else():
+    made = seven()
+    task = call(made, "w")
+    made.sent.clear()
+    assert made.look_up("z", task).view.state == "done"
+    assert set(asked(made)) <= {"a", "w"}
 
 
 def test_a_lookup_asks_only_the_replicas_while_its_partition_has_no_leader():
@@ -126,6 +135,34 @@ def test_a_call_that_moved_to_the_learner_of_a_mesh_of_two_is_found_there():
     made.run(SECOND_NS)
     made.start("a")
     assert made.look_up("a", task).view.state == "done"
+
+
+@pytest.mark.parametrize("name", "abz")
+@pytest.mark.parametrize("how", ["look up", "attach"])
+def test_a_call_that_moved_in_a_mesh_of_two_is_found_after_a_third_peer_has_joined(name, how):
+    settings = PartitionParameters(balance_ns=SECOND_NS, starting_ns=1)
+    made = MeshWithPartitions(*"abz", founders="ab", settings=settings)
+    for each in "ab":
+        made.start(each, *HOSTED)
+    made.lead("a")
+    given = spec(key=made.drawn_key("a"))
+    (task,) = made.submit("b", given, is_awaited=True)
+    made.run(SECOND_NS)
+    made.start("z")
+    made.run_until(lambda: len(made["a"].partitions.route(0).voters) == 3)
+    made.elect()
+    assert not made.is_recorded(task)
+    if how == "look up":
+        assert made.look_up(name, task).view.state == "done"
+    else:
+        request = made.send(name, commands.AttachTasks, (task,))
+        assert not made.answer(name, request, events.TasksAttached).unknown
+
+
+def test_a_miss_is_unavailable_while_a_member_that_may_have_the_call_is_silent():
+    made = seven()
+    made.isolate("x", is_noticed=False)
+    assert "local store of x," in made.look_up("z", id_of(made.drawn_key("a"))).unavailable
 
 
 def with_a_question_at_a_peer_that_is_cut_off():
