@@ -107,8 +107,8 @@ class LocalWrites:
         """
         self._continue(generation)
         self._is_ready = generation == 0
-        self._expected = dict.fromkeys(others)
         if not self._is_ready:
+            self._expected = dict.fromkeys(others)
             self._ready_at = now.monotonic_ns + self._parameters.starting_ns
 
     def _continue(self, generation: int) -> None:
@@ -164,6 +164,7 @@ class LocalWrites:
                 self.begin_generation(last, now)
 
     def _become_ready(self) -> None:
+        self._expected = {}
         self._is_ready = True
         self._ready_at = None
         self._answered.clear()

@@ -46,7 +46,11 @@ class AntiEntropy:
     # Asking
 
     def digest(self, reply_wanted: bool) -> Digest:
-        """Which incarnation and state this peer holds of everybody, itself included."""
+        """Which incarnation and state this peer holds of everybody, itself included.
+
+        A leaving record is sent only to a peer that lists its member, or forgotten members would
+        go round for ever. So unmet members are listed too, below any incarnation of theirs.
+        """
         versions = [
             MemberVersion(peer, member.incarnation, int(member.state))
             for peer, member in self._roster.members.items()
@@ -55,6 +59,7 @@ class AntiEntropy:
         if mine is not None:
             state = LEFT if mine.leaving else ALIVE
             versions.append(MemberVersion(mine.peer, mine.incarnation, int(state)))
+        versions += [MemberVersion(peer, 0, int(DEAD)) for peer in self._roster.unmet()]
         return Digest(tuple(versions), reply_wanted, tuple(self._roster.trust.statements))
 
     def introduce(self, peer: bytes) -> None:

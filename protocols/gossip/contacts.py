@@ -3,10 +3,13 @@
 These are contacts that it was told of, and *acquaintances*: members that it remembers on
 disk, so that it finds the mesh again after a restart. None of them counts as a member
 before it is heard of.
+
+A member that has stopped without being drained stays on disk too, until it is forgotten. Nobody
+turns to it, but it may come back with tasks that only its disk holds.
 """
 
 import random
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 import msgspec
 
@@ -18,7 +21,7 @@ from protocols.gossip.parameters import ACQUAINTANCES_LIMIT, CONTACTS_LIMIT, Gos
 from protocols.gossip.records import AcquaintanceLost, AcquaintanceMade
 from protocols.machine import NEVER, Instant
 from protocols.outbox import Outbox
-from protocols.signals import MembersRemembered
+from protocols.signals import DepartureLearned, MemberForgotten, MembersRemembered
 from protocols.wire import Signed
 
 ACQUAINTANCES_AT_ONCE = 8
@@ -56,7 +59,11 @@ class Contacts:
         """Peers that this one was told of."""
         self.acquaintances: dict[bytes, Signed] = {}
         """The records of members, by id, as they are on disk."""
+        self.stopped: dict[bytes, Signed] = {}
+        """The leaving records of former acquaintances that may return, as they are on disk."""
         self._doors: dict[bytes, str] = {}
+        self._unmet_until = NEVER
+        """When the members from before the restart are forgotten, unless they are heard of."""
         self.wanted = False
         self.due = NEVER
         """The next attempt."""
@@ -76,14 +83,51 @@ class Contacts:
         if self._doors.get(peer) == record.door:
             return
         if peer not in self.acquaintances and len(self.acquaintances) >= ACQUAINTANCES_LIMIT:
+            self.forget_member(peer)  # Its leaving record is out of date.
             return
         self.restore(record, envelope)
         self._outbox.persist(AcquaintanceMade(envelope))
 
+    def left(self, record: MemberRecord, envelope: Signed) -> None:
+        """Replaces what is on disk of a member by its leaving record, or drops a drained one."""
+        peer = record.peer
+        if record.for_good:
+            self.forget_member(peer)
+        elif peer in self.acquaintances or self.stopped.get(peer, envelope) != envelope:
+            self.restore(record, envelope)
+            self._outbox.persist(AcquaintanceMade(envelope))
+            if len(self.stopped) > ACQUAINTANCES_LIMIT:
+                self.forget_member(next(iter(self.stopped)))
+
     def restore(self, record: MemberRecord, envelope: Signed) -> None:
         """Takes back what was on disk."""
-        self._doors[record.peer] = record.door
-        self.acquaintances[record.peer] = envelope
+        if record.leaving:
+            self.forget_member(record.peer, restoring=True)
+            self.stopped[record.peer] = envelope
+        else:
+            self.stopped.pop(record.peer, None)
+            self._doors[record.peer] = record.door
+            self.acquaintances[record.peer] = envelope
+
+    def on_disk(self) -> dict[bytes, Signed]:
+        """The records of acquaintances and of stopped members, by id."""
+        return self.acquaintances | self.stopped
+
+    def unmet(self, members: Container[bytes]) -> list[bytes]:
+        """The members from before the restart that have not been heard of since."""
+        return [peer for peer in self.on_disk() if peer not in members]
+
+    def forget_unmet(self, members: Container[bytes], is_alone: bool, now: Instant) -> None:
+        """Forgets unmet members after as long as dead ones. Time spent alone does not count."""
+        if is_alone:
+            self._unmet_until = NEVER
+        elif self._unmet_until == NEVER:
+            self._unmet_until = now + self._parameters.forget_after_ns
+        elif self._unmet_until <= now:
+            self._unmet_until = NEVER
+            for peer in self.unmet(members):
+                self.forget_member(peer)
+                self._outbox.emit(MemberForgotten(peer))
 
     def forget(self, peer: bytes) -> None:
         """It is not to be turned to any more, whoever named it."""
@@ -91,11 +135,11 @@ class Contacts:
         self.forget_member(peer)
 
     def forget_member(self, peer: bytes, restoring: bool = False) -> None:
-        """Drops what is on disk of a member that left, or was forgotten."""
-        if self.acquaintances.pop(peer, None) is not None:
-            del self._doors[peer]
-            if not restoring:
-                self._outbox.persist(AcquaintanceLost(peer))
+        """Drops what is on disk of a member that was drained, or forgotten."""
+        self._doors.pop(peer, None)
+        stored = self.acquaintances.pop(peer, None) or self.stopped.pop(peer, None)
+        if stored is not None and not restoring:
+            self._outbox.persist(AcquaintanceLost(peer))
 
     def door(self, peer: bytes) -> KnownDoor | None:
         """Where a contact or an acquaintance can be met."""
@@ -111,9 +155,11 @@ class Contacts:
 
     def begin(self, now: Instant) -> None:
         """Tries at once. The first time, it also reports who is remembered from the last start."""
-        if self.acquaintances and not self.wanted:
-            records = [_record_decoder.decode(each.body) for each in self.acquaintances.values()]
+        if not self.wanted and (stored := self.on_disk()):
+            records = [_record_decoder.decode(each.body) for each in stored.values()]
             self._outbox.emit(MembersRemembered(tuple([(r.peer, r.name) for r in records])))
+            for peer in self.stopped:
+                self._outbox.emit(DepartureLearned(peer))
         self.wanted = True
         self.due = now
         self._wait_ns = self._parameters.join_retry_ns
@@ -139,4 +185,5 @@ class Contacts:
     def check(self) -> None:
         """Asserts that contacts and acquaintances are bounded."""
         assert len(self.acquaintances) <= ACQUAINTANCES_LIMIT, "gossip-acquaintances-bounded"
+        assert len(self.stopped) <= ACQUAINTANCES_LIMIT, "gossip-acquaintances-bounded"
         assert len(self.given) <= CONTACTS_LIMIT, "gossip-contacts-bounded"

@@ -425,6 +425,7 @@ class Gossip:
         if self._roster.lost():
             self._roster.forget_old(at)
             self._anti_entropy.retry_lost(at)
+        self._contacts.forget_unmet(self._roster.members, not self._roster.alive(), at)
         if self._roster.suspects():
             self._anti_entropy.ask_about_suspects(at)
         given = self._contacts.given
@@ -489,7 +490,7 @@ class Gossip:
             yield IncarnationsReserved(self._own.incarnations.reserved)
         for envelope in self.trust.statements.values():
             yield StatementKept(envelope)
-        for envelope in self._contacts.acquaintances.values():
+        for envelope in self._contacts.on_disk().values():
             yield AcquaintanceMade(envelope)
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:

@@ -283,6 +283,10 @@ class Roster:
             return ()
         return tuple(member for member in self.members.values() if not member.present)
 
+    def unmet(self) -> list[bytes]:
+        """The members from before the restart that have not been heard of since."""
+        return self._contacts.unmet(self.members)
+
     def is_suspect(self, peer: bytes) -> bool:
         """Whether a member is under suspicion."""
         return peer in self._suspects
@@ -320,6 +324,7 @@ class Roster:
             self._contacts.remember(member.record, member.envelope)
             self._emit_up(member)
         else:
+            self._contacts.left(record, envelope)
             self._outbox.emit(DepartureLearned(record.peer))
         return Merge.NEWER
 
@@ -335,7 +340,7 @@ class Roster:
             member.changed_at = now
             self._changed()
         if member.state is LEFT:
-            self._contacts.forget_member(record.peer)
+            self._contacts.left(record, envelope)
             if was in PRESENT:
                 down = MemberDown(record.peer, record.name, record.incarnation, "left")
                 self._outbox.emit(down)

@@ -14,7 +14,7 @@ class IncarnationsReserved(
 
 
 class AcquaintanceMade(msgspec.Struct, frozen=True, array_like=True, tag="gossip.acquaintance"):
-    """A member's own record, as it signed it."""
+    """A member's own record, as it signed it. It is a leaving record if that has stopped."""
 
     envelope: Signed
 
@@ -22,7 +22,7 @@ class AcquaintanceMade(msgspec.Struct, frozen=True, array_like=True, tag="gossip
 class AcquaintanceLost(
     msgspec.Struct, frozen=True, array_like=True, tag="gossip.acquaintance-lost"
 ):
-    """A member left, or was forgotten."""
+    """A member was drained, or forgotten."""
 
     peer: PeerIdField
 

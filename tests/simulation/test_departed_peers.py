@@ -206,3 +206,28 @@ def test_a_forgotten_peer_is_still_missed_and_can_return(how):
     mesh.world.run(5 * SECOND_NS)
     assert peer.peer in home.core.gossip.alive()
     assert not any(each.core.tasks.kept_undecided for each in mesh.world.peers)
+
+
+def test_a_drained_peer_is_not_missed_by_a_peer_that_was_down_meanwhile():
+    mesh = Turnover(1)
+    (peer,), home = mesh.passing, mesh.staying[2]
+    mesh.join_and_work(peer)
+    mesh.world.run(2 * SECOND_NS)
+    home.stop()
+    mesh.drain(peer)
+    mesh.world.run(4 * SECOND_NS)
+    home.start((SKILL,))
+    mesh.let_time_pass()
+    assert mesh.left_behind(KEPT) == {}
+
+
+def test_a_restarted_peer_misses_a_peer_that_has_stopped():
+    mesh = Turnover(1)
+    (peer,), home = mesh.passing, mesh.staying[2]
+    mesh.join_and_work(peer)
+    mesh.stop(peer)
+    mesh.world.run(2 * SECOND_NS)
+    home.stop()
+    home.start((SKILL,))
+    mesh.world.run(3 * SECOND_NS)
+    assert peer.peer in home.core.tasks._leaders.away()  # noqa: SLF001

@@ -253,7 +253,7 @@ def test_members_are_remembered_on_disk_once_and_again_at_a_new_door() -> None:
     assert not [e for e in one.hear(1, record(1, 2)) if isinstance(e, Persist)]
     moved = one.hear(1, record(1, 3, door="tcp://moved:1"))
     assert len([e for e in moved if isinstance(e, Persist)]) == 1
-    gone = one.hear(1, record(1, 4, leaving=True))
+    gone = one.hear(1, record(1, 4, leaving=True, for_good=True))
     assert [e.record for e in gone if isinstance(e, Persist)] == [AcquaintanceLost(peer_id(1))]
 
 
