@@ -789,10 +789,15 @@ class Replica:
             return
         for follower, progress in self._followers.items():
             if (
-                progress.match_index < log.commit_index < progress.next_index
+                not progress.is_spare
+                and progress.match_index < log.commit_index < progress.next_index
                 and progress.state is Flow.REPLICATE
                 and follower in log.configuration.voters
             ):
+                # A spare's late answer may have made this commit, but cannot make the next one.
+                spares = [each for each, its in self._followers.items() if its.is_spare]
+                if blocks_quorum(log.configuration, (*spares, follower)):
+                    continue
                 progress.is_spare = True
                 if self._spares_due_ns is None:
                     self._spares_due_ns = now + delay_ns

@@ -1,6 +1,6 @@
 """A voter that commits do not need gets its entries in batches."""
 
-from protocols.raft.messages import Append
+from protocols.raft.messages import Append, AppendAccepted
 from protocols.raft.replica import Role
 from tests.protocols.raft.cluster import A, B, C, Cluster
 
@@ -63,3 +63,20 @@ def test_leadership_moves_to_a_spare_without_waiting_for_its_delay():
     cluster[A].transfer_leadership(cluster.now, C)
     cluster.settle()
     assert cluster[C].role is Role.LEADER
+
+
+def test_voters_that_take_turns_to_answer_first_do_not_both_become_spares():
+    cluster = Cluster(spare_delay_ns=DELAY, announce_commits=False)
+    cluster.elect(A)
+    wait(cluster, DELAY)
+    answers = []
+    for data in (b"first", b"second"):
+        cluster[A].propose(data)
+        cluster.settle(hold=AppendAccepted)
+        answers.append({each: cluster.take(each, A) for each in (B, C)})
+    first, second = answers
+    for packet in (*first[B], *first[C], *second[C], *second[B]):
+        cluster.hand_in(packet)
+    index = cluster[A].propose(b"does not wait for the delay")
+    cluster.settle()
+    assert cluster[A].commit_index == index
