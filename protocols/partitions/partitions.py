@@ -434,6 +434,7 @@ class Partitions:
         if self._replicas is None:
             self._adopt(founding, now)
         elif founding != self._replicas.founding:
+            self._restored_copy.note_foreign_routes(founding, routes)
             if not self._restored_copy.is_superseded_by(founding, routes):
                 if link in self._members.up:
                     self._separate.add(link)

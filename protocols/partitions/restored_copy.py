@@ -42,18 +42,23 @@ class RestoredCopy:
         if self._origin is not None and any(peer_of(each) != me for each in route.replicas):
             self._forget_origin()
 
+    def note_foreign_routes(self, founding: Founding, routes: Iterable[Route]) -> None:
+        """Take routes of another founding. Never give way after one that lacks copied entries.
+
+        Such a partition was recovered from an older replica or from nothing, so this copy may have
+        the only record of some work. The other log will outgrow the origin, and then hide that.
+        """
+        if self._origin is None:
+            return
+        for route in self._later(founding, routes):
+            _, term, index = self._origin.positions[route.partition]
+            if route.term < term or route.configuration_index <= index:
+                self._forget_origin()
+                return
+
     def is_superseded_by(self, founding: Founding, routes: Iterable[Route]) -> bool:
         """Return whether the routes of another founding show that the copied mesh has gone on."""
-        origin = self._origin
-        if origin is None or not _are_related(founding, origin.founding):
-            return False
-        return any(
-            (route.generation, route.term, route.configuration_index)
-            > origin.positions[route.partition]
-            # Two lone copies must not give way to each other, for then neither would remain.
-            and (founding == origin.founding or len(set(map(peer_of, route.replicas))) > 1)
-            for route in routes
-        )
+        return bool(self._later(founding, routes))
 
     def give_way(self, replicas: LocalReplicas, founding: Founding, peer: bytes) -> None:
         """Retire all replicas and take the founding that `peer` announced, in one write."""
@@ -66,6 +71,20 @@ class RestoredCopy:
         self._surroundings.writes.add(ChangeRows(PEER_SPACE, (change,)))
         self._forget_origin()
         self._surroundings.outbox.emit(BackupSuperseded(peer))
+
+    def _later(self, founding: Founding, routes: Iterable[Route]) -> list[Route]:
+        """Return the routes that belong to the copied mesh, and rank above the origin."""
+        origin = self._origin
+        if origin is None or not _are_related(founding, origin.founding):
+            return []
+        return [
+            route
+            for route in routes
+            if (route.generation, route.term, route.configuration_index)
+            > origin.positions[route.partition]
+            # Two lone copies must not give way to each other, for then neither would remain.
+            and (founding == origin.founding or len(set(map(peer_of, route.replicas))) > 1)
+        ]
 
     def _forget_origin(self) -> None:
         self._origin = None

@@ -4,7 +4,7 @@ import copy
 
 import pytest
 
-from protocols.partitions.commands import Recover
+from protocols.partitions.commands import Evacuate, Recover
 from protocols.partitions.events import BackupSuperseded
 from protocols.partitions.layout import read_founding, read_origin, read_replicas
 from tests.protocols.partitions.cluster import Cluster, id_of
@@ -130,3 +130,36 @@ def test_in_a_mesh_of_two_both_see_the_split_and_a_recovery_at_the_learner_ends_
     cluster.run(15)
     assert read_founding(cluster["a"].store) == read_founding(cluster["b"].store)
     assert cluster["a"].rows() == cluster["b"].rows() == {b"key": b"value"}
+
+
+@pytest.mark.parametrize("is_empty", [False, True])
+def test_a_moved_mesh_does_not_give_way_to_a_recovery_at_a_peer_that_had_left_it(is_empty):
+    cluster = Cluster("a")
+    cluster.start("b")
+    cluster.until(lambda: cluster.learners() == "b")
+    cluster.run(2)
+    if not is_empty:
+        cluster.kill("b")  # It misses its removal, and so keeps its stale replica.
+    cluster.submit("a", Evacuate(id_of("b")))
+    cluster.until(lambda: cluster.learners() == "")
+    cluster.run(1)
+    if is_empty:
+        cluster.commit({})
+        cluster.kill("b")
+    rows = cluster.fill(5)
+    restore(cluster)
+    cluster.start("b")
+    cluster.run(15)
+    cluster.submit("b", Recover(0, is_empty=is_empty))
+    cluster.run(15)
+    assert superseded(cluster) == []
+    # The other side's log grows beyond the origin, which does not make it a continuation.
+    for _ in range(20):
+        cluster.propose("b", {b"other": b"value"})
+        cluster.run(0.1)
+    cluster.kill("b")
+    cluster.start("b")
+    cluster.run(15)
+    assert superseded(cluster) == []
+    assert cluster["a"].rows() == rows
+    assert cluster["a"].machine.separate_members == {id_of("b")}
