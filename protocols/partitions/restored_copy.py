@@ -4,7 +4,8 @@ A peer that is restored from the time when it was alone cannot know that the mes
 is refounded (see `refounding.py`) and leads every partition. Its store remembers its `Origin` until
 another peer has a replica of the new founding. If it hears before then that the mesh went on from
 that origin, it returns to the mesh's founding. Its replicas then rank below every generation, so
-they are retired and deleted like those of a partition that was recovered elsewhere.
+they are retired and deleted like those of a partition that was recovered elsewhere. The store is
+copied first, because it may be the only record of what this peer acknowledged in between.
 
 Invariants:
     only-lone-copies-give-way: a peer changes its founding only if its store was refounded as a
@@ -62,6 +63,7 @@ class RestoredCopy:
 
     def give_way(self, replicas: LocalReplicas, founding: Founding, peer: bytes) -> None:
         """Retire all replicas and take the founding that `peer` announced, in one write."""
+        self._surroundings.writes.keep_copy()
         for stored in list(replicas.stored.values()):
             replicas.retire(stored, "its store is an old backup, and the mesh has gone on since")
             stored.record.generation = NO_GENERATION

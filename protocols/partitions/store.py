@@ -104,10 +104,15 @@ Operation = ChangeRows | DeleteRows | DropSpace | ComputeChecksum
 
 
 class Write(msgspec.Struct, frozen=True, tag="partitions.write", gc=False):
-    """The job of carrying out these operations, in order, in one transaction."""
+    """The job of carrying out these operations, in order, in one transaction.
+
+    Attributes:
+        keeps_copy: Whether a copy of the whole store is first put aside for the operator.
+    """
 
     operations: tuple[Operation, ...]
     sync: bool
+    keeps_copy: bool = False
 
 
 class Written(msgspec.Struct, frozen=True, tag="partitions.written", gc=False):

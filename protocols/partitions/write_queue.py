@@ -13,7 +13,7 @@ class WriteQueue:
 
     def __init__(self) -> None:
         self._operations: list[Operation] = []
-        self._sync = False
+        self._sync = self._keeps_copy = False
         self.collecting = 1
         self.written = 0
 
@@ -35,11 +35,15 @@ class WriteQueue:
         """Ask for a write soon, which is synced."""
         self._sync = True
 
+    def keep_copy(self) -> None:
+        """Ask for a write soon, before which the store is copied, because it gives up data."""
+        self._sync = self._keeps_copy = True
+
     def start(self) -> Write:
         """Return the next write, which is under way from now on."""
         assert not self.is_writing, "a second write while one is under way"
-        write = Write(tuple(self._operations), self._sync)
-        self._operations, self._sync = [], False
+        write = Write(tuple(self._operations), self._sync, self._keeps_copy)
+        self._operations, self._sync, self._keeps_copy = [], False, False
         self.collecting += 1
         return write
 

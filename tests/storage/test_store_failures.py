@@ -46,6 +46,16 @@ def path(tmp_path: Path) -> Path:
         return writer.path
 
 
+def test_a_write_that_keeps_a_copy_leaves_the_earlier_rows_in_a_private_file(path: Path) -> None:
+    with contextlib.closing(OpenedStore(path)) as store:
+        store.apply(put(1, {b"late": b"value"}))
+        store.apply(Write((DropSpace(1),), sync=True, keeps_copy=True))
+    [kept] = path.parent.glob("superseded-*")
+    assert kept.stat().st_mode & 0o077 == 0
+    with contextlib.closing(OpenedStore(kept)) as store:
+        assert rows_of(store, 1) == {**ROWS, b"late": b"value"}
+
+
 def test_a_damaged_value_fails_every_kind_of_read(path: Path) -> None:
     path.write_bytes(path.read_bytes().replace(b"value-123", b"value-321"))
     with contextlib.closing(OpenedStore(path)) as store:

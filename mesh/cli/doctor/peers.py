@@ -23,8 +23,9 @@ LATELY = {
     "log.lost": "events were lost because they could not be written to disk",
     "partitions.backup-superseded": (
         "this peer was restored from an old backup, and rejoined when it heard from the mesh. "
-        "Tasks and schedules that it accepted in between are lost, and their keys may have run "
-        "twice: submit them again if they are still wanted"
+        "Tasks and schedules that it accepted in between are no longer in the mesh, and their "
+        "keys may have run twice: submit them again if they are still wanted. The file "
+        "superseded-*.db in the peer's folder has them"
     ),
     "recording.stopped": "flight recordings ended early",
 }

@@ -88,6 +88,7 @@ class StoreThreads:
                 size += len(change.value or b"")
         return (
             size <= SMALL_BYTES
+            and not write.keeps_copy
             and min(self._writer.latest_syncs_s) <= FAST_SYNC_S
             and time.monotonic() >= self._on_thread_until
         )
@@ -98,7 +99,7 @@ class StoreThreads:
         Returns:
             True if it has been written. Otherwise `take_answers` gives its answer or its error.
         """
-        if self._is_closing or not self._writer_lock.acquire(blocking=False):
+        if self._is_closing or self._failure or not self._writer_lock.acquire(blocking=False):
             self.submit(write)
             return False
         try:

@@ -15,6 +15,7 @@ import contextlib
 import math
 import os
 import sqlite3
+import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -160,12 +161,29 @@ class StoreWriter:
         statements = list(_statements(write))
         if completes_retirement:
             statements.append((PUT_META, ("is_copy", 0)))
+        if write.keeps_copy:
+            with self._reporting("keep a copy of"):
+                self._keep_copy()
         with self._reporting("write to"):
             self._commit(statements, write.sync)
         if completes_retirement:
             self.is_copy = False
         if any(isinstance(operation, DropSpace) for operation in write.operations):
             self.has_dropped_rows = True
+
+    def _keep_copy(self) -> None:
+        """Copy the store to a new file beside it. No watchdog applies, for this may take long."""
+        prefix = time.strftime("superseded-%Y%m%dT%H%M%SZ-", time.gmtime())
+        descriptor, name = tempfile.mkstemp(".db", prefix, self.path.parent)
+        os.close(descriptor)
+        try:
+            with contextlib.closing(sqlite3.connect(name)) as copy:
+                copy.execute("PRAGMA synchronous=FULL")
+                self._database.connection.backup(copy)
+        except sqlite3.Error:
+            os.unlink(name)
+            raise
+        sync_folder(self.path.parent)
 
     def clean_up(self) -> None:
         """Delete the next few rows of a dropped space."""

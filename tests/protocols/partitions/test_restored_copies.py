@@ -7,6 +7,7 @@ import pytest
 from protocols.partitions.commands import Evacuate, Recover
 from protocols.partitions.events import BackupSuperseded
 from protocols.partitions.layout import read_founding, read_origin, read_replicas
+from protocols.partitions.store import DropSpace
 from tests.protocols.partitions.cluster import Cluster, id_of
 from tests.protocols.partitions.test_reports import report_at
 from tests.protocols.partitions.test_surveys import refound_copies, survey
@@ -57,10 +58,14 @@ def test_a_restored_founder_rejoins_the_mesh_that_has_grown_since(history):
     cluster.until(lambda: cluster["a"].leads == {0, 1})
     number = cluster.propose("a", {b"stale": b"value"})
     cluster.until(lambda: cluster.acknowledgement("a", number))
+    writes = []
+    cluster["a"].store.on_durable = writes.append
     cluster.heal()
     cluster.until(lambda: superseded(cluster))
     assert not cluster["a"].leads
     cluster.run(30)
+    [copying] = [number for number, write in enumerate(writes) if write.keeps_copy]
+    assert not any(DropSpace in map(type, write.operations) for write in writes[:copying])
     assert superseded(cluster) == ["a"]
     assert cluster.voters(0) == cluster.voters(1) == "abc"
     assert [cluster[name].rows() for name in "abc"] == [{b"key": b"value"}] * 3
