@@ -26,6 +26,7 @@ from protocols.partitions.events import (
     ReplicasSurveyed,
     RouteChanged,
 )
+from protocols.partitions.following import should_follow
 from protocols.partitions.layout import (
     DIGEST_BYTES,
     FOUNDING_KEY,
@@ -82,6 +83,7 @@ class Partitions:
         self._replicas: LocalReplicas | None = None
         """None until this peer knows the founding."""
         self._restored_copy = RestoredCopy(self._surroundings)
+        self._former_founding: Founding | None = None
         self._separate: set[bytes] = set()
         """The members that have announced another founding than this peer's."""
         self._routes: dict[int, Route] = {}
@@ -435,12 +437,17 @@ class Partitions:
             self._adopt(founding, now)
         elif founding != self._replicas.founding:
             self._restored_copy.note_foreign_routes(founding, routes)
-            if not self._restored_copy.is_superseded_by(founding, routes):
+            if self._restored_copy.is_superseded_by(founding, routes):
+                self._restored_copy.give_way(self._replicas, founding, link)
+            elif self._follows(founding, routes, now):
+                self._former_founding = self._replicas.founding
+                self._replicas.founding = founding
+                self._store_founding(founding)
+            else:
                 if link in self._members.up:
                     self._separate.add(link)
                 self._outbox.blame(link, "its partitions were founded separately from this peer's")
                 return False
-            self._restored_copy.give_way(self._replicas, founding, link)
             self._routes.clear()
             self._separate.clear()
             self._led_until = dict.fromkeys(range(founding.partitions), self._overdue_at(now))
@@ -451,10 +458,26 @@ class Partitions:
             self._known().follow(route)
         return True
 
+    def _follows(self, founding: Founding, routes: Sequence[Route], now: Instant) -> bool:
+        """Return whether this peer only uses the partitions, and they have been refounded."""
+        replicas = self._known()
+        # A peer with the right would get replicas from a backup, which then never gives way.
+        if replicas.stored or not self.lacks_right(self._me):
+            return False
+        if any(now < until for until in self._led_until.values()):
+            return False
+        known = self._routes.values()
+        return should_follow(founding, routes, replicas.founding, known, self._former_founding)
+
     def _adopt(self, founding: Founding, now: Instant) -> None:
         self._replicas = LocalReplicas(founding, self._surroundings, now)
+        self._store_founding(founding)
+
+    def _store_founding(self, founding: Founding) -> None:
         change = Change(FOUNDING_KEY, encode(founding))
         self._surroundings.writes.add(ChangeRows(PEER_SPACE, (change,)))
+        if self.lacks_right(self._me):  # No replica's write will sync it later.
+            self._surroundings.writes.require_sync()
 
     def _on_recovery(self, link: bytes, message: msgspec.Struct, now: Now) -> None:
         match message:

@@ -8,8 +8,8 @@ they are retired and deleted like those of a partition that was recovered elsewh
 copied first, because it may be the only record of what this peer acknowledged in between.
 
 Invariants:
-    only-lone-copies-give-way: a peer changes its founding only if its store was refounded as a
-        copy, and no other peer has held a replica since.
+    only-lone-copies-give-way: a peer with replicas changes its founding only if its store was
+        refounded as a copy, and no other peer has held a replica since.
 """
 
 from collections.abc import Iterable
@@ -77,7 +77,7 @@ class RestoredCopy:
     def _later(self, founding: Founding, routes: Iterable[Route]) -> list[Route]:
         """Return the routes that belong to the copied mesh, and rank above the origin."""
         origin = self._origin
-        if origin is None or not _are_related(founding, origin.founding):
+        if origin is None or not are_related(founding, origin.founding):
             return []
         return [
             route
@@ -94,7 +94,7 @@ class RestoredCopy:
         self._surroundings.writes.require_sync()
 
 
-def _are_related(one: Founding, other: Founding) -> bool:
+def are_related(one: Founding, other: Founding) -> bool:
     """Return whether two foundings go back to the same first one."""
     is_same_lineage = one.digest[:LINEAGE_BYTES] == other.digest[:LINEAGE_BYTES]
     return is_same_lineage and one.partitions == other.partitions

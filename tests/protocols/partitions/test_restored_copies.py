@@ -168,3 +168,75 @@ def test_a_moved_mesh_does_not_give_way_to_a_recovery_at_a_peer_that_had_left_it
     assert superseded(cluster) == []
     assert cluster["a"].rows() == rows
     assert cluster["a"].machine.separate_members == {id_of("b")}
+
+
+def start_without_right(cluster, name="x"):
+    cluster.without_right.add(id_of(name))
+    cluster.start(name)
+    cluster.run(1)
+
+
+def follows(cluster, name, holder):
+    one, other = cluster[name], cluster[holder]
+    is_same_founding = read_founding(one.store) == read_founding(other.store)
+    return is_same_founding and one.machine.route(0) == other.machine.route(0)
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_member_without_replicas_follows_the_moved_holder(is_restarted):
+    cluster = Cluster("a", partitions=2)
+    start_without_right(cluster)
+    restore(cluster)
+    if is_restarted:
+        cluster.kill("x")
+        cluster.start("x")
+    cluster.run(15)
+    assert follows(cluster, "x", "a")
+    assert not cluster["x"].machine.separate_members
+
+
+@pytest.mark.parametrize("trouble", ["none", "it restarts", "it is cut off from the mesh"])
+def test_a_member_without_replicas_does_not_leave_its_mesh_for_a_backup(trouble):
+    cluster = Cluster("a")
+    backup = back_up(cluster)
+    grow(cluster)
+    start_without_right(cluster)
+    founding = read_founding(cluster["x"].store)
+    apart = "ax" if trouble == "it is cut off from the mesh" else "a"
+    cluster.drops = lambda one, other, _: bool({one, other} & {*apart} and {one, other} & {*"bc"})
+    restore(cluster, backup)
+    if trouble == "it restarts":
+        cluster.kill("x")
+        cluster.start("x")
+    for _ in range(60):
+        cluster.run(0.5)
+        assert read_founding(cluster["x"].store) == founding
+
+
+def test_a_member_that_has_heard_only_a_backup_since_its_start_returns_to_the_mesh():
+    cluster = Cluster("a")
+    backup = back_up(cluster)
+    cluster.start("b")
+    cluster.until(lambda: cluster.learners() == "b")
+    cluster.submit("a", Evacuate(id_of("a")))
+    cluster.until(lambda: (cluster.voters(), cluster.learners()) == ("b", ""))
+    start_without_right(cluster)
+    cluster.isolate("b")
+    restore(cluster, backup)
+    cluster.kill("x")
+    cluster.start("x")
+    cluster.run(15)
+    assert follows(cluster, "x", "a")
+    cluster.heal()
+    cluster.run(30)
+    assert follows(cluster, "x", "b")
+
+
+def test_a_member_without_replicas_does_not_follow_an_unrelated_founding():
+    cluster = Cluster("a")
+    start_without_right(cluster)
+    cluster.kill("a")
+    cluster["a"].store = Cluster("ab")["a"].store
+    cluster.start("a")
+    cluster.run(30)
+    assert cluster["x"].machine.separate_members == {id_of("a")}
