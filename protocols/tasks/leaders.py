@@ -234,3 +234,8 @@ class Leaders:
     def local_hint(self) -> str:
         """Return the hint for work that this peer accepts while no partition is reachable."""
         return local_hint_of(self._me)
+
+
+def generation_of(term: int) -> int:
+    """Return the number of the generation that a partition's term belongs to."""
+    return ((term - TERM) >> TERM_BITS) + 1

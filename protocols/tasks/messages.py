@@ -160,7 +160,7 @@ class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
     - ``suspect``: it already has another task that is suspected of being poison.
     - ``lease-over``: by its clock the attempt's lease has ended.
     - ``returned``: the attempt had not started when its leader reclaimed it, or another leader has
-      an attempt of that task and number there.
+      an attempt of that task and number there, or a later generation has adopted one.
     - ``not-held``: the answer to `Adopt`.
     """
 

@@ -29,6 +29,7 @@ from protocols.tasks.events import (
     RunJobs,
     StopJobs,
 )
+from protocols.tasks.leaders import generation_of
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     INPUT_LIMIT,
@@ -266,7 +267,10 @@ class Worker:
                 if held.state == ENDED:
                     self._delivery.hurry(link, now.monotonic_ns)
                 continue
-            if self._fences and job.term < self._fences.get(key, 0):
+            if self._fences and job.term < (fence := self._fences.get(key, 0)):
+                if job.term > TERM and generation_of(job.term) < generation_of(fence):
+                    # The later generation may have been a restored backup that has given way.
+                    refused.setdefault(RETURNED, []).append(JobKey(job.task, job.attempt))
                 continue
             recent = self._delivery.recent(link, job.task, job.attempt, now.monotonic_ns)
             if recent is not None:

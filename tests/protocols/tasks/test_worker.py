@@ -7,6 +7,7 @@ from protocols.effects import Effect, Emit, Perform, Send
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import CapacityChanged, SlotsGranted, WorkObserved
 from protocols.tasks import commands, events, messages
+from protocols.tasks.leaders import TERM_BITS
 from protocols.tasks.messages import NIL, Assign, Job, JobKey, Outcome, Rejected, Results
 from protocols.tasks.parameters import CHUNK_LIMIT, JOBS_PER_CUSTODIAN_LIMIT, TaskParameters
 from protocols.tasks.worker.jobs import Occupancy
@@ -565,3 +566,18 @@ def test_an_idle_peer_is_drained_at_once() -> None:
     made.start("a", (skill(), 1))
     effects = made["a"].command(commands.Drain())
     assert events.Drained(0) in [e.event for e in effects if isinstance(e, Emit)]
+
+
+@pytest.mark.parametrize("is_later_generation", [False, True])
+def test_an_attempt_that_a_later_generation_has_fenced_is_returned(
+    is_later_generation: bool,
+) -> None:
+    _, peer = worker()
+    key = JobKey("0", 1)
+    peer.receive(peer_id("b"), messages.Adopt(9 + (is_later_generation << TERM_BITS), (key,)))
+    effects = assign(peer, msgspec.structs.replace(job("0"), term=5))
+    returned = [Rejected("lot", (key,), messages.RETURNED)]
+    assert sent(effects, Rejected) == (returned if is_later_generation else [])
+    assert not peer.started
+    assign(peer, msgspec.structs.replace(job("0", 2), term=5))
+    assert [run.attempt for run in peer.started] == [2]
