@@ -8,7 +8,6 @@ import typer
 
 from mesh.cli.interrupts import on_interrupt
 from mesh.cli.local_peers import (
-    ASK_S,
     ID_SHOWN,
     ask_peer,
     id_of,
@@ -34,9 +33,6 @@ More than electors accept between two lists (`may_follow`), which tells the lost
 """
 PROBE = "mesh/electors"
 """A key that nobody writes: it is read to see that the new electors settle something."""
-
-THERE = ("alive", "suspect", "paused")
-"""States of electors that are not lost."""
 
 RootKey = Annotated[
     Path | None,
@@ -212,6 +208,7 @@ def recover_electorate(folder: Any, root_key: Path | None, peers: list[str]) -> 
     Raises:
         ConfigurationError: the key is not there, a quorum is, or such a list makes no sense.
     """
+    from mesh.local.leaving import THERE
     from mesh.storage.electorate import present_root
     from protocols.errors import ConfigurationError
     from protocols.identity import peer_of_text
@@ -306,6 +303,7 @@ def take_off(folder: Any, entry: Any, root_key: Path | None, elector: str) -> bo
         Whether it is one no more. It is where the key is not there, no quorum is without it,
         or they have not settled it soon: a revocation does not wait for that.
     """
+    from mesh.local.leaving import THERE
     from mesh.storage.electorate import present_root
     from protocols.errors import ConfigurationError
     from protocols.identity import peer_of_text
@@ -324,27 +322,6 @@ def take_off(folder: Any, entry: Any, root_key: Path | None, elector: str) -> bo
     bundle = make_bundle(root, epoch, tuple(map(peer_of_text, others)))
     ask_peer(entry, "propose-electorate", {"bundle": bundle})
     return elector not in _is_epoch(entry, epoch)["electors"]
-
-
-def quorum_warning(entry: Any) -> str:
-    """Return a warning if the electors have no quorum without a local peer, or else ""."""
-    from mesh.local.ask import NoAnswer, QuestionRefused, ask
-
-    try:
-        told = ask(Path(entry.socket), "electorate", timeout_s=ASK_S)
-        members = ask(Path(entry.socket), "peers", timeout_s=ASK_S)
-    except (NoAnswer, QuestionRefused):
-        return ""
-    others = {row["id"] for row in members if row["state"] in THERE} - {entry.id}
-    electors = told["electors"]
-    if entry.id not in electors or len(others.intersection(electors)) >= told["quorum"]:
-        return ""
-    name = entry.name
-    lack = "is the only elector" if len(electors) == 1 else "is needed for the electors' quorum"
-    return (
-        f"warning: {name} {lack}, so nothing can be decided by vote without it. Before you "
-        f"discard its folder, restart it and run `mesh electors replace {name} PEER`"
-    )
 
 
 def _check_list(electors: list[str]) -> None:

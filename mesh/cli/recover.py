@@ -6,7 +6,7 @@ import typer
 
 from mesh.cli.local_peers import ask_peer, open_folder, some_peer
 from mesh.cli.options import DirOption, JsonOption
-from mesh.cli.output import FAILED, fail, print_json, print_table
+from mesh.cli.output import FAILED, fail, print_json, print_table, say
 
 ANSWER_S = 60.0
 
@@ -42,6 +42,11 @@ def recover(
         print_table(shown, ["partition", "state", "source", "missing"])
         for loss in losses:
             print(f"may be lost: {loss}")
+    if separate := _separate(rows):
+        say(
+            f"the mesh is split: the partitions at {separate} were founded separately, so their "
+            "replicas are left out of this recovery; `mesh doctor` says how to end the split"
+        )
     lost = [row for row in rows if row["state"] == "lost"]
     if lost and not dry_run:
         fail(_why_not(lost, allow_empty), FAILED)
@@ -62,6 +67,11 @@ def _losses(rows: list[dict[str, Any]]) -> list[str]:
 def _why_not(lost: list[dict[str, Any]], allow_empty: bool) -> str:
     empty = _without_replica(lost)
     if empty and not allow_empty:
+        if separate := _separate(lost):
+            return (
+                "no running peer on this side of the split has a replica of the partitions "
+                f"{empty}, but {separate} may have their data: end the split first"
+            )
         return (
             f"no running peer has a replica of the partitions {empty}: start one that has, or give "
             "up their data with --allow-empty"
@@ -75,3 +85,7 @@ def _why_not(lost: list[dict[str, Any]], allow_empty: bool) -> str:
 
 def _without_replica(rows: list[dict[str, Any]]) -> str:
     return ", ".join(str(row["partition"]) for row in rows if row["source"] is None)
+
+
+def _separate(rows: list[dict[str, Any]]) -> str:
+    return ", ".join(sorted({name for row in rows for name in row.get("separate", ())}))

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from mesh.cli.electors import quorum_warning, take_off
+from mesh.cli.electors import take_off
 from mesh.cli.interrupts import on_interrupt
 from mesh.cli.local_peers import ASK_S, ask_peer, eligible_first, open_folder, running_peers
 from mesh.cli.options import DirOption, JsonOption, duration_option
@@ -14,7 +14,6 @@ from mesh.cli.output import FAILED, TIMED_OUT, fail, print_json, say
 
 DRAIN_S = 600.0
 DONE = "nothing is left to do"
-ONLY_COPY = "it is the last peer, so its folder has the only copy of the mesh's tasks and schedules"
 
 DEAD_LISTED = 10_000
 LOOK_S = 0.2
@@ -52,6 +51,7 @@ def remove(
 
     Their own folders stay on disk, and `mesh up -n` with a higher number adds the peers back.
     """
+    from mesh.local.leaving import ONLY_COPY
     from mesh.runtime.process import launcher
 
     folder = open_folder(at)
@@ -83,7 +83,13 @@ def remove(
             told = drained(entry, timeout, as_json)
             refuse_undrained(entry.name, told, timeout)
             if told.get("only_copy") and not force:
-                fail(f"{entry.name} is not removed: {ONLY_COPY}; --force removes it anyway", FAILED)
+                # A peer that is the last one from the start is blocked above, before any change.
+                fail(
+                    f"{entry.name} was drained and has left the mesh, but it stays in the mesh "
+                    f"folder, because the other peers left meanwhile: {ONLY_COPY}. `mesh down "
+                    f"{entry.name}` and `mesh up` bring it back; --force removes it anyway",
+                    FAILED,
+                )
         elif not evacuated(asked, entry.id, timeout):
             fail(f"the replicas of {entry.name} were not replaced within {timeout:g} s", TIMED_OUT)
         if entry.name in runs:
@@ -199,8 +205,10 @@ def drain(
 
     Afterwards, stop it with `mesh down PEER`.
     """
+    from mesh.local.leaving import drain_notice, quorum_warning
+
     entry = open_folder(at).peer(peer)
-    warning = quorum_warning(entry)
+    warning = quorum_warning(entry, ASK_S)
     with on_interrupt(lambda: f"{peer} goes on draining, and leaves when nothing is left to do"):
         told = drained(entry, timeout if wait else 0.0, quiet=as_json)
     if as_json:
@@ -209,10 +217,8 @@ def drain(
         print(f"{peer} has left the mesh and can be stopped")
     else:
         print(f"{peer} drains: {_left_to_do(told)}")
-    if told.get("only_copy"):
-        say(f"keep the folder of {peer} unless you are giving up the mesh: {ONLY_COPY}")
-    elif warning:
-        say(warning)
+    if notice := drain_notice(peer, told, warning):
+        say(notice)
     if wait:
         refuse_undrained(peer, told, timeout)
 

@@ -145,6 +145,11 @@ class Viewer:
         self.refresh()
         return True
 
+    def warn(self, warning: str) -> None:
+        """Show a warning until the reader closes it."""
+        with self.main:
+            ui.notify(warning, type="warning", multi_line=True, close_button="Close", timeout=0)
+
     def tell_silent(self, told: dict[str, Any]) -> None:
         """Says which peers and partitions are missing from a list."""
         names = unheard(told)

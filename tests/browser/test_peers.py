@@ -3,10 +3,11 @@
 import re
 
 import psutil
+import pytest
 from playwright.sync_api import expect
 
 from tests.browser.chromium import group, press, rows, visit
-from tests.processes.rig import LocalMesh, until
+from tests.processes.rig import LocalMesh, local_mesh, until
 from tests.web.serving import served
 
 SET_HIDDEN = """hidden => {
@@ -109,3 +110,19 @@ def test_a_host_that_has_joined_sees_and_steers_what_the_others_keep(
             expect(group(page, "About the task")).to_contain_text("@far")
     finally:
         far.down()
+
+
+@pytest.mark.parametrize(
+    ("count", "notice"), [(1, "has the only copy"), (2, "peer-1 is the only elector")]
+)
+def test_draining_a_peer_that_will_be_missed_gives_a_warning(browser, tmp_path, count, notice):
+    with local_mesh(tmp_path, 1) as mesh:
+        mesh.cli("up", "-n", str(count), "--detach")
+        with served(mesh.path) as (url, _), browser.new_page() as page:
+            visit(page, f"{url}mesh")
+            press(rows(page, "List of peers").first, "Drain peer-1")
+            press(page.get_by_role("dialog"), "Drain peer-1")
+            warning = page.get_by_role("alert").filter(has_text=notice)
+            expect(warning).to_be_visible()
+            press(warning, "Close")
+            expect(warning).to_have_count(0)

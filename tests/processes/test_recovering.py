@@ -5,7 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from mesh.runtime.process import launcher
 from mesh.runtime.process.serve_file import Serving
+from mesh.storage.copied_folder import recover_copied_folder
 from tests.processes.keepers import lose, until_ended
 from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, start_serving, until
 
@@ -141,3 +143,28 @@ def test_a_single_served_peer_has_its_tasks_after_its_files_changed_their_mode(
             process.terminate()
             _, said = process.communicate(timeout=PATIENCE_S)
         assert "recovered" in said
+
+
+def test_a_recovery_names_the_separately_founded_peers_that_it_leaves_out(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 1) as mesh:
+        home = mesh.folder.peer_folder("peer-1").path
+        mesh.cli("down")
+        shutil.copytree(home, tmp_path / "backup")
+        mesh.cli("up", "-n", "2", "--detach")
+        until_caught_up(mesh)
+        mesh.cli("down")
+        shutil.rmtree(home)
+        shutil.copytree(tmp_path / "backup", home)
+        # The backup is restored on a host of its own, which does not see the other store.
+        store = mesh.folder.peer_folder("peer-2").store
+        elsewhere = store.rename(tmp_path / "store")
+        assert recover_copied_folder(mesh.folder)
+        elsewhere.rename(store)
+        launcher.start(mesh.folder, mesh.names())
+        until(lambda: mesh.cli("peers", expect=None).rows[1]["state"] == "alive", "it to start")
+        with mesh.client("peer-2") as client:
+
+            def left_out() -> list[list[str]]:
+                return [row["separate"] for row in client.ask("recover", {"dry_run": True})]
+
+            until(lambda: left_out() == [["peer-1"]] * len(ALL), "the split to be known")

@@ -154,3 +154,11 @@ def test_stopping_peers_changes_no_membership(tmp_path: Path) -> None:
         rows = mesh.cli("partitions", expect=None).rows
         assert {row["leader"] for row in rows} <= {"peer-2", "peer-3"}
         assert {len(row["voters"]) for row in rows} == {3}
+
+
+@pytest.mark.slow
+def test_removing_the_last_peer_is_refused_before_it_drains(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 2) as mesh:
+        mesh.cli("drain", "peer-2", "--wait")
+        assert "is not removed" in mesh.cli("remove", "peer-1", expect=FAILED).err
+        assert mesh.status("peer-1")["state"] == "alive"

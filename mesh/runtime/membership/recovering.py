@@ -130,4 +130,5 @@ class Recovering:
             "source": best and self._name_of(peer_of(best.replica)),
             "last_index": best and best.last_index,
             "missing": sorted(map(self._name_of, lost.missing)),
+            "separate": sorted(map(self._name_of, self._core.partitions.separate_members)),
         }

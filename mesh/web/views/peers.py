@@ -6,12 +6,13 @@ Peers of this machine are asked in turns; of the others there is what gossip tel
 import asyncio
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from mesh.local.ask import NoAnswer, QuestionRefused, ask
+from mesh.local.leaving import drain_notice, quorum_warning
 from mesh.local.replication import AWAY, ask_partitions
 from mesh.runtime.process import launcher
 from mesh.runtime.process_table import is_paused
@@ -142,19 +143,28 @@ class PeersView:
         return PAUSE_S
 
     async def _acted(self, action: str, name: str) -> None:
-        steer = partial(asyncio.to_thread, self._steer, action, name)
+        steer: Callable[[], Awaitable[str]] = partial(self._drain, name)
+        if action != "Drain":
+            steer = partial(asyncio.to_thread, self._signal, action, name)
         if action in EFFECTS:
             confirm(self._viewer, f"{action} {name}", EFFECTS[action], steer)
         else:
             await self._viewer.act(steer)
 
-    def _steer(self, action: str, name: str) -> str:
+    async def _drain(self, name: str) -> str:
+        if notice := await asyncio.to_thread(self._order_drain, name):
+            self._viewer.warn(notice)
+        return f"{name} drains"
+
+    def _order_drain(self, name: str) -> str:
+        entry = self._viewer.folder.peer(name)
+        warning = quorum_warning(entry, ASK_S)
+        told = ask(Path(entry.socket), "drain")
+        self._statuses.pop(name, None)
+        return drain_notice(name, told, warning)
+
+    def _signal(self, action: str, name: str) -> str:
         folder = self._viewer.folder
-        socket = Path(folder.peer(name).socket)
-        if action == "Drain":
-            ask(socket, "drain")
-            self._statuses.pop(name, None)
-            return f"{name} drains"
         launcher.send_signal(folder, name, signal.SIGSTOP if action == "Pause" else signal.SIGCONT)
         return f"{action}d {name}"
 

@@ -1,0 +1,36 @@
+"""What the command line and the page say when a peer that will be missed is drained."""
+
+from pathlib import Path
+from typing import Any
+
+from mesh.local.ask import NoAnswer, QuestionRefused, ask
+
+ONLY_COPY = "it is the last peer, so its folder has the only copy of the mesh's tasks and schedules"
+THERE = ("alive", "suspect", "paused")
+"""States of electors that are not lost."""
+
+
+def quorum_warning(entry: Any, timeout_s: float) -> str:
+    """Return a warning if the electors have no quorum without a local peer, or else ""."""
+    try:
+        told = ask(Path(entry.socket), "electorate", timeout_s=timeout_s)
+        members = ask(Path(entry.socket), "peers", timeout_s=timeout_s)
+    except (NoAnswer, QuestionRefused):
+        return ""
+    others = {row["id"] for row in members if row["state"] in THERE} - {entry.id}
+    electors = told["electors"]
+    if entry.id not in electors or len(others.intersection(electors)) >= told["quorum"]:
+        return ""
+    name = entry.name
+    lack = "is the only elector" if len(electors) == 1 else "is needed for the electors' quorum"
+    return (
+        f"warning: {name} {lack}, so nothing can be decided by vote without it. Before you "
+        f"discard its folder, restart it and run `mesh electors replace {name} PEER`"
+    )
+
+
+def drain_notice(name: str, told: dict[str, Any], warning: str) -> str:
+    """Return what to say after the answer to ``drain``, given the earlier `quorum_warning`."""
+    if told.get("only_copy"):
+        return f"keep the folder of {name} unless you are giving up the mesh: {ONLY_COPY}"
+    return warning

@@ -1,0 +1,50 @@
+"""What `mesh recover` and `mesh remove` say when they cannot finish."""
+
+import importlib
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+import typer
+
+from mesh.runtime.process import launcher
+
+recover = importlib.import_module("mesh.cli.recover")
+remove = importlib.import_module("mesh.cli.remove")
+
+
+def test_recover_names_a_split_instead_of_suggesting_to_give_up_data(monkeypatch, capsys):
+    row = {"partition": 0, "state": "lost", "source": None, "missing": [], "separate": ["anna"]}
+    monkeypatch.setattr(recover, "open_folder", Mock())
+    monkeypatch.setattr(recover, "some_peer", lambda _: (None, None))
+    monkeypatch.setattr(recover, "ask_peer", lambda *_: [row])
+    recover.recover(dry_run=True)
+    assert "the partitions at anna were founded separately" in capsys.readouterr().err
+    with pytest.raises((typer.Exit, SystemExit)):
+        recover.recover()
+    said = capsys.readouterr().err
+    assert "anna may have their data" in said
+    assert "--allow-empty" not in said
+
+
+def test_remove_says_that_a_peer_which_became_the_last_one_has_been_drained(monkeypatch, capsys):
+    entry, folder = SimpleNamespace(name="anna", id="a"), Mock()
+    folder.peer.return_value = entry
+    folder.peers.return_value = [entry, SimpleNamespace(name="ben", id="b")]
+    answers = {
+        "tasks": [],
+        "blob.ls": {"blobs": []},
+        "departure": {"blocked": ""},
+        "drain": {"state": "left", "only_copy": True},
+    }
+    monkeypatch.setattr(launcher, "running", lambda _: {"anna": 1})
+    monkeypatch.setattr(remove, "open_folder", lambda _: folder)
+    monkeypatch.setattr(remove, "running_peers", Mock())
+    monkeypatch.setattr(remove, "_staying", lambda *_: [])
+    monkeypatch.setattr(remove, "ask_peer", lambda _, verb, __: answers[verb])
+    with pytest.raises((typer.Exit, SystemExit)):
+        remove.remove(["anna"])
+    said = capsys.readouterr().err
+    assert "anna was drained and has left the mesh" in said
+    assert "`mesh down anna`" in said
+    folder.remove_peer.assert_not_called()
