@@ -348,11 +348,11 @@ def _name_issuers(folder: Any, entry: Any, told: dict[str, Any], new: Any) -> li
     from mesh.storage import authorities
 
     authorities.reissue(folder, new)
-    named = [row["id"] for row in told["issuers"] if not row["revoked"]]
-    for issuer in named:
-        statement, _ = new.naming(authorities.key_of(issuer))
+    named = [row for row in told["issuers"] if not row["revoked"]]
+    for row in named:
+        statement, _ = new.naming(authorities.key_of(row["id"]), row["ends"])
         ask_peer(entry, "proclaim", {"statement": statement})
-    return named
+    return [row["id"] for row in named]
 
 
 def _refuse_unfit(told: dict[str, Any], old: str, new: str, place: Path) -> None:

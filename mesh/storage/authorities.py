@@ -39,20 +39,24 @@ class Authority(msgspec.Struct, frozen=True):
         said = Revocation(subject, serial, reason[:REASON_LIMIT], int(time.time()), authority)
         return encode(seal(self.keyring, said))
 
-    def naming(self, peer: bytes) -> tuple[bytes, int]:
-        """An encoded, signed statement that a peer is an issuer, and until when."""
-        signed = named_by(self.keyring, self.mesh, peer)
+    def naming(self, peer: bytes, earlier_ends_s: int = 0) -> tuple[bytes, int]:
+        """Return an encoded, signed statement that a peer is an issuer, and until when.
+
+        Peers keep the appointment that begins later. So one that replaces an earlier one, which
+        ends at `earlier_ends_s`, begins at least a second after it.
+        """
+        signed = named_by(self.keyring, self.mesh, peer, earlier_ends_s - ISSUER_LIFE_S + 1)
         credential = decode_credential(signed.body)
         assert credential is not None, "what was just signed"
         return encode(seal(self.keyring, IssuerNamed(encode(signed)))), credential.not_after_s
 
 
-def named_by(root: Keyring, mesh: bytes, issuer: bytes) -> SignedCredential:
-    """A root's credential for an issuer's key, from now on."""
-    now_s = int(time.time())
-    ends_s = now_s + ISSUER_LIFE_S
+def named_by(root: Keyring, mesh: bytes, issuer: bytes, earliest_s: int = 0) -> SignedCredential:
+    """Return a root's credential for an issuer's key, from now or from `earliest_s` on."""
+    from_s = max(int(time.time()), earliest_s)
+    ends_s = from_s + ISSUER_LIFE_S
     roles = (ROLE_ISSUER,)
-    return issue(root, Credential(mesh, issuer, NO_CURVE, roles, (), now_s, ends_s, new_serial()))
+    return issue(root, Credential(mesh, issuer, NO_CURVE, roles, (), from_s, ends_s, new_serial()))
 
 
 def root(folder: MeshFolder, path: Path | None = None) -> Authority:

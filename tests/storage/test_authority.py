@@ -6,13 +6,16 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from mesh.storage import authority
+from mesh.storage import authorities, authority
 from mesh.storage.authority import create_mesh, enrol, load_peer, renew, renewal_due
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import load_key, public_of
 from protocols.credentials import verify_chain
 from protocols.errors import ConfigurationError
 from protocols.identity import Ed25519Keyring, text_id
+from protocols.statements import decode_statement
+from protocols.trust import Trust, Verdict
+from protocols.wire import Signed
 
 
 @pytest.fixture(autouse=True)
@@ -142,3 +145,14 @@ def test_an_old_credential_is_due_and_an_expired_one_refused(
     assert renewed.keys == material.keys
     assert not renewal_due(renewed)
     assert msgspec.structs.asdict(renewed) != msgspec.structs.asdict(material)
+
+
+def test_an_issuers_appointment_replaces_one_of_the_same_second(monkeypatch):
+    monkeypatch.setattr(time, "time", lambda: 1_800_000_000.5)
+    mesh, issuer = public_of(b"r" * 32), public_of(b"i" * 32)
+    root = authorities.Authority(Ed25519Keyring(b"r" * 32, mesh), mesh)
+    trust, ends_s = Trust(mesh), 0
+    for _ in range(20):
+        statement, ends_s = root.naming(issuer, ends_s)
+        envelope = msgspec.msgpack.decode(statement, type=Signed)
+        assert trust.take(decode_statement(envelope), envelope, root.keyring) is Verdict.NEW
