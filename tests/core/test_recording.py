@@ -58,7 +58,7 @@ def test_the_last_segments_are_enough(tmp_path: Path) -> None:
 
 
 def test_questions_and_what_people_answer_are_replayed(tmp_path: Path) -> None:
-    flight = Flight(tmp_path, SMALL)
+    flight = Flight(tmp_path, SMALL * 9 // 8)
     asked = msgspec.Raw(encode({"text": "Ship it?", "options": ["yes", "no"]}))
     flight.core.submit(SubmitTasks(1 << 20, (TaskSpec("mesh.people", asked),)), flight.now)
     flight.run(60)
@@ -66,11 +66,13 @@ def test_questions_and_what_people_answer_are_replayed(tmp_path: Path) -> None:
     flight.core.submit(QuestionsTold((question,)), flight.now)
     answer = AnswerQuestion(1, question, msgspec.Raw(encode("yes")), "ana", flight.credential)
     flight.core.submit(answer, flight.now)
-    flight.run(60)
+    flight.run(70)
     flight.core.close(in_order=True)
+    assert flight.told == []
     answered = flight.inner.tasks.question(question)
     assert answered is not None
     assert answered.state == "done"
+    assert len(segments(tmp_path)) > 2
     for path in segments(tmp_path)[:-2]:
         path.unlink()
     assert reexecute(tmp_path).state == state_digest(flight.inner)

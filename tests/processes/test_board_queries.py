@@ -166,7 +166,9 @@ def test_a_watch_goes_on_at_another_peer_and_events_tell_of_a_task(mesh: LocalMe
                 break
         assert kinds[0] == "tasks.accepted"
         assert "tasks.attempts-started" in kinds
-        with pytest.raises(Refused, match=r"no event 'tasks\.done'; of tasks there are"):
+        with pytest.raises(
+            Refused, match=r"no event 'tasks\.done'; the events in the group tasks are"
+        ):
             next(one.board.events("tasks.done", since=""))
 
 

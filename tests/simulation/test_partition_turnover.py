@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from protocols.gossip.commands import Leave
+from protocols.gossip.gossip import Gossip
 from protocols.gossip.parameters import GossipParameters
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from simulations.clients.partitions import PartitionLoad
@@ -21,15 +22,16 @@ WINDOW = 100
 """Logs grow and are compacted in turn, so peaks over this many peers are compared."""
 
 
-class WithoutStore(pickle.Pickler):
+class OnlyPartitions(pickle.Pickler):
     def persistent_id(self, value):
-        return "store" if isinstance(value, SimulatedStore) else None
+        # Partitions ask gossip for rights. `test_departed_peers.py` covers what gossip keeps.
+        return "elsewhere" if isinstance(value, SimulatedStore | Gossip) else None
 
 
 def sizes(peer):
     """Return the bytes of a peer's partitions in memory and in its store, and of its journal."""
     memory = io.BytesIO()
-    WithoutStore(memory).dump(peer.core.partitions)
+    OnlyPartitions(memory).dump(peer.core.partitions)
     spaces = peer.disk.store.copy().rows.values()
     stored = sum(len(key) + len(value) for rows in spaces for key, value in rows.items())
     return memory.tell(), stored, sum(map(len, peer.core.snapshot()))

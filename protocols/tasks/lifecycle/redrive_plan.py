@@ -23,7 +23,7 @@ from protocols.tasks.state.task import CANCELLED, CRASHED, DEAD, FAILED, LOST, U
 
 STEP_ERRORS = ("StepFailed", "TaskFailed", "Unanswered")
 """Kinds of errors that only a failed step raises."""
-ADVICE = "submit it anew"
+ADVICE = "submit it as a new task"
 CUT_SHORT = (LOST, CRASHED, CANCELLED, "timeout")
 """The statuses of an attempt that could not record the step which it was running."""
 
