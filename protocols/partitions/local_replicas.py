@@ -147,7 +147,8 @@ class LocalReplicas:
         del self.stored[best.record.replica]
         for other in self._of(partition):
             self.retire(other, "the partition was recovered from a better replica")
-        self._start(best.recover(generation))
+        best.recover(generation)
+        self._start(best)
 
     def tick(self, now: Instant, is_stopping: bool) -> None:
         """Do what is done with every heartbeat."""

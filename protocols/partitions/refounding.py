@@ -66,10 +66,10 @@ def refound(
     number = 1 + max(each.record.generation.number for each in stored)
     for replica in stored:
         if replica.record.replica in best:
-            replica.recover(Generation(number, rng.getrandbits(62))).save()
+            replica.recover(Generation(number, rng.getrandbits(62)))
         else:
             replica.retire()
-            replica.save()
+        replica.save()
     in_order = sorted(best.values(), key=lambda each: each.partition)
     origin = Origin(founding, tuple([each.progress for each in in_order]))
     digest = founding.digest[:LINEAGE_BYTES] + rng.randbytes(DIGEST_BYTES - LINEAGE_BYTES)

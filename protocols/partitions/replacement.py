@@ -138,7 +138,8 @@ class Replacement:
         others = [each for each in configuration.learners if each not in newcomers]
         kept = [] if has_successors else others
         if len(wanted) == 1:
-            kept = [each for each in kept if self._may_hold(peer_of(each))]
+            # No successor will come. A learner on the voter's own disk is no second copy.
+            kept = [e for e in kept if self._may_hold(peer_of(e)) and peer_of(e) not in voting]
         learners = [*newcomers, *offered, *kept][: REPLICAS_LIMIT - len(configuration.voters)]
         if set(learners) != set(configuration.learners):
             self._raft.change_configuration(configuration.voters, set(learners))

@@ -36,6 +36,14 @@ class StoredReplica:
         self._writes = surroundings.writes
         self.log = StoredLog(record.log, surroundings.store, self._writes, surroundings.parameters)
         self.is_changed = False
+        self._configurations: list[Entry] = []
+        """The unapplied entries that change the configuration. They are kept in memory, because
+        the store lacks the entries of a write that has not ended."""
+        index, end = record.applied.index + 1, self.log.last_index() + 1
+        while index < end:
+            entries = self.log.entries(index, end, PAGE_BYTES)
+            self._configurations += [each for each in entries if each.configuration is not None]
+            index = entries[-1].index + 1
 
     @classmethod
     def create(
@@ -80,13 +88,9 @@ class StoredReplica:
 
     @property
     def configuration(self) -> Configuration:
-        """The latest configuration in its log. This reads all entries that are not applied."""
-        applied, end = self.record.applied, self.log.last_index() + 1
-        configuration, index = applied.configuration, applied.index + 1
-        while index < end:
-            for entry in self.log.entries(index, end, PAGE_BYTES):
-                configuration, index = entry.configuration or configuration, entry.index + 1
-        return configuration
+        """The latest configuration in its log."""
+        latest = self._configurations[-1].configuration if self._configurations else None
+        return latest or self.record.applied.configuration
 
     def is_removed_by(self, route: Route) -> bool:
         """Return whether a route proves that this replica has been removed for good.
@@ -111,6 +115,7 @@ class StoredReplica:
         self._writes.add(DropSpace(record.rows_space))
         record.rows_space, record.applied = rows_space, snapshot
         self.log.reset(snapshot.index, snapshot.term, new_space(self._surroundings.rng))
+        self._configurations.clear()
         self._note(snapshot.configuration, snapshot.term, snapshot.index)
         self._sync()
 
@@ -120,8 +125,11 @@ class StoredReplica:
             self.record.hard_state = hard_state
         if entries:
             self.log.append(entries)
+            while self._configurations and self._configurations[-1].index >= entries[0].index:
+                self._configurations.pop()
         for entry in entries:
             if entry.configuration is not None:
+                self._configurations.append(entry)
                 self._note(entry.configuration, entry.term, entry.index)
         self._sync()
 
@@ -135,6 +143,7 @@ class StoredReplica:
             self._writes.add(ChangeRows(record.rows_space, tuple(changes)))
         self.log.compact(record.applied.index, needed)
         record.applied = last
+        self._configurations = [each for each in self._configurations if each.index > last.index]
         self.is_changed = True
 
     # The end of its life.
@@ -144,20 +153,18 @@ class StoredReplica:
         self.record.is_retired = True
         self._sync()
 
-    def recover(self, generation: Generation) -> "StoredReplica":
-        """Return the only voter of a new generation, which takes over this replica's data.
+    def recover(self, generation: Generation) -> None:
+        """Become the only voter of a new generation, under a new id and with the same data.
 
         The whole log is kept. Entries that this replica has not seen committed may have been.
         """
         self._save(None)
         replica = self._surroundings.me + self._surroundings.rng.randbytes(NONCE_BYTES)
-        record = msgspec.structs.replace(
+        self.record = msgspec.structs.replace(
             self.record, replica=replica, generation=generation, is_retired=False
         )
-        successor = StoredReplica(record, self._surroundings)
-        term, index = record.hard_state.term + 1, self.log.last_index() + 1
-        successor.append(HardState(term), (Entry(index, term, b"", Configuration.of([replica])),))
-        return successor
+        term, index = self.record.hard_state.term + 1, self.log.last_index() + 1
+        self.append(HardState(term), (Entry(index, term, b"", Configuration.of([replica])),))
 
     def delete(self) -> None:
         """Delete the record, the log and the rows."""

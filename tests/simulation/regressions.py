@@ -138,6 +138,12 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("runs", 358505505),
     # A new leader stops a child that an attempt at a paused worker had asked the former one for.
     ("unclaimed", 177630672),
+    # A call on the fast path of a cut-off peer that holds no replica is looked up at another.
+    ("cut-off", 664118175),
+    # A replica is asked for its voters while the write that recovers it has not ended.
+    ("partitions-recovery", 198936320),
+    # The last peer takes over the vote with a new replica, and its lost learner stays listed.
+    ("partitions-pair", 232173826),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.
