@@ -3,7 +3,8 @@
 Invariants:
     shown-as-told: once the end of a task has been told, every peer that finds it shows that end.
     shown-anywhere: no peer says that an acknowledged task does not exist, and once faults are over
-        every running peer shows it.
+        every running peer shows it. A cancelled child may be forgotten for a call that names its
+        key and has not been accepted.
 """
 
 import random
@@ -14,7 +15,9 @@ import msgspec
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import LookUpTask
 from protocols.tasks.events import ChildrenAccepted, TaskLookedUp, TasksAccepted, TasksSettled
+from protocols.tasks.ids import keyed_id
 from protocols.tasks.state.task import SETTLED
+from simulations.observations import Asked
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World
 
@@ -33,7 +36,7 @@ class QueryLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
 class Queries:
     """Ask about tasks that were acknowledged."""
 
-    hears = (TasksAccepted, ChildrenAccepted, TasksSettled, TaskLookedUp)
+    hears = (Asked, TasksAccepted, ChildrenAccepted, TasksSettled, TaskLookedUp)
 
     def __init__(self, load: QueryLoad, rng: random.Random) -> None:
         self._load = load
@@ -43,6 +46,8 @@ class Queries:
         self._ends: dict[str, str] = {}
         self._asked: dict[int, tuple[str, SimulatedPeer, str]] = {}
         """What was asked where, and the end that had been told of it by then."""
+        self._unaccepted: set[int] = set()
+        """The submissions that have been made and not accepted."""
         self._is_strict = False
 
     def begin(self, world: World, duration_ns: int) -> None:
@@ -62,7 +67,10 @@ class Queries:
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Compares what is shown with what was told."""
         match event:
+            case Asked():
+                self._unaccepted.add(event.request)
             case TasksAccepted() | ChildrenAccepted():
+                self._unaccepted.discard(event.request)
                 self._tasks.update(dict.fromkeys(event.tasks))
             case TasksSettled():
                 self._ends.update({settled.task: settled.state for settled in event.settled})
@@ -74,6 +82,7 @@ class Queries:
         if event.view is None:
             world.coverage["a task is unavailable" if event.unavailable else "a task is gone"] += 1
             is_excused = world.promises.may_be_lost(task) or world.may_have_expired()
+            is_excused |= not event.unavailable and self._has_given_up_key(world, task)
             if not is_excused and (self._is_strict or not event.unavailable):
                 why = event.unavailable or "it is said not to exist"
                 raise Violation(f"shown-anywhere: {where.name} does not find {task}: {why}")
@@ -86,6 +95,14 @@ class Queries:
         )
         if state != end and (is_told_before or state in SETTLED) and not may_differ:
             raise Violation(f"shown-as-told: {task} was {end}, and {where.name} shows {state}")
+
+    def _has_given_up_key(self, world: World, task: str) -> bool:
+        """Return whether a cancelled child's key was named by a call that has no task yet."""
+        return self._ends.get(task) == "cancelled" and any(
+            spec.parent and spec.key and keyed_id(spec.space, spec.key) == task
+            for request in self._unaccepted
+            for spec in world.requests[request]
+        )
 
     def finish(self, world: World) -> None:
         """Asks once more, when nothing stands in the way."""

@@ -144,6 +144,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("partitions-recovery", 198936320),
     # The last peer takes over the vote with a new replica, and its lost learner stays listed.
     ("partitions-pair", 232173826),
+    # A cancelled child gives its key up for a call whose attempt ends before it is accepted.
+    ("cut-off", 236614420),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

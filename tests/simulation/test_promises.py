@@ -1,5 +1,7 @@
 """Checkers excuse only tasks that were not recorded, and hold peers to what they say of copies."""
 
+from contextlib import nullcontext
+
 import msgspec
 import pytest
 
@@ -20,6 +22,7 @@ from simulations.agents import Behaviour, ModelledSkill
 from simulations.checkers.accepted import AcceptedTasksEnd
 from simulations.checkers.replication import CopiesAreReal, PartitionsServeTasks
 from simulations.clients.queries import NUMBERS, Queries, QueryLoad
+from simulations.observations import Asked
 from simulations.programs import encoded
 from simulations.world import Layout, Violation, World
 
@@ -182,3 +185,27 @@ def test_a_lookup_shows_the_end_that_was_told_or_says_that_it_cannot(state, unav
             queries.event(world, one, answer)
     else:
         queries.event(world, one, answer)
+
+
+@pytest.mark.parametrize(
+    ("end", "key", "is_accepted", "is_excused"),
+    [("cancelled", "k", False, True), ("cancelled", "k", True, False),
+     ("cancelled", "other", False, False), ("done", "k", False, False)],
+)  # fmt: skip
+def test_a_child_may_be_unknown_only_if_it_was_cancelled_and_an_open_call_names_its_key(
+    end, key, is_accepted, is_excused
+):
+    world = mesh()
+    queries = Queries(QueryLoad(asked=1), world.rng)
+    one, child = world.peers[0], keyed_id("default", "k")
+    accepted = msgspec.structs.replace(REPLICATED, tasks=(child,))
+    ended = msgspec.structs.replace(settled(end).settled[0], task=child)
+    world.requests[1] = (TaskSpec("work", encoded({"index": 1}), key=key, parent=TASK),)
+    for event in (accepted, TasksSettled((ended,)), Asked(1)):
+        queries.event(world, one, event)
+    if is_accepted:
+        queries.event(world, one, msgspec.structs.replace(accepted, request=1))
+    queries.begin(world, 1)
+    world.run(1)
+    with nullcontext() if is_excused else pytest.raises(Violation, match="shown-anywhere"):
+        queries.event(world, one, TaskLookedUp(NUMBERS + 1, None))
