@@ -44,7 +44,7 @@ class Field(msgspec.Struct, frozen=True):
         if not text and self.is_nullable:
             return None
         if not text:
-            raise ValueError(f"{self.label}: this is needed")
+            raise ValueError(f"{self.label}: this field is required")
         try:
             return text if self.kind == "text" else parse_json(text)
         except ValueError as error:

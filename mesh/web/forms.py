@@ -56,8 +56,8 @@ def _input(field: Field) -> ui.input | ui.select:
         made = ui.textarea(label, value=field.text).props("autogrow")
     hints = (
         field.hint,
-        "As JSON." if field.kind == "json" else "",
-        "Sensitive: it is never shown." if field.is_sensitive else "",
+        "Enter the value as JSON." if field.kind == "json" else "",
+        "This value is sensitive, and is never shown." if field.is_sensitive else "",
     )
     if any(hints):
         made.props["hint"] = " ".join(filter(None, hints))

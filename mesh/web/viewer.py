@@ -153,7 +153,7 @@ class Viewer:
     def tell_silent(self, told: dict[str, Any]) -> None:
         """Says which peers and partitions are missing from a list."""
         names = unheard(told)
-        said = f"No answer from {', '.join(names)}: what is kept there is missing here."
+        said = f"No answer from {', '.join(names)}: this list lacks what is stored there."
         self._silent.text = said if names else ""
 
     def count_questions(self, told: dict[str, Any]) -> None:

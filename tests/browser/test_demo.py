@@ -32,7 +32,7 @@ def test_the_audit_is_shown_while_it_runs_and_until_enter_is_pressed(browser, tm
             expect(rows(page, "Decisions").first).to_be_visible()
             visit(page, f"{url}mesh")
             expect(rows(page, "List of peers", "down")).to_have_count(1)
-            expect(page.get_by_text("checks are fine")).to_be_visible()
+            expect(page.get_by_text("checks passed")).to_be_visible()
             os.write(keyboard, b"\n")
             out, _ = demo.communicate(timeout=60)
         finally:

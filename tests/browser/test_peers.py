@@ -65,7 +65,7 @@ def test_the_page_goes_on_when_the_peer_that_it_reads_from_is_killed(page, clien
     assert page.evaluate("window.same")
     visit(page, "/mesh")
     expect(rows(page, "List of peers").first).to_contain_text("down")
-    expect(rows(page, "List of peers").last).to_contain_text("hears 2 of 3peer-1 dead")
+    expect(rows(page, "List of peers").last).to_contain_text("sees 2 of 3 alivepeer-1 dead")
     expect(rows(page, "List of partitions").first).to_contain_text(re.compile("^0peer-[234]term"))
     expect(rows(page, "Findings", "peer: peer-1: does not run")).to_contain_text("mesh up")
     mesh.up()

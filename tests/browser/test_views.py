@@ -18,7 +18,7 @@ CONTROL_WITHOUT_NAME = re.compile(
 
 def test_runs_come_live_and_are_filtered_and_paged(page, client):
     visit(page, "/?principal=lists")
-    expect(page.get_by_text("No run fits")).to_be_visible()
+    expect(page.get_by_text("No run matches")).to_be_visible()
     mine, listed = client.options(principal="lists"), rows(page, "Runs")
     failed = mine.submit("fetch_feed", feed="Ebb")
     failed.outcome()
@@ -54,7 +54,7 @@ def test_the_list_holds_still_under_the_keyboard(page, client):
     run = mine.submit("dictate", words=["never"])
     visit(page, "/?principal=still")
     expect(listed).to_have_count(1)
-    page.get_by_role("checkbox", name="Child tasks too").press("Tab")
+    page.get_by_role("checkbox", name="Include child tasks").press("Tab")
     page.keyboard.press("Tab")  # past the table itself, which may scroll
     live = page.get_by_role("checkbox", name="Live")
     expect(live).not_to_be_checked()
@@ -79,7 +79,7 @@ def test_a_run_has_its_timeline_its_spending_and_its_log(page, client):
     expect(rows(page, "Spent by skill", "draft")).to_contain_text("5,400 tokens · $0.0810")
     expect(rows(page, "Lines", "is busy")).to_contain_text("warning")
     expect(page.locator("th .fold").last).to_contain_text("idle")
-    page.get_by_role("checkbox", name="Fold idle gaps").click()
+    page.get_by_role("checkbox", name="Collapse idle time").click()
     expect(page.locator("th .fold")).to_have_count(0)
 
     press(page, "Zoom in")
@@ -100,7 +100,7 @@ def test_a_run_has_its_timeline_its_spending_and_its_log(page, client):
     expect(page.get_by_role("region", name="Publish this story?")).to_contain_text("Dykes: what 4")
     expect(page.locator("dl", has_text="Deadline").locator("time")).to_be_visible()
     press(page, "publish")
-    expect(page.get_by_text("Nobody waits for you")).to_be_visible()
+    expect(page.get_by_text("No questions are waiting")).to_be_visible()
     page.get_by_role("link", name="Back to the run").click()
     expect(group(page, "Output")).to_contain_text('"verdict": "publish"')
     expect(lanes.last).to_contain_text("publish")
@@ -144,7 +144,7 @@ def test_what_is_sensitive_never_reaches_the_browser(page, client):
         expect(group(page, name)).to_contain_text("[sensitive")
     press(page, "Run again…")
     press(page, "Run")
-    expect(page.get_by_role("alert")).to_have_text("password: this is needed")
+    expect(page.get_by_role("alert")).to_have_text("password: this field is required")
     press(page, "Close")
     client.board.put("cues/ada", True)
     expect(group(page, "About the run")).to_contain_text("done")
@@ -177,7 +177,7 @@ def test_a_decision_shows_its_dissent_and_a_certificate_that_verifies(page, clie
     row = rows(page, "Decisions", "every tide")
     expect(row).to_contain_text(f"certifiedholds{decision.margin} (certified above 1)")
     row.get_by_role("link").click()
-    stance = "dissentsdoubtful" if decision.dissent else "not heard"
+    stance = "dissentsdoubtful" if decision.dissent else "no answer"
     expect(rows(page, "By voter", "peer-2")).to_contain_text(stance)
     expect(group(page, "By voter")).not_to_contain_text("Confidence")
     expect(group(page, "Verification")).to_contain_text("valid")
@@ -189,7 +189,7 @@ def test_a_decision_shows_its_dissent_and_a_certificate_that_verifies(page, clie
     (mesh.path / "decisions" / "bent.cert").write_bytes(file.read_bytes().replace(b"tide", b"wave"))
     visit(page, "/decisions")
     rows(page, "Decisions", "invalid").get_by_role("link").click()
-    expect(page.get_by_role("alert")).to_contain_text("proves nothing")
+    expect(page.get_by_role("alert")).to_contain_text("certificate is invalid")
 
 
 def test_the_blackboard_is_browsed_searched_and_watched(page, client):

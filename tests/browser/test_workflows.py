@@ -31,10 +31,12 @@ def test_the_warning_of_a_child_is_shown_with_its_run_as_text(page, client):
 def test_a_run_shows_its_key_and_then_that_it_is_running_its_undo_steps(page, client):
     run = client.options(exclusive="desk").submit("trip", undo="later")
     visit(page, f"/runs/{suspended(client, run.id)}")
-    expect(group(page, "About the task")).to_contain_text(re.compile(r"Holds the key\s*desk"))
+    expect(group(page, "About the task")).to_contain_text(
+        re.compile(r"Holds the exclusive key\s*desk")
+    )
     press(page, "Cancel…")
     press(page, "Cancel this run")
-    expect(page.get_by_text("It will end once its undo steps have run")).to_be_visible()
+    expect(page.get_by_text("The workflow will end once its undo steps have run")).to_be_visible()
     expect(page.get_by_text("will then end as “cancelled”")).to_be_visible()
     expect(rows(page, "Tasks over time", "pause before a retry of unbook_later")).to_be_visible()
     expect(page.get_by_role("button", name="Cancel…")).to_have_count(0)

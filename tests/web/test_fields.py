@@ -32,7 +32,7 @@ def test_each_property_is_a_field_of_its_kind_and_reads_back():
 @pytest.mark.parametrize(
     ("at", "typed", "said"),
     [
-        (0, "", "pin: this is needed"),
+        (0, "", "pin: this field is required"),
         (1, "two", "count: 'two' is not a number"),
         (5, "[", "tags: "),
         (5, f'["{MASK}"]', "tags: put the real value"),

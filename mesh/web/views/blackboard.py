@@ -31,7 +31,7 @@ FOLDER_LOOKS = 24
 """Scans for the folders below a prefix; each finds one, or passes over keys that are in none."""
 LAST = chr(0x10FFFF)
 COLUMNS = ("Key", "Type", "Value", "Writer", "Updated", "Actions")
-NOTHING = "The blackboard is empty.\nWhat agents share with “ctx.board” appears here."
+NOTHING = "The blackboard is empty.\nValues that agents write with “ctx.board” appear here."
 SEARCH = """select key from entries where key > :after and substr(key, 1, length(:prefix)) = :prefix
 and instr(lower(key || ' ' || json), lower(:text)) order by key"""
 TEXT, ANY = {"type": "string"}, dict[str, Any]()
@@ -94,7 +94,10 @@ class BlackboardView:
         self._entries, self._read_at = entries, stand
         marks = [entry["value"] for entry in entries if entry["type"] == PHEROMONE]
         self._strongest = max([self._strongest, *marks])
-        self._table.show(map(self._row, entries), "No entry fits." if prefix or wanted else NOTHING)
+        self._table.show(
+            map(self._row, entries),
+            "No entry matches this search." if prefix or wanted else NOTHING,
+        )
         said = counted(len(entries), "key") if entries else ""
         self._pager.show(said, entries[-1]["key"] if has_more and entries else None)
         return PAUSE_S
@@ -118,7 +121,7 @@ class BlackboardView:
                     button(label, partial(self._prefix.set_value, each), "small")
 
     def _row(self, entry: Entry) -> Row:
-        conflicts = "written at the same time by several" if entry.get("conflicts") else ""
+        conflicts = "has conflicting concurrent writes" if entry.get("conflicts") else ""
         value: Cell = {"text": line(entry["value"]), "mono": True, "note": conflicts}
         if entry["type"] == PHEROMONE:
             value = {
@@ -138,14 +141,16 @@ class BlackboardView:
     async def _acted(self, action: str, key: str) -> None:
         if action == "Delete":
             delete = partial(self._write, "delete", {"key": key}, {})
-            confirm(self._viewer, "Delete this entry", f"{key} goes at every peer.", delete)
+            confirm(
+                self._viewer, "Delete this entry", f"{key} will be deleted at every peer.", delete
+            )
         else:
             await self._viewer.act(partial(self._ask_for_edit, key))
 
     async def _ask_for_edit(self, key: str) -> str:
         entry = await (await self._viewer.client()).board.entry(key)
         if entry is None:
-            raise ValueError(f"{key} is gone")
+            raise ValueError(f"{key} no longer exists")
         with dialog(key, f"A {entry.type}, last written by {entry.writer}.") as opened:
             if entry.type in EDITS or len(as_json(entry.value)) > TEXT_LIMIT:
                 code(whole(entry.value))
@@ -161,7 +166,7 @@ class BlackboardView:
 
     def _ask_for_new(self) -> None:
         with dialog(
-            "New entry", "A key is space/name. What is there already is replaced."
+            "New entry", "A key has the form space/name. An existing value is replaced."
         ) as opened:
             self._form(
                 opened, "Save", "put", {"key": TEXT, "value": ANY}, {}, {"key": self._prefix.value}

@@ -13,13 +13,13 @@ LANES_SHOWN = 100
 """At first, and so many more with each click."""
 ZOOM_LIMIT = 64
 TICKS = 6
-COLUMNS = ("Task", "State", "Where", "Began after", "Working", "Waiting", "Critical path")
+COLUMNS = ("Task", "State", "Where", "Started after", "Working", "Waiting", "Critical path")
 LEGEND = {
     WORKING: "working",
     WAITING: "waiting",
     FAILED: "failed attempt",
     "critical": "critical path",
-    "fold": "idle, folded",
+    "fold": "idle time, collapsed",
 }
 ZOOM_BY_WHEEL = "(e) => { if (e.ctrlKey) { e.preventDefault(); emit(e.deltaY); } }"
 
@@ -36,7 +36,7 @@ class Chart:
         self._zoom, self._most = 1, LANES_SHOWN
         with card("Timeline"):
             with box("bar tools"):
-                self._folded = ui.checkbox("Fold idle gaps", value=True, on_change=self._draw)
+                self._folded = ui.checkbox("Collapse idle time", value=True, on_change=self._draw)
                 self._as_table = ui.checkbox("As a table", on_change=self._draw)
                 with box("segments"):
                     button("−", lambda: self._zoom_to(self._zoom // 2)).props(

@@ -95,7 +95,7 @@ class DecisionView:
             return
         it = await asyncio.to_thread(self._certificates.verified, found, names)
         self._problem.text = (
-            "" if it["valid"] else f"Its certificate proves nothing: {it['reason']}"
+            "" if it["valid"] else f"This decision's certificate is invalid: {it['reason']}"
         )
         if it["valid"]:
             self._draw(found, it, await self._viewer.skill(it["skill"]))
@@ -110,7 +110,7 @@ class DecisionView:
                     "Outcome": _outcome(it, skill),
                     "Margin": _margin(it),
                     "Rule": it["rule"],
-                    "Tolerates": counted(it["tolerates"], "liar"),
+                    "Tolerates": counted(it["tolerates"], "dishonest voter"),
                     "Decided": {"time": found.decided},
                 }
             )
@@ -125,7 +125,7 @@ class DecisionView:
                             (str(at), (line(skill.shown(answer)), _share(votes, it["voters"])))
                             for at, (answer, votes) in enumerate(it["counts"])
                         ],
-                        "No answer counted.",
+                        "No valid vote was cast.",
                     )
                 with card("Certificate"):
                     _draw_certificate(found, it)
@@ -140,7 +140,7 @@ def _draw_certificate(found: Certificate, it: dict[str, Any]) -> None:
             "Electors": f"{it['electors']}, in epoch {it['epoch']}",
         }
     )
-    text("Anybody can check it offline. It holds the input and the answers, unmasked.", "muted")
+    text("Anyone can verify this file offline. It has the input and answers, unmasked.", "muted")
     code(f"mesh verify {file} --mesh root.pub")
     with box("bar"):
         button("Download", lambda: ui.download.content(found.data(), file))
@@ -163,7 +163,7 @@ def _draw_votes(it: dict[str, Any], skill: Skill) -> None:
     if any(vote["confidence"] is not None for vote in it["votes"]):
         columns.append("Confidence")
     rows = [_vote(vote, it, skill) for vote in it["votes"]]
-    rows += [(name, (name, badge("not heard"), "", "")) for name in it["missing"]]
+    rows += [(name, (name, badge("no answer"), "", "")) for name in it["missing"]]
     Table("By voter", columns).show((key, cells[: len(columns)]) for key, cells in rows)
 
 

@@ -30,9 +30,9 @@ EXAMINE_S = 60.0
 """How often `doctor` looks where no peer's state changes."""
 ACTIONS = {"alive": ["Drain", "Pause"], "draining": ["Pause"], "paused": ["Resume"]}
 EFFECTS = {
-    "Drain": "It takes no new work, finishes what it has, and leaves the mesh. "
+    "Drain": "The peer takes no new tasks, finishes those that it has, and leaves the mesh. "
     "To bring it back, stop it with “mesh down PEER” and start it again.",
-    "Pause": "Its process stands still until you resume it. The others take over its work.",
+    "Pause": "The peer's process is frozen until you resume it. Other peers take over its work.",
 }
 
 
@@ -54,7 +54,7 @@ class PeersView:
                 with box("bar tools"):
                     button("Check again", self._examine_again)
                 self._verdict = text("Checking…", "muted").props("role=status")
-                self._findings = Table("Findings", ("Finding", "Level", "Remedy"))
+                self._findings = Table("Findings", ("Finding", "Level", "Fix"))
                 self._findings.show(())
             with card("Peers"):
                 columns = ("Peer", "State", "Load", "Skills", "Version", "Links", "Actions")
@@ -109,7 +109,7 @@ class PeersView:
         self._peers.show(map(_peer, peers))
         answering = [peer["name"] for peer in local if peer["state"] in ("alive", "draining")]
         partitions = await asyncio.to_thread(self._ask_partitions, answering[:1])
-        self._partitions.show(map(_partition, partitions), "No peer has heard of any.")
+        self._partitions.show(map(_partition, partitions), "No peer has reported any partitions.")
         skills = _skills([peer for peer in peers if peer["name"] not in away])
         self._skills.show(skills, "No skill is hosted.")
         work = [peer["work"] for peer in local if "work" in peer]
@@ -139,7 +139,7 @@ class PeersView:
                 it for level in ("problem", "warning") for it in findings if it["level"] == level
             ]
             self._findings.show(_finding(*each) for each in enumerate(wrong))
-            self._verdict.text = f"{len(findings) - len(wrong)} of {len(findings)} checks are fine."
+            self._verdict.text = f"{len(findings) - len(wrong)} of {len(findings)} checks passed."
         return PAUSE_S
 
     async def _acted(self, action: str, name: str) -> None:
@@ -154,7 +154,7 @@ class PeersView:
     async def _drain(self, name: str) -> str:
         if notice := await asyncio.to_thread(self._order_drain, name):
             self._viewer.warn(notice)
-        return f"{name} drains"
+        return f"{name} is draining"
 
     def _order_drain(self, name: str) -> str:
         entry = self._viewer.folder.peer(name)
@@ -182,7 +182,7 @@ def _peer(peer: Peer) -> Row:
         if "python" in peer
         else "",
         _links(peer),
-        {"acts": ACTIONS.get(peer["state"])} if is_local else {"note": "on its own host"},
+        {"acts": ACTIONS.get(peer["state"])} if is_local else {"note": "manage it on its own host"},
     )
 
 
@@ -193,18 +193,18 @@ def _load(peer: Peer) -> Cell:
             "bar": work["running"] / max(1, work["slots"]),
             "note": f"{work['waiting']} queued" if work["waiting"] else "",
         }
-    return f"{duration(peer['load_ms'] / 1000)} of work" if "load_ms" in peer else ""
+    return f"{duration(peer['load_ms'] / 1000)} of pending work" if "load_ms" in peer else ""
 
 
 def _links(peer: Peer) -> Cell:
     members = [each for each in peer.get("members", ()) if each["state"] != "left"]
     lost = [f"{each['name']} {each['state']}" for each in members if each["state"] != "alive"]
     broken = [
-        f"breaker {each['state']} for {each['skill']} at {each['peer']}"
+        f"circuit breaker {each['state']} for {each['skill']} at {each['peer']}"
         for each in peer.get("breakers", ())
         if each["state"] != "closed"
     ]
-    heard = f"hears {len(members) - len(lost)} of {len(members)}" if members else ""
+    heard = f"sees {len(members) - len(lost)} of {len(members)} alive" if members else ""
     return {"text": heard, "note": line(", ".join(lost + broken))}
 
 
@@ -216,7 +216,7 @@ def _partition(row: dict[str, Any]) -> Row:
         leader if row["leader"] else {"text": "none", "tone": "bad"},
         {
             "text": ", ".join(row["voters"]),
-            "note": f"learning: {', '.join(learners)}" if learners else "",
+            "note": f"learners (non-voting): {', '.join(learners)}" if learners else "",
         },
         str(max(row["lag"].values(), default="")),
         badge(
@@ -229,13 +229,16 @@ def _skills(peers: list[Peer]) -> list[Row]:
     hosts: dict[str, list[str]] = {}
     for peer in peers:
         for skill in peer.get("skills", ()):
-            sick = " (sick)" if skill in peer["sick"] else ""
+            sick = " (unhealthy)" if skill in peer["sick"] else ""
             hosts.setdefault(skill, []).append(peer["name"] + sick)
     everybody = [peer["name"] for peer in peers]
     return [
         (
             skill,
-            (*skill.rsplit("@", 1), "all that are up" if names == everybody else ", ".join(names)),
+            (
+                *skill.rsplit("@", 1),
+                "all running peers" if names == everybody else ", ".join(names),
+            ),
         )
         for skill, names in sorted(hosts.items())
     ]

@@ -14,7 +14,7 @@ from mesh.web.wording import line, whole
 from protocols.tasks.messages import QUESTIONS_LIMIT
 
 PAGE = 20
-NOTHING = "Nobody waits for you.\nWhat agents ask with “ctx.ask” appears here."
+NOTHING = "No questions are waiting.\nQuestions that agents ask with “ctx.ask” appear here."
 
 
 class QuestionsView:
@@ -67,8 +67,8 @@ class QuestionsView:
                 "From": {"text": question["skill"], "href": run_url(question["task"])},
                 "Asked": {"time": question["asked"]},
                 "Deadline": {"time": question["until"]} if question["until"] else "none",
-                "Without an answer": None if default is None else choice_label(default),
-                "For the role": question["who"],
+                "Default answer": None if default is None else choice_label(default),
+                "Required role": question["who"],
             }
         )
         if question["about"] is not None:

@@ -130,13 +130,13 @@ class RunView:
                 "Principal": top["principal"],
                 "Spent": amounts(top["spent"]),
                 "Budget": amounts(top["budget"]),
-                "Kept by": f"{top['custodian']}, on {counted(top['copies'], 'disk')}",
+                "Leader": f"{top['custodian']}, on {counted(top['copies'], 'disk')}",
             }
         )
-        cut = f"Timeline and log leave out {counted(left, 'task')}: “mesh trace” shows all."
+        cut = f"The timeline and log omit {counted(left, 'task')}: “mesh trace” shows all tasks."
         self._cut.text = cut if left else ""
         spent = [(skill, amounts(each)) for skill, each in top["spent_by"].items()]
-        self._spent.show([(row[0], row) for row in spent if row[1]], "Nothing was counted.")
+        self._spent.show([(row[0], row) for row in spent if row[1]], "No spending was reported.")
 
     def _draw(self) -> None:
         root = tree_of(self._top, self._tasks, self._events.stories.tasks, time.time())
@@ -155,7 +155,7 @@ class RunView:
         far = sorted(peers - {entry.name for entry in self._viewer.folder.peers()})
         notes = (
             f"These are the last {LOG_LIMIT} lines." if len(self._events.log) == LOG_LIMIT else "",
-            f"What was logged at {', '.join(far)} is on other hosts." if far else "",
+            f"Logs on other hosts are not shown: {', '.join(far)}." if far else "",
         )
         self._missing.text = " ".join(filter(None, notes))
         return AT_ONCE

@@ -83,7 +83,7 @@ class RunsView:
             "age": select("Started", AGES, query.get("age", "")),
             "principal": search_field("Principal", query.get("principal", ""), self._changed),
             "children": ui.checkbox(
-                "Child tasks too", value="children" in query, on_change=self._changed
+                "Include child tasks", value="children" in query, on_change=self._changed
             ).props("dense"),
         }
 
@@ -118,7 +118,7 @@ class RunsView:
             tasks = await self._tasks(given, cursor, since)
         shown, has_more = tasks[:PAGE], len(tasks) > PAGE
         self._floor = ((given, cursor), tasks[-1]["accepted_ns"] if has_more else 0)
-        empty = "No run fits these filters." if any(given.values()) or cursor else NOTHING_YET
+        empty = "No run matches these filters." if any(given.values()) or cursor else NOTHING_YET
         self._table.show((_row(task, now) for task in shown), empty)
         said = counted(len(shown), "task" if given["children"] else "run") if shown else ""
         following = (shown[-1]["accepted_ns"], shown[-1]["task"]) if has_more else None

@@ -14,7 +14,7 @@ from mesh.web.widgets import Facts, Row, Table, badge, box, button, card, code, 
 from mesh.web.wording import duration, error_of, line, whole
 from protocols.tasks.state.people import PEOPLE
 
-NO_INPUT = "It is not kept, or too large to show."
+NO_INPUT = "The input is not stored, or is too large to show."
 ENDS = {"away": "suspended", "anew": "continued as new", "parked": "waiting"}
 
 
@@ -25,7 +25,7 @@ class Steering:
         self._viewer = viewer
         self._shown: tuple[str, float | None] = ("", None)
         self._task = ""
-        effect = "It stops wherever it runs, with all that it has called."
+        effect = f"This stops the {noun} on whichever peer it runs, and cancels its child tasks."
         with box("bar") as self.element:
             self._redrive = button("Redrive", self._ask_for_redrive, "primary steady")
             self._again = button("Run again…", lambda: viewer.act(self._ask_for_inputs), "steady")
@@ -48,10 +48,10 @@ class Steering:
     async def _cancelled(self) -> str:
         state = await (await self._viewer.client()).cancel(self._task, "cancelled on the page")
         if not state:
-            raise ValueError("Whoever keeps it has not answered: try again.")
+            raise ValueError("The task's leader has not answered: try again.")
         if state == "compensating":
-            return "It will end once its undo steps have run"
-        return "Cancelled" if state == "cancelled" else f"It was {state} already"
+            return "The workflow will end once its undo steps have run"
+        return "Cancelled" if state == "cancelled" else f"The task had already ended as “{state}”"
 
     async def _ask_for_redrive(self) -> None:
         """A refusal's reason stays on the page, because it takes a while to read."""
@@ -61,9 +61,9 @@ class Steering:
     async def _redriven(self) -> str:
         told = await (await self._viewer.client()).redrive(self._task)
         if not told["redriven"]:
-            why = told["refused"][0]["reason"] if told["refused"] else "nobody has answered"
-            raise ValueError(f"It cannot be redriven: {why}")
-        return "It runs again"
+            why = told["refused"][0]["reason"] if told["refused"] else "no peer has answered"
+            raise ValueError(f"The task cannot be redriven: {why}")
+        return "The task is running again"
 
     async def _ask_for_inputs(self) -> str:
         task = await self._viewer.ask("why", task=self._task)
@@ -72,7 +72,7 @@ class Steering:
 
         async def start(inputs: Any) -> str:
             if not isinstance(inputs, dict):
-                raise ValueError('Inputs are an object, such as {"text": "hello"}')
+                raise ValueError('The inputs must be a JSON object, such as {"text": "hello"}')
             client = (await self._viewer.client()).options(
                 budget=task["budget"] or None,
                 principal=task["principal"],
@@ -82,7 +82,7 @@ class Steering:
             ui.navigate.to(run_url((await client.submit(name, **inputs)).id))
             return "Started"
 
-        said = "A new run of the newest version, with the same principal, budget and labels."
+        said = "This runs the newest version, with the same principal, budget and labels."
         given = None if task["input"] == MASK else task["input"]
         with dialog(f"Run {name} again", said) as opened:
             form(self._viewer, fields_of(skill.input_schema, "Inputs", given), "Run", start, opened)
@@ -107,7 +107,7 @@ class TaskCard:
             text("Output", tag="h3")
             self._output = code().props("role=group aria-label=Output")
             text("Attempts", tag="h3")
-            self._attempts = Table("Attempts", ("Attempt", "End", "Started", "Took"))
+            self._attempts = Table("Attempts", ("Attempt", "Outcome", "Started", "Took"))
 
     async def show(self, task: dict[str, Any], is_top: bool) -> None:
         """Takes a task as `mesh why` has it."""
@@ -119,7 +119,7 @@ class TaskCard:
                 "Progress": None if task["settled"] else task["progress"],
                 "Waits for": task["waits_for"],
                 "Ends as": task.get("ends_as") and f"{task['ends_as']}, after its undo steps",
-                "Holds the key": task["exclusive"] if task.get("holds_key") else None,
+                "Holds the exclusive key": task["exclusive"] if task.get("holds_key") else None,
                 "Cancelled by": task["cancelled_by"],
             }
         )
@@ -127,15 +127,15 @@ class TaskCard:
         self._steering.element.visible = not is_top
         self._error.text = whole(error_of(task))
         self._input.text = NO_INPUT if task["input"] is None else whole(task["input"])
-        self._attempts.show(map(_attempt, task["history"]), "None has begun.")
+        self._attempts.show(map(_attempt, task["history"]), "No attempt has started.")
         if task["settled"] or not self._skill.streams:
             self._reader = None
             self._streaming.clear()
-            nothing = "There is none." if task["settled"] else "None yet."
+            nothing = "No output." if task["settled"] else "No output yet."
             self._output.text = self._worded(task["result"]) if task["state"] == "done" else nothing
         elif self._reader is None or self._reader.wanted["task"] != task["task"]:
             self._reader, self._parts = StreamReader(task["task"], None), []
-            self._output.text = "None yet."
+            self._output.text = "No output yet."
             self._streaming.set()
 
     async def read_parts(self) -> float:
