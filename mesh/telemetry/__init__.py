@@ -1,6 +1,6 @@
-"""Seeing what a mesh does: its peers' event files read, followed, joined into stories.
+"""Observability: reads and follows the peers' event files, and builds task timelines from them.
 
-Everything here reads what peers have written, from a process of its own: it can
-be slow, fail or be killed, and no peer notices. What hands it to other systems
-(OpenTelemetry, Prometheus) needs the extra ``telemetry`` and is imported late.
+This code only reads what peers have written, and runs in a separate process. It can be slow, fail
+or be killed without affecting any peer. The exporters for OpenTelemetry and Prometheus need the
+``telemetry`` extra, and are imported only when they are used.
 """

@@ -1,13 +1,12 @@
-"""What each step of a task cost, along the path that decided how long it took.
+"""Breaks a task's latency down into the phases on its critical path.
 
-Every stretch of a task is between two moments that one peer, its leader,
-noted; so they add up to the whole. What happened at another peer divides such a
-stretch by durations that this other peer measured. Only on which side of them
-the rest lies, going there or coming back, is taken from the peers' wall clocks
-where these agree, and else halved.
+Each phase lies between two timestamps that one peer, the task's leader, has recorded, so the phases
+add up to the total. Time that was spent at another peer is subdivided using the durations which
+that peer measured. The remainder is network time. It is split between the request and the reply by
+the peers' wall clocks if they agree, and in half otherwise.
 
-A handler that waited for children is followed backwards from its end: the child
-that ended last before it, then that which ended last before this one began.
+A handler that waited for child tasks is traced backwards from its end: first the child that ended
+last before it, then the child that ended last before that one started, and so on.
 """
 
 from collections.abc import Iterable, Mapping
@@ -25,15 +24,26 @@ STEPS = (
     PAUSING, PUT_AWAY, ELSEWHERE,
 )  # fmt: skip
 MAY_BE_HELD = (QUEUEING, AUCTION, RUNNING, PAUSING, PUT_AWAY, ELSEWHERE)
-"""Steps out of which a delay, and waits for rate limits, are cut."""
+"""The phases from which time spent in a delay or waiting for a rate limit is split off."""
 WITHOUT_MEASURE = ("crashed", "timeout", "cancelled", "lost")
 DEPTH_LIMIT = 32
 ORDERLY_US = 2_000
-"""By how much a child may seem to outlast its parent's handler: the way of the news."""
+"""The microseconds by which a child may seem to end after its parent, due to message latency."""
 
 
 class Step(msgspec.Struct, frozen=True):
-    """One stretch. `at_us` counts from the task's beginning."""
+    """One phase on a task's critical path, such as queueing or running.
+
+    Attributes:
+        step: The name of the phase, which is one of `STEPS`.
+        at_us: The start of the phase, in microseconds since the start of the topmost task.
+        took_us: The duration of the phase in microseconds.
+        task: The id of the task that was in this phase, which may be a child task.
+        skill: The name of that task's skill.
+        peer: The peer at which the time was spent.
+        attempt: The number of the attempt, or 0 for a phase outside any attempt.
+        depth: How many calls below the topmost task this task is.
+    """
 
     step: str
     at_us: int
@@ -46,21 +56,21 @@ class Step(msgspec.Struct, frozen=True):
 
 
 def whole_us(story: TaskStory) -> int:
-    """How long the task took, or has taken as far as is known."""
+    """Returns how many microseconds a task took, or is known to have taken so far."""
     return max(0, _end_of(story) - story.begin_us)
 
 
 def path(
     story: TaskStory, lots: Mapping[str, LotStory], children: Mapping[str, list[TaskStory]]
 ) -> list[Step]:
-    """The steps of a task in order; their durations add up to `whole_us`."""
+    """Returns the phases on a task's critical path, in order. They add up to `whole_us`."""
     found = _Path(lots, children)
     found.task(story, 0, 0)
     return found.steps
 
 
 def sums(steps: Iterable[Step]) -> dict[str, int]:
-    """Microseconds by step, in the order in which tasks go through them; empty ones left out."""
+    """Returns the total microseconds of each kind of phase, in lifecycle order, omitting zeros."""
     totals = dict.fromkeys(STEPS, 0)
     for step in steps:
         totals[step.step] += step.took_us
@@ -68,7 +78,7 @@ def sums(steps: Iterable[Step]) -> dict[str, int]:
 
 
 def children_of(stories: Iterable[TaskStory]) -> dict[str, list[TaskStory]]:
-    """Tasks by the task that asked for them, the earliest first."""
+    """Groups tasks by the id of their parent task, each group in order of start time."""
     found: dict[str, list[TaskStory]] = {}
     for story in sorted(stories, key=lambda story: (story.begin_us, story.task)):
         if story.parent:

@@ -1,4 +1,4 @@
-"""An event as one line for people."""
+"""Formats a logged event as one human-readable line."""
 
 import time
 from typing import Any
@@ -13,25 +13,25 @@ LEFT_OUT = frozenset({"time", "event", "level"})
 
 
 class Names:
-    """Peers' names by their text ids, as the folder and gossip tell them."""
+    """Maps peer ids to peer names, which it learns from the mesh folder and from gossip events."""
 
     def __init__(self, known: dict[str, str]) -> None:
-        """Takes the names that are known already."""
+        """Takes the names that are already known, by peer id."""
         self._names = dict(known)
 
     def of(self, peer: str) -> str:
-        """A peer's name; the start of its id where it is not known."""
+        """Returns the name of the peer with this id, or the start of the id if it is unknown."""
         known = self._names.get(peer)
         return known or (peer[:ID_SHOWN] if len(peer) > 2 * ID_SHOWN else peer)
 
     def learn(self, event: Event) -> None:
-        """Takes a name from an event of gossip."""
+        """Remembers a peer's name if the event is ``gossip.member-up``. Others are ignored."""
         if event["event"] == "gossip.member-up":
             self._names[str(event.get("peer"))] = str(event.get("name"))
 
 
 def told(entry: LoggedEvent, names: Names) -> str:
-    """What happened, in one line without time and writer."""
+    """Describes a logged event in one line, without its time and the peer that wrote it."""
     event = entry.event
     kind = event["event"]
     names.learn(event)
@@ -47,7 +47,7 @@ def told(entry: LoggedEvent, names: Names) -> str:
 
 
 def clock(seconds: float) -> str:
-    """A time of day, to the millisecond."""
+    """Formats seconds since 1970 as the local time of day, to the millisecond."""
     whole, part = divmod(round(seconds * 1000), 1000)
     return f"{time.strftime('%H:%M:%S', time.localtime(whole))}.{part:03d}"
 

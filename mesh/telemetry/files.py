@@ -1,8 +1,7 @@
-"""Files that grow, rotate and are cut, as whole lines.
+"""Reads whole lines from log files that grow, are rotated or are truncated.
 
-Two manners of rotation are followed: a file that is renamed and begun anew (a
-peer's events), and one that is copied aside and cut to nothing (a worker's
-output).
+Two kinds of rotation are supported: renaming the file and starting a new one (a peer's events), and
+copying the file and truncating it (a worker's output).
 """
 
 import os
@@ -11,11 +10,11 @@ from pathlib import Path
 
 READ_BYTES = 1024 * 1024
 LINE_LIMIT = 1024 * 1024
-"""Bytes in a line; a longer one is given in pieces."""
+"""The maximum number of bytes in a line. A longer line is returned in pieces."""
 
 
 def lines_of(path: Path) -> Iterator[bytes]:
-    """The whole lines of a file as it is now; none where it is missing."""
+    """Yields the complete lines that a file has now, or nothing if the file does not exist."""
     rest = b""
     try:
         with path.open("rb") as file:
@@ -30,11 +29,11 @@ def lines_of(path: Path) -> Iterator[bytes]:
 
 
 class Follower:
-    """Gives the lines that a file gains, across rotations.
+    """Follows a log file like ``tail -F``, and returns its new lines even across rotations.
 
     Args:
-        path: the file; it need not exist yet.
-        from_end: what is there already is passed over.
+        path: The file to follow. It need not exist yet.
+        from_end: Whether to skip the lines that the file already has.
     """
 
     def __init__(self, path: Path, from_end: bool) -> None:
@@ -46,7 +45,7 @@ class Follower:
             os.lseek(self._file, 0, os.SEEK_END)
 
     def read(self) -> list[bytes]:
-        """The whole lines since the last call."""
+        """Returns the complete lines that were added to the file since the previous call."""
         lines = self._drain()
         if self._is_replaced():
             # It may have grown between our last look and its new name.
@@ -60,7 +59,7 @@ class Follower:
         return lines
 
     def close(self) -> None:
-        """Lets the file go."""
+        """Closes the file."""
         if self._file >= 0:
             os.close(self._file)
             self._file = -1

@@ -1,7 +1,7 @@
-"""Finds the stories of some tasks in a folder's events, reading them twice.
+"""Looks up the timelines of some tasks in the event files of a mesh folder.
 
-First who asked for what, then all that was told of those that are meant: so the
-memory needed is that of the answer, however long the logs are.
+The files are read twice: first to find which task started which, and then to collect the events of
+the wanted tasks. Memory use therefore depends on the size of the answer, not of the logs.
 """
 
 import base64
@@ -18,7 +18,7 @@ from mesh.telemetry.event_text import Names
 from mesh.telemetry.stories import TOLD, Family, LotStory, Stories, TaskStory
 
 PREFIX_LENGTH = 4
-"""Characters of an id that are enough to name it, where they name one alone."""
+"""The minimum length of an id prefix, which is accepted if it matches only one id."""
 TRACE_DIGITS = 32
 DIGEST_DIGITS, DIGEST_LETTERS = 64, 52
 """How long a ballot's id is in hexadecimal, and in base 32."""
@@ -28,11 +28,18 @@ CANDIDATES_SHOWN = 8
 
 
 class NotFound(Exception):
-    """No id, or more than one, is meant; says so."""
+    """The given text matches no task or trace id, or more than one. The message says which."""
 
 
 class Found(msgspec.Struct):
-    """What was found. `roots` are the tasks that nobody else of these asked for."""
+    """The tasks and auctions that a lookup in the event files has found.
+
+    Attributes:
+        trace: The id of the trace that the tasks belong to.
+        roots: The ids of the found tasks whose parent is not among the found tasks.
+        tasks: The timeline of each found task, by task id.
+        lots: The auctions in the event files, by their id.
+    """
 
     trace: str
     roots: list[str]
@@ -41,16 +48,16 @@ class Found(msgspec.Struct):
 
 
 def find(folder: Path, text: str) -> Found:
-    """The stories behind an id: of a task and all below it, or of a whole trace.
+    """Returns the timelines of a task and its descendants, or of all tasks in a trace.
 
     Args:
-        folder: the mesh folder.
-        text: a task's id, a trace's id or traceparent, or the beginning of either; or a
-            ballot's id, whose trace is that of its voters' answers.
+        folder: The mesh folder.
+        text: A task id, a trace id, a prefix of either, or a ``traceparent``. It can also be a
+            ballot's id, which selects the trace of the tasks that its voters ran.
 
     Raises:
-        NotFound: with what to try.
-        NoMesh: there is no mesh in this folder.
+        NotFound: The text matches no id, or several. The message says what to try.
+        NoMesh: There is no mesh in this folder.
     """
     family = _family(folder)
     word = text.strip()
@@ -69,10 +76,10 @@ def find(folder: Path, text: str) -> Found:
 
 
 def digest_of(text: str) -> str:
-    """A ballot's id in hexadecimal, as `mesh decide` prints it; "" where this is none.
+    """Returns a ballot's id in hexadecimal, as `mesh decide` prints it, or "" for other text.
 
     Args:
-        text: the id so, or in base 32, as `mesh logs` shows it.
+        text: The id in hexadecimal, or in base 32 as `mesh logs` shows it.
     """
     word = text.strip().lower()
     if len(word) == DIGEST_LETTERS:
@@ -82,20 +89,20 @@ def digest_of(text: str) -> str:
 
 
 def below(folder: Path, task: str) -> Found:
-    """The stories of a task and all below it; empty where the events do not name it."""
+    """Returns the timelines of a task and its descendants, or none if no event names the task."""
     family = _family(folder)
     return _stories(folder, family.below([task]), family.trace_of(task))
 
 
 def claims(folder: Path, lots: Iterable[str]) -> list[dict[str, Any]]:
-    """What was claimed of offers on the blackboard, as `mesh why` has it.
+    """Returns which peers claimed tasks that were offered on the blackboard, for `mesh why`.
 
     Args:
-        folder: the mesh folder.
-        lots: what attempts that follow from such claims have for their lot.
+        folder: The mesh folder.
+        lots: The ``lot`` ids of the attempts that resulted from such claims.
 
     Raises:
-        NoMesh: there is no mesh in this folder.
+        NoMesh: There is no mesh in this folder.
     """
     wanted = set(lots)
     names = Names({entry.id: entry.name for entry in read_mesh(folder).peers})

@@ -1,4 +1,4 @@
-"""Counts and durations, peer by peer, from events as they come."""
+"""Aggregates a stream of events into counters and latencies for each peer."""
 
 from bisect import bisect_left
 from collections import deque
@@ -10,15 +10,31 @@ from mesh.telemetry.reading import LoggedEvent
 from mesh.telemetry.stories import MICROS, Stories, TaskStory
 
 OPEN_LIMIT = 50_000
-"""Tasks whose acceptance is remembered until they settle."""
+"""The maximum number of unfinished tasks that are tracked in order to measure their latency."""
 LATENCIES_LIMIT = 10_000
-"""Latencies of one peer that are kept."""
+"""The maximum number of recent latencies that are kept for each peer."""
 BOUNDS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300)
-"""Upper bounds of the classes that latencies are counted in; one more is for the rest."""
+"""The upper bounds of the latency histogram's buckets, in seconds. One more takes the rest."""
 
 
 class Measures(msgspec.Struct):
-    """What one peer did since this began to look. Latencies: (when it settled, seconds)."""
+    """The counters and latencies of one peer, since measuring began.
+
+    Attributes:
+        accepted: The number of tasks that the peer accepted.
+        settled: The number of its tasks that have ended, by final state.
+        ran: The number of attempts that ran and ended at the peer, by skill.
+        retried: The number of failed attempts that were retried.
+        failed: The number of failed attempts of its tasks, by status.
+        lots: The number of auctions that the peer completed.
+        lots_failed: The number of its auctions that no peer won.
+        warnings: The number of events at the level ``warning`` or above.
+        limited_s: The total seconds that its tasks waited for rate limits.
+        tallies: How each skill did against its latency target, by ``name@version``.
+        classes: The number of tasks in each latency bucket; see `BOUNDS_S`.
+        seconds: The sum of all task latencies, in seconds.
+        latencies: For recent tasks, when each ended and how many seconds it took.
+    """
 
     accepted: int = 0
     settled: dict[str, int] = {}
@@ -38,30 +54,30 @@ class Measures(msgspec.Struct):
 
     @property
     def ended(self) -> int:
-        """Tasks that came to their end, whatever it was."""
+        """The number of the peer's tasks that have ended, in any final state."""
         return sum(self.settled.values())
 
     def median_s(self, since: float) -> float | None:
-        """The median latency of what settled since; None where nothing did."""
+        """Returns the median latency in seconds of the tasks that ended since a time, or None."""
         taken = sorted(seconds for when, seconds in self.latencies if when >= since)
         return taken[len(taken) // 2] if taken else None
 
 
 class Gauge:
-    """Measures all peers whose events it is given."""
+    """Keeps the counters and latencies (`Measures`) of each peer whose events it is given."""
 
     def __init__(self) -> None:
         self.peers: dict[str, Measures] = {}
         self._stories = Stories(limit=OPEN_LIMIT)
 
     def of(self, peer: str) -> Measures:
-        """What a peer did; nothing, where nothing was heard of it."""
+        """Returns the counters of a peer. They are all zero if none of its events was seen."""
         if peer not in self.peers:
             self.peers[peer] = Measures()
         return self.peers[peer]
 
     def take(self, entry: LoggedEvent) -> list[TaskStory]:
-        """Takes an event; gives the tasks that ended with it, as far as it names them."""
+        """Counts an event, and returns the timelines of the known tasks that ended with it."""
         self._stories.take(entry)
         measures = self.of(entry.writer)
         measures.warnings += entry.level in ("warning", "error", "critical")
@@ -96,7 +112,7 @@ class Gauge:
 
     @property
     def stories(self) -> Stories:
-        """The tasks that are open, and the auctions that were heard of."""
+        """The timelines of the unfinished tasks and of the auctions that were seen so far."""
         return self._stories
 
     def _ended(self, tasks: list[str], measures: Measures) -> list[TaskStory]:

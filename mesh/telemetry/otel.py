@@ -1,4 +1,4 @@
-"""Spans to OpenTelemetry: needs the extra ``telemetry``."""
+"""Exports spans to OpenTelemetry. This needs the ``telemetry`` extra."""
 
 from collections.abc import Callable
 
@@ -13,17 +13,17 @@ from mesh.telemetry.spans import Span
 
 SERVICE = "stigmesh"
 QUEUE_LIMIT = 8192
-"""Spans that wait to be sent; while a collector is away the newest are dropped."""
+"""The maximum number of queued spans. Spans are dropped if the collector stays unreachable."""
 NANOS = 1000
 KINDS = {"internal": SpanKind.INTERNAL, "client": SpanKind.CLIENT, "server": SpanKind.SERVER}
 
 
 class Sender:
-    """Hands spans to an exporter, in batches, from a thread of the SDK's own.
+    """Passes spans to an OpenTelemetry exporter in batches, from the SDK's background thread.
 
     Args:
-        exporter: of the SDK: OTLP, in memory, or the user's own.
-        mesh: the mesh's name.
+        exporter: Any span exporter of the OpenTelemetry SDK: OTLP, in-memory, or your own.
+        mesh: The mesh's name, which becomes the ``service.namespace``.
     """
 
     def __init__(self, exporter: SpanExporter, mesh: str) -> None:
@@ -35,15 +35,15 @@ class Sender:
         self._scope = InstrumentationScope(SERVICE)
 
     def send(self, span: Span) -> None:
-        """Takes a span; never waits."""
+        """Queues a span for export. This never blocks."""
         self._processor.on_end(self._readable(span))
 
     def flush(self) -> None:
-        """Sends what waits, for as long as the SDK's time limit lets it."""
+        """Exports the queued spans now, waiting at most for the SDK's timeout."""
         self._processor.force_flush()
 
     def close(self) -> None:
-        """Sends what waits, and ends the thread."""
+        """Exports the queued spans, and stops the background thread."""
         shutdown: Callable[[], None] = self._processor.shutdown
         shutdown()
 

@@ -1,8 +1,7 @@
-"""Measures as Prometheus has them: needs the extra ``telemetry``.
+"""Exports the mesh's metrics to Prometheus. This needs the ``telemetry`` extra.
 
-Counters count from when this began to look, or from the beginning of the logs.
-Everything is gathered when somebody asks, and once a second besides, so that no
-rotation of a log is missed.
+Counters start when the collector is created, or optionally at the beginning of the logs. New events
+are read on each scrape and also once a second, so that no log rotation is missed.
 """
 
 import threading
@@ -53,7 +52,7 @@ COUNTERS = (
 
 
 class Spent:
-    """Processor time of one peer, over all its processes. It never falls, whoever ends."""
+    """The total CPU time of a peer's processes. It never decreases, even when a process exits."""
 
     def __init__(self) -> None:
         self.total_s = 0.0
@@ -61,7 +60,7 @@ class Spent:
         self._before_s = 0.0
 
     def count(self, pid: int, cpu_s: float) -> None:
-        """Takes what the peer's process and those below it have used by now."""
+        """Updates the total from the CPU seconds that the peer's process tree has used so far."""
         if pid != self._pid:
             self._pid, self._before_s = pid, 0.0
         self.total_s += max(0.0, cpu_s - self._before_s)
@@ -69,11 +68,11 @@ class Spent:
 
 
 class MeshCollector(Collector):
-    """What a scrape finds.
+    """A Prometheus collector for the metrics of the peers in a mesh folder.
 
     Args:
-        folder: the mesh folder.
-        from_past: count what the logs hold already.
+        folder: The mesh folder.
+        from_past: Whether to also count the events that are already in the logs.
     """
 
     def __init__(self, folder: Path, from_past: bool = False) -> None:
@@ -88,17 +87,17 @@ class MeshCollector(Collector):
                 self._gauge.take(entry)
 
     def gather(self) -> None:
-        """Reads what peers wrote since the last time."""
+        """Reads the events that peers have logged since the previous call, and updates counters."""
         with self._lock:
             for entry in self._following.read():
                 self._gauge.take(entry)
 
     def close(self) -> None:
-        """Lets files go."""
+        """Closes the event files that the collector is following."""
         self._following.close()
 
     def collect(self) -> Iterable[Metric]:
-        """All metrics as they are now."""
+        """Yields the current values of all metrics. Prometheus calls this on each scrape."""
         self.gather()
         try:
             peers = read_mesh(self._folder).peers
@@ -225,17 +224,17 @@ def _status(entry: PeerEntry) -> dict[str, Any]:
 
 
 def text(collector: MeshCollector) -> str:
-    """All metrics in Prometheus' text format."""
+    """Returns the current values of a collector's metrics in the Prometheus text format."""
     served = CollectorRegistry()
     served.register(collector)
     return generate_latest(served).decode()
 
 
 class Server:
-    """Serves a collector's metrics over HTTP, at any path, from a thread of its own.
+    """An HTTP server that serves a collector's metrics at every path, from a background thread.
 
     Raises:
-        OSError: the port is taken, or not allowed.
+        OSError: The port is in use, or this process may not bind it.
     """
 
     def __init__(self, collector: MeshCollector, host: str, port: int) -> None:
@@ -245,11 +244,11 @@ class Server:
 
     @property
     def port(self) -> int:
-        """Where it listens."""
+        """The TCP port on which the metrics server listens."""
         return int(self._server.server_port)
 
     def close(self) -> None:
-        """Ends it."""
+        """Stops the metrics server, and waits for its thread to end."""
         self._server.shutdown()
         self._server.server_close()
         self._thread.join()

@@ -1,8 +1,8 @@
-"""What the peers of a folder have written, as entries in order of their time.
+"""Reads the logs of the peers in a mesh folder, merged in time order.
 
-Three kinds of files: a peer's events, its own log, and the output of its
-workers. The last has no times in it: a line of it carries the time at which it
-was seen, or, of the past, that at which its file was last written.
+There are three kinds of files: a peer's events, its own log, and its workers' output. Worker output
+has no timestamps, so a new line gets the time at which it was read, and an old line gets the
+modification time of its file.
 """
 
 import heapq
@@ -40,14 +40,14 @@ FOLDER_LOOK_S = 1.0
 
 
 class LoggedEvent(msgspec.Struct, frozen=True):
-    """One line of one file.
+    """One line from a peer's event file, its own log, or the output of one of its workers.
 
     Attributes:
-        time: seconds since 1970, by the writer's clock.
-        writer: the name of the peer whose file it is.
-        event: as docs/reference/events.md describes it; of the other files
-            ``peer.log`` and ``worker.output``, with a `text`.
-        level: debug, info, warning, error or critical.
+        time: The time of the line in seconds since 1970, by the clock of the peer that wrote it.
+        writer: The name of the peer that the file belongs to.
+        event: The event as a dict; see docs/reference/events.md. A line of the other files becomes
+            a ``peer.log`` or ``worker.output`` event with a ``text`` key.
+        level: The log level: debug, info, warning, error or critical.
     """
 
     time: float
@@ -56,7 +56,7 @@ class LoggedEvent(msgspec.Struct, frozen=True):
     level: str
 
     def as_json(self) -> Event:
-        """One object for scripts."""
+        """Returns the event with its time, writer and level as one flat dict, for JSON output."""
         return {"time": self.time, "writer": self.writer, "level": self.level, **self.event}
 
 
@@ -64,7 +64,7 @@ _decoder = msgspec.json.Decoder(dict[str, Any])
 
 
 def event_of(line: bytes) -> Event | None:
-    """The event on a line; None where it is none, as after a full disk."""
+    """Parses a line of an event file. Returns None if it is invalid, as after a full disk."""
     try:
         event = _decoder.decode(line)
     except (msgspec.MsgspecError, UnicodeDecodeError):
@@ -75,7 +75,7 @@ def event_of(line: bytes) -> Event | None:
 
 
 def level_of(event: Event) -> str:
-    """How much an event matters to somebody who reads along."""
+    """Returns the log level at which an event is shown, such as ``info`` or ``warning``."""
     name = event["event"]
     if name == "agent.log":
         level = str(event.get("level", "info"))
@@ -86,7 +86,7 @@ def level_of(event: Event) -> str:
 
 
 class Source:
-    """The files of one peer."""
+    """Locates and parses the log files of one peer."""
 
     def __init__(self, writer: str, folder: Path) -> None:
         """Takes the peer's name and its folder."""
@@ -94,24 +94,24 @@ class Source:
         self.folder = folder
 
     def event_files(self) -> list[Path]:
-        """Older events first."""
+        """Returns the paths of the peer's event files: the rotated one, then the current one."""
         return [self.folder / "events.1.jsonl", self.folder / "events.jsonl"]
 
     def outputs(self) -> list[Path]:
-        """The logs of its workers as they are now."""
+        """Returns the paths of the current output files of the peer's workers."""
         return sorted(
             path for path in self.folder.glob("worker-*.log") if not path.name.endswith(".1.log")
         )
 
     def entry(self, line: bytes) -> LoggedEvent | None:
-        """A line of the events."""
+        """Parses a line of the peer's event file. Returns None if it is not a valid event."""
         event = event_of(line)
         if event is None:
             return None
         return LoggedEvent(float(event["time"]), self.writer, event, level_of(event))
 
     def logged(self, line: bytes, seen: float) -> LoggedEvent:
-        """A line of the peer's own log."""
+        """Parses a line of the peer's own log. A line without a timestamp gets the time `seen`."""
         plain = COLOURS.sub(b"", line)
         match = PEER_LOG.match(plain)
         if match is None:
@@ -123,7 +123,7 @@ class Source:
         return LoggedEvent(at, self.writer, {"event": "peer.log", "text": text}, known)
 
     def said(self, path: Path, line: bytes, seen: float) -> LoggedEvent:
-        """A line that a worker printed."""
+        """Converts a line that a worker printed to a ``worker.output`` event at the time `seen`."""
         agent = path.stem.removeprefix("worker-")
         text = line.decode(errors="replace")
         event = {"event": "worker.output", "agent": agent, "text": text}
@@ -131,10 +131,10 @@ class Source:
 
 
 def sources(folder: Path) -> list[Source]:
-    """The local peers' files, in natural order of their names.
+    """Returns a `Source` of log files for each local peer, in natural order of peer names.
 
     Raises:
-        NoMesh: there is no mesh in this folder.
+        NoMesh: There is no mesh in this folder.
     """
     return [
         Source(entry.name, (folder / entry.pid_file).parent) for entry in read_mesh(folder).peers
@@ -142,14 +142,17 @@ def sources(folder: Path) -> list[Source]:
 
 
 def events(folder: Path, wanted: Needles = ()) -> Iterator[LoggedEvent]:
-    """All events of the past, merged by time; with `wanted`, of lines that hold one of these."""
+    """Yields the events that all local peers have logged so far, merged in time order.
+
+    If `wanted` is given, only the lines that contain one of its byte strings are read.
+    """
     yield from heapq.merge(
         *(_events_of(source, wanted) for source in sources(folder)), key=_by_time
     )
 
 
 def past(folder: Path, since: float = 0.0) -> Iterator[LoggedEvent]:
-    """All that was written, merged by time, from `since` on."""
+    """Yields the local peers' events, logs and worker output from `since` on, in time order."""
     streams = [_past_of(source) for source in sources(folder)]
     for entry in heapq.merge(*streams, key=_by_time):
         if entry.time >= since:
@@ -194,11 +197,11 @@ def _output_of(source: Source, path: Path) -> Iterator[LoggedEvent]:
 
 
 class Following:
-    """What peers write from now on; peers and workers that come are followed too.
+    """Follows the logs of all local peers from now on, including peers and workers added later.
 
     Args:
-        folder: the mesh folder.
-        only_events: leave out peers' logs and workers' output.
+        folder: The mesh folder.
+        only_events: Whether to leave out the peers' own logs and the workers' output.
     """
 
     def __init__(self, folder: Path, only_events: bool = False) -> None:
@@ -210,10 +213,10 @@ class Following:
         self._look(from_end=True)
 
     def read(self) -> list[LoggedEvent]:
-        """What came since the call before the last one, in order of time.
+        """Returns new log entries, in time order.
 
-        What was just read waits for one more call: another peer may have written
-        earlier, and be read later.
+        The newest entries are held back until the next call, because another peer may have written
+        an earlier entry that has not been read yet.
         """
         if time.monotonic() >= self._look_at:
             self._look(from_end=False)
@@ -224,7 +227,7 @@ class Following:
         return sorted(ready, key=_by_time)
 
     def close(self) -> None:
-        """Lets all files go."""
+        """Closes all files that are being followed."""
         for _, follower in self._followers.values():
             follower.close()
 

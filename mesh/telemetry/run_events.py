@@ -1,4 +1,4 @@
-"""What the peers of a folder wrote of one run, read as it grows."""
+"""Incrementally reads the events that the local peers have logged for one run."""
 
 from collections import deque
 from collections.abc import Collection, Iterator
@@ -10,17 +10,17 @@ from mesh.telemetry.reading import Event, LoggedEvent
 from mesh.telemetry.stories import Stories
 
 LOG_LIMIT = 500
-"""Lines that handlers logged; the newest are kept."""
+"""The maximum number of handlers' log lines that are kept. Older ones are dropped."""
 BATCH_LINES = 2_000
 KINDS = (b'"agent.log"', b'"tasks.accepted"', b'"tasks.attempts-', b'"tasks.limited"')
 
 
 class RunEvents:
-    """Each line is read once.
+    """Collects the events of one run (a task and its descendants), reading each line only once.
 
     Attributes:
-        stories: of the run's tasks, with what the peers that ran them measured.
-        log: what their handlers logged.
+        stories: The timelines of the run's tasks, with the durations that their peers measured.
+        log: The lines that the run's handlers have logged.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -31,7 +31,10 @@ class RunEvents:
         self.log: deque[LoggedEvent] = deque(maxlen=LOG_LIMIT)
 
     def read(self, tasks: Collection[str], since: float, until: float) -> None:
-        """Goes on up to a time at which the run had no tasks but these."""
+        """Reads the new events of these tasks between `since` and `until`, in seconds since 1970.
+
+        `tasks` must include every task that the run had at `until`, because no line is read twice.
+        """
         self._tasks = frozenset(tasks)
         found = [
             entry

@@ -1,15 +1,15 @@
-"""Spans of one trace across peers, from what each peer wrote alone.
+"""Builds the spans of a distributed trace from the events that each peer logs on its own.
 
-A span's id is a hash of what it is of: the peer that runs an attempt and the
-leader that sent it name the same ids without a word between them, so that
-each host may export its own half. The spans of a task::
+A span's id is a hash of what the span describes. The peer that runs an attempt and the leader that
+sent it therefore compute the same ids without communicating, and each host can export its own half.
+A task has these spans::
 
-    <skill>              by its leader, from acceptance to its end; below the caller's
-      auction            of the lot that its first attempt came from
-      attempt <n>        from sending to result
-        run <skill>      by the peer that ran it
+    <skill>              from its leader, from acceptance to its end; a child of the caller's span
+      auction            the auction that assigned its first attempt
+      attempt <n>        from sending the attempt to its result
+        run <skill>      from the peer that ran the attempt
 
-A task that a handler asked for lies below the span of that handler's run.
+A task that a handler submitted is a child of the span of that handler's run.
 """
 
 import re
@@ -30,9 +30,20 @@ Kind = Literal["internal", "client", "server"]
 
 
 class Span(msgspec.Struct, frozen=True):
-    """One span. Ids in hexadecimal, `parent` is "" for none; microseconds since 1970.
+    """One span of a distributed trace, ready to be exported to OpenTelemetry.
 
-    `error` is "" where all went well.
+    Attributes:
+        trace: The trace id in hexadecimal.
+        span: The span id in hexadecimal.
+        parent: The id of the parent span, or "" if there is none.
+        name: The span's name.
+        kind: The OpenTelemetry span kind: ``internal``, ``client`` or ``server``.
+        peer: The name of the peer that the span comes from.
+        start_us: The start time in microseconds since 1970.
+        end_us: The end time in microseconds since 1970.
+        attributes: The span's attributes, such as ``mesh.task``.
+        error: A description of the failure, or "" if the work succeeded.
+        tracestate: The W3C ``tracestate`` of the trace.
     """
 
     trace: str
@@ -49,14 +60,14 @@ class Span(msgspec.Struct, frozen=True):
 
 
 class Spans:
-    """Turns events into spans as tasks end."""
+    """Converts a stream of logged events to trace spans, as tasks and attempts end."""
 
     def __init__(self) -> None:
         self._gauge = Gauge()
         self._lots_told: OrderedDict[str, None] = OrderedDict()
 
     def take(self, entry: LoggedEvent) -> list[Span]:
-        """Takes an event; gives the spans that are over with it."""
+        """Processes an event, and returns the spans that this event completes."""
         if entry.event["event"] == "tasks.attempts-ran":
             self._gauge.take(entry)
             return _runs(entry)

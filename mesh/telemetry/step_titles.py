@@ -1,17 +1,21 @@
-"""What `mesh why` and the page call a workflow's steps, given their rows of ``"journal"``.
+"""The titles and states with which `mesh why` and the web page show a workflow's steps.
 
-A row from a peer of an earlier release has neither ``"role"`` nor ``"withdrawn"``.
+The functions take a row of a task's ``"journal"``. A row from a peer of an earlier release has
+neither ``"role"`` nor ``"withdrawn"``.
 """
 
 from collections.abc import Mapping
 from typing import Any
 
 NOUNS = {"begin": "step", "note": "step", "ask": "question", "receive": "message"}
-"""By the kind of a step, where that is no word for people."""
+"""The display names of the step kinds whose internal names would not be understood."""
 
 
 def title_of(step: Mapping[str, Any]) -> str:
-    """A step in a few words, such as ``undo step: refund``. It contains text that users wrote."""
+    """Returns a short title for a workflow step, such as ``undo step: refund``.
+
+    The title contains text that users wrote.
+    """
     role, label = step.get("role"), str(step["label"])
     if role == "retry":
         return f"pause before a {label}"
@@ -22,5 +26,8 @@ def title_of(step: Mapping[str, Any]) -> str:
 
 
 def state_of(step: Mapping[str, Any]) -> str:
-    """The state of a step. How a withdrawn one ended makes no difference to its workflow."""
+    """Returns a step's state for display: ``withdrawn`` if its workflow stopped waiting for it.
+
+    How a withdrawn step ended makes no difference to its workflow.
+    """
     return "withdrawn" if step.get("withdrawn") else str(step["state"])

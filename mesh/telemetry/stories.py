@@ -1,4 +1,4 @@
-"""The stories of tasks, joined from what several peers wrote of them.
+"""Builds the timeline (story) of each task from the events that several peers logged about it.
 
 Invariants: a story is told in microseconds of its leader's wall clock; what
 another peer measured enters as a duration, never as a time. The first
@@ -14,18 +14,27 @@ import msgspec
 from mesh.telemetry.reading import Event, LoggedEvent
 
 STORIES_LIMIT = 50_000
-"""Tasks that are remembered; the oldest make room."""
+"""The maximum number of tasks that are tracked. The oldest are dropped first."""
 LOTS_LIMIT = 10_000
 WAITS_LIMIT = 1_000
-"""Waits of one task for rate limits that are remembered: the first."""
+"""The maximum number of rate limit waits that are kept for one task. Later ones are dropped."""
 PUT_AWAY = ("away", "anew")
 MICROS = 1_000_000
 TOLD = (b'"tasks.', b'"auction.lot-cleared"')
-"""What lines must hold to be of use here."""
+"""A line of an event file is relevant to task timelines only if it contains one of these."""
 
 
 class Ran(msgspec.Struct):
-    """What the peer that ran an attempt measured. `told_us` is by that peer's clock."""
+    """The durations of one attempt, as measured by the peer that ran it.
+
+    Attributes:
+        writer: The name of the peer that ran the attempt.
+        status: How the attempt ended, such as ``ok``.
+        told_us: When that peer logged the end, in microseconds since 1970 by its own clock.
+        waited_us: The microseconds that the attempt waited for a free slot.
+        held_us: The microseconds that the attempt was with the worker.
+        elapsed_us: The microseconds that the handler ran.
+    """
 
     writer: str
     status: str
@@ -36,7 +45,18 @@ class Ran(msgspec.Struct):
 
 
 class AttemptStory(msgspec.Struct):
-    """One attempt. `ended_us` is 0 while it is out."""
+    """The timeline of one attempt at a task. Times are in microseconds since 1970.
+
+    Attributes:
+        number: The number of the attempt, starting at 1.
+        peer: The peer to which the attempt was sent.
+        lot: The id of the auction that chose this peer.
+        sent_us: When the task's leader sent the attempt.
+        ended_us: When the attempt ended, or 0 while it is in progress.
+        status: How the attempt ended, such as ``ok`` or ``timeout``.
+        message: The error message, if the attempt failed.
+        ran: The durations that the peer measured, or None if they are not known.
+    """
 
     number: int
     peer: str
@@ -44,14 +64,31 @@ class AttemptStory(msgspec.Struct):
     sent_us: int
     ended_us: int = 0
     taken_us: int = 0
-    """When the leader took its end, before that was on disk; 0 where not known."""
+    """When the leader received the result, before writing it to disk, or 0 if unknown."""
     status: str = ""
     message: str = ""
     ran: Ran | None = None
 
 
 class TaskStory(msgspec.Struct):
-    """One task. Microseconds since 1970; 0 for what is not known, or not yet."""
+    """The timeline of one task, built from the peers' events.
+
+    Times are in microseconds since 1970. A time is 0 if it is unknown or has not come yet.
+
+    Attributes:
+        task: The task's id.
+        skill: The name of the task's skill.
+        trace: The id of the trace that the task belongs to.
+        span: The id of the caller's span, or "".
+        parent: The id of the task that submitted this task, or "".
+        accepted_us: When the task was accepted.
+        settled_us: When the task ended.
+        state: The task's last known state.
+        error: The error with which the task ended, or "".
+        attempts: The timeline of each attempt, by its number.
+        tracestate: The W3C ``tracestate`` of the trace.
+        target_ms: The skill's latency target in milliseconds, or 0 if it has none.
+    """
 
     task: str
     skill: str
@@ -59,33 +96,44 @@ class TaskStory(msgspec.Struct):
     span: str
     parent: str
     leader: str
-    """The peer that accepted it. Another one may lead it later."""
+    """The peer that accepted the task. After a failover, another peer may lead it."""
     accepted_us: int
     asked_us: int = 0
-    """When the leader took it, before it was on disk; 0 where not known."""
+    """When the leader received the task, before writing it to disk, or 0 if unknown."""
     settled_us: int = 0
     state: str = "accepted"
     error: str = ""
     attempts: dict[int, AttemptStory] = {}
     is_sampled: bool = True
-    """Whether whoever began its trace wants spans of it."""
+    """Whether the caller that started the trace asked for its spans to be exported."""
     tracestate: str = ""
     not_before_us: int = 0
-    """The end of its delay."""
+    """The earliest time at which a delayed task may start."""
     limited: list[tuple[int, int]] = []
-    """From when to when it waited for rate limits."""
+    """The start and the end of each wait for a rate limit."""
     target_ms: int = 0
     took_us: int = 0
-    """What its leader held against that target."""
+    """The latency, in microseconds, that the leader compared with `target_ms`."""
 
     @property
     def begin_us(self) -> int:
-        """The first that is known of it."""
+        """The earliest known time of the task, in microseconds since 1970."""
         return self.asked_us or self.accepted_us
 
 
 class LotStory(msgspec.Struct):
-    """One auction, by its issuer's clock."""
+    """The timeline of one auction (a lot), in which peers bid to run tasks of a skill.
+
+    Attributes:
+        lot: The auction's id.
+        skill: The name of the skill.
+        opened_us: When the auction opened, in microseconds since 1970 by the auctioneer's clock.
+        cleared_us: When its winners were determined, by the same clock.
+        awarded: The number of slots that were awarded.
+        units: The number of slots that were requested.
+        bids: The number of bids.
+        trace: The id of the trace that the auction belongs to, or "".
+    """
 
     lot: str
     skill: str
@@ -98,11 +146,11 @@ class LotStory(msgspec.Struct):
 
 
 class Stories:
-    """Takes events of all peers, in about the order of their times.
+    """Builds task and auction timelines from all peers' events, given roughly in time order.
 
     Args:
-        wanted: which tasks to tell of; None for all.
-        limit: tasks that are remembered.
+        wanted: A function that says whether to track the task with an id. None tracks all tasks.
+        limit: The maximum number of tasks to keep. The oldest are dropped first.
     """
 
     def __init__(
@@ -115,7 +163,7 @@ class Stories:
         self._early: OrderedDict[tuple[str, int], Ran] = OrderedDict()
 
     def take(self, entry: LoggedEvent) -> None:
-        """Takes an event; what is of no task is passed over, and what makes no sense too."""
+        """Adds an event to the timelines. Unrelated and malformed events are ignored."""
         take = self._TAKEN.get(entry.event["event"])
         if take is None:
             return
@@ -250,14 +298,14 @@ def _end_put_away(attempt: AttemptStory) -> None:
 
 
 class Family:
-    """Tasks that belong together: of one trace, or asked for by one another."""
+    """An index of which trace each task belongs to, and which task submitted it."""
 
     def __init__(self) -> None:
         self._trace_of: dict[str, str] = {}
         self._parent_of: dict[str, str] = {}
 
     def take(self, entry: LoggedEvent) -> None:
-        """Takes an event; only acceptances count."""
+        """Indexes the tasks of a ``tasks.accepted`` event. Other events are ignored."""
         event = entry.event
         if event["event"] != "tasks.accepted":
             return
@@ -267,23 +315,23 @@ class Family:
                 self._parent_of[task] = event.get("parent", "")
 
     def traces(self, prefix: str) -> list[str]:
-        """The traces whose ids begin so."""
+        """Returns the sorted trace ids that start with `prefix`."""
         return sorted({trace for trace in self._trace_of.values() if trace.startswith(prefix)})
 
     def tasks(self, prefix: str) -> list[str]:
-        """The tasks whose ids begin so."""
+        """Returns the sorted task ids that start with `prefix`."""
         return sorted(task for task in self._trace_of if task.startswith(prefix))
 
     def trace_of(self, task: str) -> str:
-        """The trace of a task; "" where it is not known."""
+        """Returns the id of a task's trace, or "" if the task is not known."""
         return self._trace_of.get(task, "")
 
     def of_trace(self, trace: str) -> set[str]:
-        """All tasks of a trace."""
+        """Returns the ids of all tasks in a trace."""
         return {task for task, each in self._trace_of.items() if each == trace}
 
     def below(self, roots: Iterable[str]) -> set[str]:
-        """These tasks and all that they asked for."""
+        """Returns the ids of the given tasks and of all their descendants."""
         children: dict[str, list[str]] = {}
         for task, parent in self._parent_of.items():
             children.setdefault(parent, []).append(task)
@@ -298,10 +346,10 @@ class Family:
 
 
 def from_view(view: Mapping[str, Any], logged: TaskStory | None) -> TaskStory:
-    """A story as its leader tells it (`mesh why`), with what the events add.
+    """Builds a task's timeline from its leader's reply to `mesh why`, refined by logged events.
 
-    The leader tells when it took a task or a result, the events when that was on
-    disk. Without events (they have rotated away) what lies between them is not seen.
+    The leader reports when it received a task or a result, and the events report when that was on
+    disk. If the events were rotated away, `logged` is None and the time between the two is unknown.
     """
     asked = _micros(view["accepted"])
     story = TaskStory(
@@ -342,7 +390,7 @@ def from_view(view: Mapping[str, Any], logged: TaskStory | None) -> TaskStory:
 
 
 def lots_from_view(view: Mapping[str, Any]) -> dict[str, LotStory]:
-    """The auctions of a task, as its leader tells them."""
+    """Returns the auctions of a task by their id, from its leader's reply to `mesh why`."""
     return {
         row["lot"]: LotStory(
             row["lot"],

@@ -1,7 +1,8 @@
-"""How the tasks of skills with a latency target fared, by what their leaders tell.
+"""Counts how often tasks missed their skill's latency target, from their leaders' events.
 
-A task's latency is from its acceptance, or the end of its delay, to its end, whatever that is.
-All that its caller waits for counts: queues, rate limits, retries, children, people.
+A task's latency runs from its acceptance, or from the end of its delay, until it ends in any state.
+It includes everything that its caller waits for: queues, rate limits, retries, child tasks and
+people.
 """
 
 import msgspec
@@ -10,7 +11,7 @@ from mesh.telemetry.reading import LoggedEvent
 
 TIMED = "tasks.timed"
 SKILLS_LIMIT = 1024
-"""Skills that are counted; the one that was heard of first makes room."""
+"""The maximum number of skills that are counted. The one that was seen first is dropped first."""
 
 
 class _Row(msgspec.Struct):
@@ -21,7 +22,15 @@ class _Row(msgspec.Struct):
 
 
 class Tally(msgspec.Struct):
-    """Of one skill. `target_ms` is its newest; `worst` the slowest task that missed its own."""
+    """How the tasks of one skill did against the skill's latency target.
+
+    Attributes:
+        target_ms: The skill's most recent target, in milliseconds.
+        ended: The number of tasks that have ended.
+        missed: The number of tasks that took longer than the target that applied to them.
+        worst: The id of the slowest task that missed its target, or "".
+        worst_us: The latency of that task, in microseconds.
+    """
 
     target_ms: int = 0
     ended: int = 0
@@ -31,7 +40,7 @@ class Tally(msgspec.Struct):
 
 
 def count(tallies: dict[str, Tally], entry: LoggedEvent) -> None:
-    """Adds an event to the tallies, which are by ``name@version``; others are passed over."""
+    """Adds a ``tasks.timed`` event to `tallies`, by ``name@version``. Other events are ignored."""
     if entry.event["event"] != TIMED:
         return
     try:
