@@ -68,7 +68,7 @@ lint: $(STAMP) ## style, types and who may import whom
 	$(BIN)/lint-imports --no-logo
 
 .PHONY: unasync
-unasync: $(STAMP) ## write the modules for callers that wait from those for coroutines
+unasync: $(STAMP) ## write the modules for synchronous code from those for coroutines
 	$(BIN)/python -m tests.tidy.unasync
 
 .PHONY: bench

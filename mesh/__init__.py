@@ -1,7 +1,8 @@
-"""A decentralised mesh of agents: no broker, no head node, no database server.
+"""A decentralised mesh of AI agents that needs no broker, head node or database server.
 
-The names below are loaded when first asked for (PEP 562), so that a client
-never pays for a peer, nor a peer for a client.
+Declare skills and durable workflows on an `Agent`, and call them through a `Client`. Each public
+name is imported on first use (PEP 562), so that a client program does not load the peer's code, and
+a peer does not load the client's.
 """
 
 from importlib import import_module
@@ -75,13 +76,13 @@ _HOMES = {
     "Unanswered": "mesh.agent",
     "WorkflowChanged": "mesh.agent",
 }
-"""Where each public name lives."""
+"""The module that defines each public name."""
 
 __all__ = list(_HOMES)
 
 
 def __getattr__(name: str) -> Any:
-    """Loads a public name from its home."""
+    """Imports a public name from the module that defines it."""
     if name not in _HOMES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     value = getattr(import_module(_HOMES[name]), name)
@@ -90,5 +91,5 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    """The public names, loaded or not."""
+    """Lists the public names, including those that are not imported yet."""
     return sorted({*globals(), *_HOMES})

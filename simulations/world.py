@@ -83,7 +83,7 @@ class Checker(Protocol):
 
 
 class Violation(AssertionError):
-    """An invariant was broken. The message names it."""
+    """A simulated mesh broke one of its invariants. The message names the invariant."""
 
 
 class Layout(msgspec.Struct, frozen=True):

@@ -34,7 +34,7 @@ WORKFLOW_SLOTS = 16
 
 
 class Bounds(TypedDict, total=False):
-    """What skills and workflows may be held to; see `Agent.skill`."""
+    """The optional limits of a skill or workflow, by keyword. `Agent.skill` describes each."""
 
     target: float | None
     rate: str | None
@@ -44,7 +44,7 @@ class Bounds(TypedDict, total=False):
 
 
 class Skill:
-    """One skill of an agent: its handler, its limits and its compiled signature.
+    """A skill is a named function that the mesh can run. This holds its handler and settings.
 
     Attributes:
         function: The handler. For a generator, this is a wrapper that collects its parts.
@@ -165,7 +165,7 @@ class Skill:
 
 
 class Agent:
-    """A named set of skills, which one worker process runs.
+    """A named set of skills (functions that the mesh can call), which one worker process runs.
 
     Args:
         name: The agent's name, which is shown to people and used by calls that name an agent.
@@ -432,7 +432,9 @@ class Agent:
         return declare(name=called, description=description, **limits)(handler)
 
     def add_mcp(self, server: str | Sequence[str], /, **how: Any) -> list[Any]:
-        """Registers each tool of an MCP server as a skill. This needs the ``mcp`` extra.
+        """Registers each tool of a Model Context Protocol (MCP) server as a skill.
+
+        This needs the ``mcp`` extra.
 
         Args:
             server: The command that starts the server, or its URL.
@@ -454,7 +456,7 @@ class Agent:
     def bid(
         self, function: Any = None, /, *, every: float = EVERY_S, timeout: float = TIMEOUT_S
     ) -> Any:
-        """Registers the function that prices this agent's skills for auctions.
+        """Registers the function that prices this agent's skills in the auctions that assign tasks.
 
         The function takes an `Offer` and returns a `Bid` or None. The worker calls it periodically,
         not during an auction, and the peer uses the latest answer in all its bids. If the function

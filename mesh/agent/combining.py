@@ -1,7 +1,8 @@
-"""Several answers into one: `ctx.combine(answers, how=…)`.
+"""Strategies that combine several answers into one: `ctx.combine(answers, how=…)`.
 
-The best by a judge, all in order, a vote, or a deliberation. Whatever asks somebody is a call, a
-question or the blackboard, so in a workflow each round is on record, and no judge is paid twice.
+A judge can pick the best answer, all answers can be returned in order, or a vote or a deliberation
+can decide. The strategies use only skill calls, questions to people and the blackboard. A workflow
+therefore records each round, and a replay does not pay for a judge again.
 """
 
 import json
@@ -24,21 +25,22 @@ ALL = "all"
 CONFIDENCE, RECORD = "confidence", "record"
 WEIGHTS = ("", CONFIDENCE, RECORD)
 ROUNDS_LIMIT = 100
-"""Of one deliberation."""
+"""The maximum number of rounds in one deliberation."""
 GO_ON = "go on"
-"""What a person says where the answers are not one yet."""
+"""The option with which a person asks for another round of deliberation."""
 SHOWN = 60
-"""Characters of an answer that a person chooses by."""
+"""The number of characters of each answer that are shown in a person's list of options."""
 
 
 class Answer(msgspec.Struct, frozen=True, omit_defaults=True):
-    """An answer, and what is known of it.
+    """One candidate answer for `Context.combine`, with its author, confidence and reason.
 
     Attributes:
-        value: what was answered.
-        by: who gave it: an agent, a model, a peer.
-        confidence: how sure they are, from 0 to 1.
-        reason: why, for judges, people and the others of a deliberation.
+        value: The answer itself.
+        by: The name of the agent, model or peer that gave the answer.
+        confidence: How sure the author is of the answer, from 0 to 1.
+        reason: The author's explanation. It is shown to judges, to people, and to the other agents
+            in a deliberation.
     """
 
     value: Any
@@ -103,10 +105,11 @@ How = str | Best | Vote | Deliberate
 
 
 async def combine(ctx: "Context", answers: Iterable[Any], how: How) -> Any:
-    """What several answers come to.
+    """Combines several answers into one. This implements `Context.combine`.
 
     Raises:
-        TypeError, ValueError: no such way, no answer, or a judge that names none of them.
+        TypeError, ValueError: `how` is invalid, there is no answer, or the judge did not return the
+            index of an answer.
     """
     given = [_answer(each) for each in answers if each is not None]
     match how:
@@ -183,7 +186,7 @@ def _winner(answers: Sequence[Answer], weights: Sequence[float]) -> Any:
 
 
 def same(value: Any) -> str:
-    """What two answers have in common that count as one: of texts, not case and not blanks."""
+    """Returns the key by which answers are compared. Text ignores case and extra whitespace."""
     plain = made_plain(value)
     if isinstance(plain, str):
         return f"text {' '.join(plain.casefold().split())}"

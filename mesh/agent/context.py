@@ -56,7 +56,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 SAID_LIMIT = 4096
-"""Characters of what a handler says, and bytes of the fields of a log line."""
+"""The maximum characters in a log or progress message, and bytes in a log line's fields."""
 
 
 class Race:
@@ -120,7 +120,8 @@ class ChildHandle:
     def cancel(self) -> None:
         """Requests the cancellation of the child task.
 
-        A workflow starts no new step, and does not end, until the child's leader has confirmed it.
+        A workflow then starts no new step, and does not end, until the peer that manages the child
+        task (its leader) has confirmed the cancellation.
         """
         if self._place and (journal := journal_of(self._context)) is not None:
             # What the loser of a race cleans up follows from the end of that race.
@@ -130,7 +131,10 @@ class ChildHandle:
 
 
 class Context(Spending):
-    """A handler's interface to the mesh during one attempt at one task.
+    """The ``ctx`` argument of a handler: its interface to the mesh during one attempt at a task.
+
+    A handler uses it to call other skills, ask people, report progress and share state. A workflow
+    also uses it to run durable steps.
 
     Attributes:
         task: The task's id.
@@ -182,16 +186,20 @@ class Context(Spending):
 
     @property
     def labels(self) -> tuple[str, ...]:
-        """The labels of the peer, including those that the agents in this worker declare."""
+        """The labels (capability tags such as ``"gpu"``) of the peer that runs this attempt.
+
+        They include the labels that the agents in this worker process declare.
+        """
         return self._port.labels
 
     @property
     def fencing_token(self) -> int:
-        """The fencing token of an exclusive task's lease, or 0 if the task is not exclusive.
+        """A number with which external systems can reject writes from an outdated attempt.
 
-        The token grows each time the lease is granted. Pass it to the external systems that the
-        handler changes. They should remember the highest token that they have seen, and reject
-        requests with a lower one.
+        A task that was submitted with the option ``exclusive`` runs under a lease, and this token
+        grows each time that lease is granted. It is 0 for other tasks. Pass it to the external
+        systems that the handler changes. They should remember the highest token that they have
+        seen, and reject requests with a lower one.
         """
         return self._job.fencing_token
 
@@ -207,7 +215,10 @@ class Context(Spending):
 
     @property
     def cancelled(self) -> bool:
-        """Whether this attempt was told to stop. Plain handlers should check it and return."""
+        """Whether this attempt was told to stop, for example by a cancellation or a timeout.
+
+        A synchronous handler should check this regularly, and return when it is true.
+        """
         return bool(self._stops)
 
     def stop(self, reason: str) -> None:
@@ -264,7 +275,7 @@ class Context(Spending):
     # Other skills.
 
     def options(self, **changes: Unpack[HandlerChanges]) -> "Context":
-        """Returns a view of this context whose calls use the given options.
+        """Returns a copy of this context whose calls use the given options, such as a timeout.
 
         Args:
             changes: The options of `Client.options`, except ``principal``, ``patience`` and
@@ -300,7 +311,9 @@ class Context(Spending):
         escalate: bool | Escalate = False,
         **choices: Unpack[Choices],
     ) -> Decision:
-        """Runs a skill on the electors and decides the result by vote, like `Client.decide`.
+        """Has several peers run a skill independently, and decides the result by their vote.
+
+        The voters are the mesh's electors, as for `Client.decide`.
 
         A workflow waits until a quorum is available, unless it escalates or its ``deadline``
         passes.
@@ -359,11 +372,11 @@ class Context(Spending):
         return ChildHandle(self, calls.children[0], result, calls.places[0])
 
     async def stream(self, skill: SkillLike, /, **inputs: Any) -> AsyncIterator[Any]:
-        """Calls a skill whose handler is a generator, and yields its parts as they arrive.
+        """Calls a skill whose handler is a generator, and yields its values as they arrive.
 
-        A `Restart` among the parts means that the earlier ones must be discarded. If this handler
-        yields the `Restart` in turn, its own stream restarts too. Leaving the loop early leaves the
-        child running.
+        If the child's stream starts again, for example after a crash, a `Restart` marker is
+        yielded: discard the values that came before it. If this handler yields the `Restart` in
+        turn, its own stream restarts too. Leaving the loop early leaves the child running.
 
         Raises:
             TaskFailed: The child ended without a result.
@@ -532,7 +545,9 @@ class Context(Spending):
             await parking.regain()
 
     def call_sync(self, skill: SkillLike, /, **inputs: Any) -> Any:
-        """The blocking version of `call`, for plain handlers.
+        """Calls a skill as a child task and blocks until it can return the result.
+
+        This is the version of `call` for synchronous handlers.
 
         Raises:
             TaskFailed: The child ended without a result.
@@ -548,16 +563,22 @@ class Context(Spending):
         return_exceptions: bool = False,
         fail_fast: bool = False,
     ) -> list[Any]:
-        """The blocking version of `map`, for plain handlers."""
+        """Calls a skill once for each dict of inputs, and returns the results in input order.
+
+        This is the blocking version of `map`, for synchronous handlers.
+        """
         how = {"return_exceptions": return_exceptions, "fail_fast": fail_fast}
         return self._port.run_on_loop(self._job.job, lambda: self.map(skill, inputs, **how))
 
     def ask_sync(self, text: str, **how: Any) -> Any:
-        """The blocking version of `ask`, for plain handlers."""
+        """Asks people a question, and blocks until it can return their answer.
+
+        This is the version of `ask` for synchronous handlers, and takes the same arguments.
+        """
         return self._port.run_on_loop(self._job.job, lambda: self.ask(text, **how))
 
     def sleep_sync(self, seconds: float) -> None:
-        """The blocking version of `sleep`, for plain handlers.
+        """Blocks for a number of seconds. This is the version of `sleep` for synchronous handlers.
 
         Raises:
             Cancelled: This attempt was stopped while it waited.
@@ -567,7 +588,7 @@ class Context(Spending):
     # Inside.
 
     def send_part(self, number: int, value: msgspec.Raw) -> None:
-        """Sends a part that a generator handler yielded to the stream's readers. Internal."""
+        """Sends a value that a generator handler yielded to its stream's readers. Internal."""
         is_replay = self._journal is not None
         if is_replay:
             self._parts.add(number, value)
@@ -700,7 +721,10 @@ class Context(Spending):
         return _raised(await self._ends_of([child], outlives_race=outlives_race))[0]
 
     async def wait_for(self, children: list["Child"]) -> list[Any]:
-        """Frees the slot, waits for child tasks, and returns their results or errors. Internal."""
+        """Waits for child tasks and returns the result or the error of each. Internal.
+
+        The worker may run another task in this attempt's slot meanwhile.
+        """
         return await self._ends_of(children, outlives_race=False)
 
     async def _ends_of(self, children: list["Child"], *, outlives_race: bool) -> list[Any]:

@@ -1,4 +1,4 @@
-"""Blobs in a workflow: which there were is kept, and their bytes stay where they lie."""
+"""Blob access in workflows. The history records references to blobs, not their bytes."""
 
 import hashlib
 import os
@@ -29,10 +29,10 @@ Recorded = Callable[[str, Any, Callable[[], Awaitable[Any]], Retry], Awaitable[A
 
 
 class KeptBlobs(AsyncBlobs):
-    """Blobs, for the handlers of workflows.
+    """The blob store as a workflow sees it, in which each operation is a recorded step.
 
-    What is put is put once. What is read is fetched again in each replay, which gives the same
-    bytes, or waits for them.
+    A replay does not store a blob again. It does fetch again each blob that the run has read, and
+    either gets the same bytes or waits for them.
     """
 
     def __init__(
@@ -41,13 +41,13 @@ class KeptBlobs(AsyncBlobs):
         recorded: Recorded,
         journal: Journal,
     ) -> None:
-        """Takes what sends a request, what records an answer, and what holds branches back."""
+        """Takes the functions that send a request and record a step, and the run's journal."""
         super().__init__(ask)
         self._recorded = recorded
         self._journal = journal
 
     async def put(self, content: Content) -> BlobRef:
-        """As `AsyncBlobs.put`."""
+        """Stores bytes or a file as a blob, as a recorded step. See `AsyncBlobs.put`."""
         known_by = content
         if isinstance(content, bytes | bytearray | memoryview):
             known_by = hashlib.blake2b(content).hexdigest()
@@ -55,7 +55,10 @@ class KeptBlobs(AsyncBlobs):
         return msgspec.convert(put, BlobRef)
 
     async def get(self, ref: RefLike, *, wait: float | None = None) -> bytes:
-        """As `AsyncBlobs.get`, but without `wait` it waits for as long as a holder is away."""
+        """Returns the bytes of a blob. See `AsyncBlobs.get`.
+
+        Without `wait`, this keeps waiting for as long as the peer that has the blob is down.
+        """
         return await self._read("blobs.get", ref, partial(super().get, ref), wait)
 
     async def save(
@@ -66,16 +69,16 @@ class KeptBlobs(AsyncBlobs):
         wait: float | None = None,
         progress: Progress | None = None,
     ) -> int:
-        """As `AsyncBlobs.save`, and it waits as `get` does."""
+        """Writes a blob to a file and returns its size. It waits for the blob as `get` does."""
         save = partial(super().save, ref, path, progress=progress)
         return await self._read("blobs.save", ref, save, wait)
 
     async def ls(self) -> BlobUse:
-        """As `AsyncBlobs.ls`."""
+        """Lists the blobs that this peer stores, as a recorded step. See `AsyncBlobs.ls`."""
         return msgspec.convert(await self._recorded("blobs.ls", None, super().ls, NEVER), BlobUse)
 
     async def rm(self, ref: RefLike) -> bool:
-        """As `AsyncBlobs.rm`."""
+        """Removes a blob, as a recorded step. See `AsyncBlobs.rm`."""
         return bool(await self._recorded("blobs.rm", ref, partial(super().rm, ref), NEVER))
 
     async def _read(

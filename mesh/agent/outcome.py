@@ -1,4 +1,4 @@
-"""What a handler may say about its end, besides returning a value."""
+"""The exceptions and result types that handlers raise, catch, return or receive."""
 
 from typing import Any, Generic, TypeVar
 
@@ -7,7 +7,7 @@ from mesh.local.options import checked_seconds
 
 T = TypeVar("T")
 ASKED_PAUSE = "__mesh_asked_pause__"
-"""Holds the seconds of a `RetryAfter` on a framework's error, which has to keep its own class."""
+"""The attribute that carries a `RetryAfter` delay on a framework's own exception, in seconds."""
 
 
 class NoRetry(MeshError):
@@ -43,7 +43,7 @@ class StepFailed(MeshError):
 
 
 class Unanswered(StepFailed, TimeoutError):
-    """No answer to a question, or no message, arrived before the timeout."""
+    """The timeout of `Context.ask` or `Context.receive` passed without an answer or a message."""
 
 
 class OutcomeUnknown(MeshError):
@@ -67,11 +67,20 @@ class OutcomeUnknown(MeshError):
 
 
 class WorkflowChanged(MeshError):
-    """A workflow's code requests steps that differ from those in the run's history."""
+    """A replayed workflow asked for other steps than those that its history has recorded.
+
+    This usually means that the code changed while the run was in progress, or that the code between
+    steps is not deterministic.
+    """
 
 
 class GoOn:
-    """What `Context.go_on` makes: the workflow begins again, with this state and no history."""
+    """The value of `Context.go_on`. A workflow returns it to restart with an empty history.
+
+    Attributes:
+        state: The value that the next run reads from `Context.state`.
+        version: The workflow version to continue with, or "" for the current one.
+    """
 
     __slots__ = ("state", "version")
 
@@ -85,7 +94,15 @@ class Cancelled(MeshError):
 
 
 class Result(Generic[T]):
-    """A value with the handler's confidence in it, from 0 to 1."""
+    """A handler's return value together with the handler's confidence in it.
+
+    Return ``Result(value, confidence=0.8)`` instead of the bare value. Callers get the value as
+    usual, and can read the confidence from `Outcome.confidence`.
+
+    Attributes:
+        value: The task's result.
+        confidence: How sure the handler is of the value, from 0 to 1, or None if it does not say.
+    """
 
     __slots__ = ("confidence", "value")
 
@@ -99,18 +116,23 @@ class Result(Generic[T]):
         return f"Result({self.value!r}, confidence={self.confidence})"
 
     def __eq__(self, other: object) -> bool:
-        """Whether both are the same."""
+        """Returns whether the other result has the same value and confidence."""
         if type(other) is not Result:
             return NotImplemented
         return bool(self.value == other.value) and self.confidence == other.confidence
 
     def __hash__(self) -> int:
-        """By the confidence: the value may have none."""
+        """Hashes only the confidence, because the value may not be hashable."""
         return hash(self.confidence)
 
 
 class Missing:
-    """A failed call in a `Partial`, with its `index` in the list and its `error`."""
+    """Describes one call that failed in ``ctx.gather(…, allow_partial=True)``.
+
+    Attributes:
+        index: The call's position in the list of results, which has None there.
+        error: The exception that the call raised.
+    """
 
     __slots__ = ("error", "index")
 
@@ -119,13 +141,13 @@ class Missing:
         self.error = error
 
     def __eq__(self, other: object) -> bool:
-        """Whether the same child is missing for the same reason."""
+        """Returns whether the other object has the same index and error."""
         if type(other) is not Missing:
             return NotImplemented
         return (self.index, self.error) == (other.index, other.error)
 
     def __hash__(self) -> int:
-        """By the index."""
+        """Returns the hash of the index."""
         return hash(self.index)
 
     def __repr__(self) -> str:

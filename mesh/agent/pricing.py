@@ -1,4 +1,4 @@
-"""What an agent says of its work before it has it: its price, and whether it can work at all."""
+"""The inputs and results of an agent's bid handler and health check."""
 
 from collections.abc import Callable
 from typing import Any, NamedTuple
@@ -16,7 +16,9 @@ REASON_LIMIT = 512
 
 
 class Bid(msgspec.Struct, frozen=True):
-    """The price that an `@agent.bid` handler offers for one task of a skill.
+    """The price that an `@agent.bid` handler offers for running one task of a skill.
+
+    Tasks are assigned to peers by auction, and a lower price makes this peer more likely to win.
 
     Attributes:
         seconds: The expected duration on this peer. 0 uses the peer's own measurements.
@@ -29,10 +31,10 @@ class Bid(msgspec.Struct, frozen=True):
     confidence: float = 1.0
 
     def __post_init__(self) -> None:
-        """Refuses what is no price.
+        """Validates the bid.
 
         Raises:
-            ValueError: a number is out of its range.
+            ValueError: A number is out of its range.
         """
         if not (0 <= self.seconds < float("inf") and 0 <= self.cost < float("inf")):
             raise ValueError("seconds and cost of a Bid must be finite numbers, 0 or greater")
@@ -57,7 +59,7 @@ class Offer(NamedTuple):
 
 
 class Handler(NamedTuple):
-    """A handler that is asked again and again, and how."""
+    """A bid handler or health check, with the seconds between its calls and its timeout."""
 
     function: Callable[..., Any]
     every: float

@@ -46,7 +46,7 @@ _short.maxlist = _short.maxdict = 20
 
 
 class ReplayReport(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of replaying one history.
+    """The result of replaying a workflow run's recorded history against the workflow's code.
 
     Attributes:
         task: The id of the run.

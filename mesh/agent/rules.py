@@ -1,8 +1,7 @@
-"""Local rules: what one agent decides by what it sees, so that many of them agree.
+"""Decision rules that an agent applies to its own data, without coordinating with others.
 
-Each rule is a function of its arguments alone. None asks anybody or keeps anything,
-so a handler may use it on what it reads from the blackboard, on results of other
-skills, or in a test.
+Each rule depends only on its arguments: it sends no message and stores nothing. A handler can apply
+it to values from the blackboard or to results of other skills, and a test can call it directly.
 """
 
 import random
@@ -16,18 +15,18 @@ K = TypeVar("K", bound=Hashable)
 
 
 def least_loaded(loads: Mapping[K, float], rng: random.Random, draws: int = 2) -> K:
-    """Of a few drawn at random, the one with the least load.
+    """Picks a few candidates at random, and returns the one with the lowest load.
 
-    Drawing two is nearly as even as looking at all, and agents that look at the same
-    stale loads at the same time do not all choose the same.
+    Comparing two balances the load almost as well as comparing all. It also keeps agents that see
+    the same stale loads at the same time from all choosing the same candidate.
 
     Args:
-        loads: how busy each is, in any unit.
-        rng: draws.
-        draws: how many are compared.
+        loads: The load of each candidate, in any unit.
+        rng: The random number generator that picks the candidates.
+        draws: The number of candidates to compare.
 
     Raises:
-        ValueError: there is nothing to choose from.
+        ValueError: `loads` is empty, or `draws` is below 1.
     """
     if not loads or draws < 1:
         raise ValueError("loads must not be empty, and draws must be at least 1")
@@ -36,15 +35,18 @@ def least_loaded(loads: Mapping[K, float], rng: random.Random, draws: int = 2) -
 
 
 def follow_marks(marks: Mapping[K, float], rng: random.Random, *, explore: float = 0.05) -> K:
-    """One of many, the more likely the stronger its mark: how a forager follows a trail.
+    """Picks a random candidate, with a probability that is proportional to its mark.
+
+    A mark is the strength of a pheromone, which is a score on the blackboard that decays over time.
 
     Args:
-        marks: how strong the pheromone at each is; nothing below 0.
-        rng: draws.
-        explore: the share of choices that no mark bends, so that better places are found.
+        marks: The mark of each candidate, which must not be negative.
+        rng: The random number generator that makes the choice.
+        explore: The probability of ignoring the marks and choosing uniformly, so that better
+            candidates can be discovered.
 
     Raises:
-        ValueError: there is nothing to choose from, or a mark is below 0.
+        ValueError: `marks` is empty, or a mark is negative.
     """
     if not marks:
         raise ValueError("marks must not be empty")
@@ -57,11 +59,11 @@ def follow_marks(marks: Mapping[K, float], rng: random.Random, *, explore: float
 
 
 class Merged(msgspec.Struct, Generic[K, T], frozen=True):
-    """What came of a merge.
+    """The result of `merge`: the keys whose values agree, and the keys whose values conflict.
 
     Attributes:
-        agreed: by key, the value of all that said something of it.
-        conflicts: by key, the different values, in the order in which they were first said.
+        agreed: The value of each key for which all given values agree.
+        conflicts: The distinct values of each other key, in the order of their first appearance.
     """
 
     agreed: dict[K, T]
@@ -71,11 +73,13 @@ class Merged(msgspec.Struct, Generic[K, T], frozen=True):
 def merge(
     said: Iterable[tuple[K, T]], *, same: Callable[[T, T], bool] | None = None
 ) -> Merged[K, T]:
-    """Merges what agrees and flags what conflicts; decides nothing.
+    """Groups values by key, and separates the keys whose values agree from those that conflict.
+
+    Conflicts are only reported. They are not resolved.
 
     Args:
-        said: pairs of what is spoken of, and what is said of it.
-        same: when two values agree; by default when they are equal.
+        said: The ``(key, value)`` pairs to merge. A key may occur several times.
+        same: A function that says whether two values agree. The default is equality.
     """
     by_key: dict[K, list[T]] = {}
     for key, value in said:
@@ -88,7 +92,12 @@ def merge(
 
 
 class Sorted(msgspec.Struct, Generic[T], frozen=True):
-    """What may stand, and what somebody has to look at."""
+    """The result of `escalate_below`: values that are split by their confidence.
+
+    Attributes:
+        sure: The values whose confidence reaches the threshold.
+        unsure: The other values, which somebody has to review.
+    """
 
     sure: list[T]
     unsure: list[T]
@@ -97,12 +106,12 @@ class Sorted(msgspec.Struct, Generic[T], frozen=True):
 def escalate_below(
     threshold: float, values: Iterable[T], confidence: Callable[[T], float | None]
 ) -> Sorted[T]:
-    """Parts what is sure enough from what is to be escalated.
+    """Splits values into those that are confident enough and those that need a review.
 
     Args:
-        threshold: from 0 to 1; what reaches it is sure.
-        values: what is to be judged.
-        confidence: how sure a value is; None, and what is no number, is never sure.
+        threshold: The lowest confidence that counts as sure, from 0 to 1.
+        values: The values to split.
+        confidence: A function that returns a value's confidence. None and NaN count as unsure.
     """
     sure: list[T] = []
     unsure: list[T] = []

@@ -1,4 +1,4 @@
-"""What handlers share with all others: the blackboard, and blobs."""
+"""The `Context` members for state that all handlers share: the blackboard and blobs."""
 
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
@@ -46,22 +46,25 @@ class Shared:
 
     @property
     def board(self) -> AsyncBoard:
-        """The blackboard, for coroutine handlers: ``await ctx.board.get("key")``."""
+        """The blackboard, a key-value store that all peers share, for async handlers.
+
+        For example: ``await ctx.board.get("key")``.
+        """
         return AsyncBoard(self._asked)
 
     @property
     def board_sync(self) -> Board:
-        """The blackboard, for plain handlers."""
+        """The blackboard, a key-value store that all peers share, for synchronous handlers."""
         return Board(self._ask_on_loop)
 
     @property
     def blobs(self) -> AsyncBlobs:
-        """Blobs, for coroutine handlers: ``await ctx.blobs.get(ref)``."""
+        """The store for large binary values, for async handlers: ``await ctx.blobs.get(ref)``."""
         return AsyncBlobs(self._asked)
 
     @property
     def blobs_sync(self) -> Blobs:
-        """Blobs, for plain handlers."""
+        """The store for large binary values (blobs), for synchronous handlers."""
         return Blobs(self._ask_on_loop)
 
     async def _asked(self, asked: BoardAsked) -> Any:

@@ -1,7 +1,8 @@
-"""Budgets and rate limits, as a handler sees them. See docs/protocols/bounds.md.
+"""The `Context` members for budgets and rate limits. See docs/protocols/bounds.md.
 
-An attempt tells its custodian sums, never differences, so a report that is lost or doubled does no
-harm. None of this is a step: it happens whenever the code runs that costs something.
+An attempt reports running totals to its task's leader, never increments, so a lost or duplicated
+report does no harm. Spending is not a workflow step: it is reported whenever the code that costs
+something runs.
 """
 
 import threading
@@ -48,7 +49,7 @@ _lock = threading.Lock()
 
 
 class Units(TypedDict, total=False):
-    """What can be spent."""
+    """The units in which budgets, reservations and costs are given, as keyword arguments."""
 
     tokens: int
     usd: float
@@ -57,7 +58,12 @@ class Units(TypedDict, total=False):
 
 
 class Meter:
-    """What one attempt has spent, from whatever thread; None before it said anything."""
+    """The thread-safe total of what one attempt has spent and reserved.
+
+    Attributes:
+        spent: The amount spent in each unit, or None before the first cost is reported.
+        open: The reservations that are not settled yet, by their number.
+    """
 
     def __init__(self) -> None:
         self.spent: Amounts | None = None
@@ -67,7 +73,7 @@ class Meter:
     def report(
         self, more: Amounts | None = None, wanted: "Reservation | None" = None, closed: int = 0
     ) -> msgspec.Raw:
-        """Counts what is spent, opens or closes a reservation; returns the report of it."""
+        """Adds a cost, opens or closes a reservation, and returns the encoded report of totals."""
         with _lock:
             self._number += 1
             self.open.pop(closed, None)
@@ -81,7 +87,7 @@ class Meter:
             return encode_value((self._number, self.spent or NOTHING, list(self.open), most))
 
     def total(self) -> Amounts | None:
-        """For the end of the attempt; what is still reserved counts as spent."""
+        """Returns the attempt's final cost, in which open reservations count as fully spent."""
         if self.spent is None:
             return None
         with _lock:
@@ -89,7 +95,10 @@ class Meter:
 
 
 class Reservation:
-    """The most that a block may cost: ``async with`` in coroutines, ``with`` in threads."""
+    """A context manager that holds part of a budget while a block runs; see `Context.reserve`.
+
+    Use ``async with`` in async handlers, and ``with`` in synchronous ones.
+    """
 
     def __init__(self, context: "Spending", most: Amounts) -> None:
         self._context = context
@@ -120,9 +129,10 @@ class Reservation:
             self._context.settle(self.most if self.spent is None else self.spent, self.number)
 
     def take(self, spent: Amounts) -> Amounts:
-        """Counts what is spent within; returns what is to be told at once instead.
+        """Adds a cost to this reservation, and returns the excess that must be reported at once.
 
-        The first amount settles it, also above the most. Whoever goes on beyond that is unreserved.
+        The first cost is taken in full, even if it is above the reserved amount. Later costs are
+        taken only as far as the reservation covers them, and the rest is unreserved spending.
         """
         with _lock:
             before, whole = self.spent, _sum(self.spent or NOTHING, spent)
@@ -157,15 +167,20 @@ class Spending(Steps):
 
     @property
     def budget(self) -> dict[str, Any]:
-        """The tightest budget limit on this task for each unit. It is empty without a budget."""
+        """The budget that applies to this task, as a dict from a unit such as ``usd`` to its limit.
+
+        If several budgets apply, the dict has the lowest limit for each unit. It is empty if the
+        task has no budget.
+        """
         return {} if self._job.budget is None else by_unit(self._job.budget)
 
     def reserve(self, **most: Unpack[Units]) -> Reservation:
-        """Reserves the most that a block can cost: ``async with ctx.reserve(tokens=2000):``.
+        """Reserves budget for the most that a block of code can cost, before that block runs.
 
-        If the budget is held by other reservations that may yet cost less, this frees the slot and
-        waits. Report the actual cost with `spend` inside the block. If you report nothing, or the
-        process dies, the whole reservation is charged.
+        Write ``async with ctx.reserve(tokens=2000):``, and report the actual cost with `spend`
+        inside the block. If you report nothing, or the process dies, the whole reservation is
+        charged. If the budget is held by other reservations that may yet cost less, this waits, and
+        the worker may run another task meanwhile.
 
         Raises:
             BudgetExceeded: On entering the block, if a budget cannot cover the reservation.
@@ -173,7 +188,9 @@ class Spending(Steps):
         return Reservation(self, amounts_of(most))
 
     def spend(self, **amounts: Unpack[Units]) -> Awaitable[None]:
-        """Reports an actual cost. The cost is charged whether or not you await the result.
+        """Charges an actual cost to the task's budget: ``ctx.spend(tokens=120, usd=0.01)``.
+
+        The cost is charged whether or not you await the result.
 
         Raises:
             BudgetExceeded: The call is outside a reservation, and a budget is now exceeded. An
@@ -213,18 +230,21 @@ class Spending(Steps):
         await self.on_loop(self._limiting(name, rate, tokens))
 
     def limit_sync(self, name: str, rate: str, *, tokens: int | None = None) -> None:
-        """The blocking version of `limit`, for plain handlers."""
+        """Blocks until a mesh-wide rate limit allows the handler to continue.
+
+        This is the version of `limit` for synchronous handlers.
+        """
         self.from_thread(self._limiting(name, rate, tokens), "await ctx.limit(…)")
 
     # For reservations.
 
     def reserving(self, reservation: Reservation) -> Waiting:
-        """Returns the async function that waits for a reservation to be granted. Internal."""
+        """Returns an async function that waits until a budget reservation is granted. Internal."""
         is_replayed = self._journal is not None and not STEP.get() and self._port.is_on_loop
         return partial(self._reserve_as_step if is_replayed else self._reserve, reservation)
 
     def settle(self, spent: Amounts | None, reservation: int = 0) -> None:
-        """Reports a cost to the task's leader without waiting for a reply. Internal."""
+        """Reports a cost to the peer that manages this task, without awaiting a reply. Internal."""
         job, report = self._job, self.meter.report(spent, closed=reservation)
         self._port.send(
             Keep(

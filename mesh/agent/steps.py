@@ -1,7 +1,8 @@
-"""What a handler may have kept: functions, questions, messages, waits, the time, chance.
+"""The `Context` methods for durable steps: functions, questions, messages, time and randomness.
 
-In a workflow each is a step, and answers from record when the handler runs again; so are the
-questions to the blackboard, the electors and the blobs. A plain skill can ask people, too.
+In a workflow, each of these operations is a step, which returns its recorded result when the
+handler is replayed. Requests to the blackboard, the electors and the blob store are steps too. A
+skill that is not a workflow can also ask people.
 """
 
 import copy
@@ -263,12 +264,18 @@ class Steps(Shared):
 
     @property
     def scheduled_time(self) -> float | None:
-        """The time that a schedule fired this task for, in seconds since 1970; else None."""
+        """The time for which a cron schedule started this task, in seconds since 1970.
+
+        It is None if the task was not started by a schedule.
+        """
         return self._job.scheduled_ms / 1000 if self._job.scheduled_ms else None
 
     @property
     def state(self) -> Any:
-        """The value that the previous `go_on` passed, or None in the workflow's first run."""
+        """The value that this workflow passed to `go_on` (continue-as-new) when it last restarted.
+
+        It is None in the workflow's first run.
+        """
         return _gone_on(self._job)[1]
 
     # What plain skills have as well.
@@ -345,9 +352,10 @@ class Steps(Shared):
     async def sleep(self, seconds: Duration) -> None:
         """Waits for a number of seconds or a `timedelta`, under any event loop.
 
-        A workflow is suspended during a long wait, which frees its slot and its memory. A plain
-        skill keeps its slot. A negative duration returns at once. Under `LocalMesh`, the time is
-        virtual.
+        A workflow is suspended during a long wait: it leaves the worker's memory and frees its slot
+        (its share of the worker's concurrency) until the time is up. A skill that is not a workflow
+        keeps its slot. A negative duration returns at once. In tests with `LocalMesh`, the time is
+        simulated.
         """
         if self._journal is None or STEP.get():
             await self._pause(math.inf if seconds == math.inf else seconds_left("seconds", seconds))
@@ -406,7 +414,7 @@ class Steps(Shared):
 
     @property
     def blobs(self) -> AsyncBlobs:
-        """Blobs, for coroutine handlers: ``await ctx.blobs.get(ref)``."""
+        """The store for large binary values, for async handlers: ``await ctx.blobs.get(ref)``."""
         if self._journal is None or STEP.get():
             return super().blobs
         return KeptBlobs(super()._asked, self._recorded, self._journal)
@@ -506,7 +514,9 @@ class Steps(Shared):
         return [] if self._journal is None else self._journal.scheduler.awaited
 
     def gone_on(self, state: Any) -> msgspec.Raw:
-        """Encodes the continue-as-new count and the state for the next run. Internal.
+        """Encodes the state that `go_on` passes to the workflow's next run. Internal.
+
+        The encoding includes how often the workflow has restarted in this way (continue-as-new).
 
         Raises:
             TypeError, Refused: The state cannot be serialised, or is too large.

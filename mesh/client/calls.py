@@ -1,5 +1,5 @@
 # Made of async_calls.py by `make unasync`: change that one.
-"""The client's methods and task handles, for callers that wait.
+"""The client's methods and task handles, for synchronous code.
 
 The overloads let type checkers check a call's inputs and result against the type hints of a
 function that is decorated with ``@agent.skill``.
@@ -93,7 +93,7 @@ class Handle(Generic[T]):
 
     @property
     def copies(self) -> int:
-        """The number of disks that had the task when this client's submission was accepted.
+        """The number of peers that had the task on disk when this client's submission was accepted.
 
         It is 0 if this client did not submit the task, or has no answer yet.
         """
@@ -129,7 +129,9 @@ class Handle(Generic[T]):
         return outcome_of(end, self._entry.order.read)
 
     def parts(self, timeout: float | None = None) -> Iterator[Any]:
-        """Yields the parts that the task streams, starting with the first. See `Client.stream`.
+        """Yields the values that the task's generator handler produces, starting with the first.
+
+        See `Client.stream` for what happens if the stream starts again.
 
         Raises:
             TaskFailed: The task ended without a result.
@@ -167,9 +169,9 @@ class Calls:
 
     @property
     def key_prefix(self) -> str:
-        """The prefix of the idempotency keys that this client generates.
+        """The prefix of the idempotency keys that this client generates for its tasks.
 
-        Pass it to ``mesh cancel --key`` to cancel the tasks of this client's maps.
+        Pass it to ``mesh cancel --key`` to cancel the tasks that this client submitted with `map`.
         """
         return self._core.run
 
@@ -199,7 +201,7 @@ class Calls:
         repeats: int | None = None,
         depth: int | None = None,
     ) -> Self:
-        """Returns a view of this client whose calls use the given options.
+        """Returns a view of this client whose calls use the given options, such as a timeout.
 
         The view shares this client's connection. None leaves an option unchanged. For `timeout`,
         `deadline` and `patience`, 0 removes a limit that an earlier call of `options` has set.
@@ -495,7 +497,11 @@ class Calls:
         *,
         window: int = WINDOW,
     ) -> Iterator[tuple[int, Outcome]]:
-        """Like `map`, but yields an ``(index, Outcome)`` pair as soon as each task ends."""
+        """Runs a skill once for each dict of inputs, and yields the outcomes as the tasks end.
+
+        Each item is an ``(index, Outcome)`` pair, where the index is the position in `inputs`. A
+        failed task is reported in its `Outcome` instead of being raised. `window` is as for `map`.
+        """
         order = self._core.order(skill, self._options, collect=True, awaited=True)
         return as_they_end(self._transport, order, MapWindow(order, inputs, window))
 
@@ -517,14 +523,16 @@ class Calls:
             raise
 
     def handle(self, task: str, skill: SkillLike = "") -> Handle[Any]:
-        """Returns a handle for any task, whoever submitted it and whichever peer leads it.
+        """Returns a handle for an existing task by its id, even if another client submitted it.
 
-        This does not wait for a peer. The handle's `result` waits through a failover, and raises
-        `Refused` with the kind ``UnknownTask`` only if there is no such task.
+        This returns at once, without waiting for a peer. The handle's `result` keeps waiting while
+        the mesh replaces a failed leader, and raises `Refused` with the kind ``UnknownTask`` only
+        if there is no such task.
 
         Args:
-            task: the task's id.
-            skill: the decorated function that the task runs, to get a result of its return type.
+            task: The task's id.
+            skill: The decorated function that the task runs. If you pass it, the result is
+                converted to its return type.
 
         Raises:
             TypeError, ValueError: `task` is not an id.
@@ -573,7 +581,9 @@ class Calls:
         deadline: float | None = None,
         escalate: bool | Escalate = False,
     ) -> Decision:
-        """Runs a skill independently on the mesh's electors, and decides the result by vote.
+        """Has several peers run a skill independently, and decides the result by their vote.
+
+        The peers that may vote are called the mesh's electors, and one such vote is a ballot.
 
         Args:
             skill: The skill that each voter runs.
@@ -670,9 +680,10 @@ class Calls:
         return schedule_row(task)
 
     def schedules(self) -> list[dict[str, Any]]:
-        """Returns all schedules, sorted by name.
+        """Returns a dict for each cron schedule in the mesh, sorted by name.
 
-        The keys of each include ``name``, ``next`` (in seconds since 1970) and ``fired``.
+        Its keys include ``name``, ``next`` (when the schedule fires next, in seconds since 1970)
+        and ``fired`` (how often it has fired).
         """
         rows = [schedule_row(task) for task in self._listed(LISTED, True) if task["schedule"]]
         return sorted(rows, key=lambda row: row["name"])
@@ -705,9 +716,13 @@ class Calls:
         return self._control(name, "pause")
 
     def resume_schedule(self, name: str) -> dict[str, Any]:
-        """Resumes a paused schedule, without catching up on the runs that it missed.
+        """Resumes a paused cron schedule, without catching up on the runs that it missed.
 
-        The return value and the errors are those of `pause_schedule`.
+        Returns:
+            The schedule, as `schedules` lists it.
+
+        Raises:
+            Refused: The kind is ``UnknownSchedule`` or ``Unreachable``.
         """
         return self._control(name, "resume")
 
@@ -792,9 +807,11 @@ class Calls:
     # Questions.
 
     def budget(self, principal: str, *, reset: bool = False) -> dict[str, Any]:
-        """Returns what a principal has ``spent`` and ``reserved``.
+        """Returns a dict of how much budget a principal has ``spent`` and ``reserved``.
 
-        With `reset`, the principal's spending starts again from zero.
+        Args:
+            principal: The name that work is charged to, such as a tenant; see `options`.
+            reset: Whether to set the principal's spending back to zero.
 
         Raises:
             Refused: ``NoQuorum``, or ``OutcomeUnknown`` if a reset got no answer.
@@ -813,15 +830,18 @@ class Calls:
     def tasks(
         self, *states: str, limit: int = 100, everywhere: bool = True
     ) -> list[dict[str, Any]]:
-        """Lists the tasks of the mesh, newest first, whichever peer leads them.
+        """Lists up to `limit` tasks of the whole mesh, newest first.
 
         If `states` are given, only tasks in those states are listed. `everywhere` has no effect:
-        the list always covers the whole mesh.
+        the list always covers the tasks of all peers.
         """
         return self._listed({"states": states, "limit": limit}, everywhere)
 
     def why(self, task: str) -> dict[str, Any]:
-        """Returns a task's history: its attempts, and the auctions that assigned them to peers."""
+        """Returns a task's history, which explains where and how often it ran.
+
+        The dict has the task's attempts, and the auctions in which peers bid to run them.
+        """
         return dict(self.ask("why", {"task": task}))
 
     def redrive(
@@ -833,7 +853,10 @@ class Calls:
         failed: bool = False,
         raise_budget: bool = False,
     ) -> dict[str, Any]:
-        """Runs dead letters and failed workflows again, whichever peer leads them.
+        """Runs dead letters and failed workflows again, under their existing task ids.
+
+        A dead letter is a task that the mesh has given up on, for example after its last retry. It
+        does not matter which peer manages the task.
 
         Args:
             tasks: The ids of dead letters, of workflows that ended ``failed``, or of workflows
@@ -859,20 +882,24 @@ class Calls:
     def workflows(
         self, *states: str, limit: int = 100, everywhere: bool = True
     ) -> list[dict[str, Any]]:
-        """Like `tasks`, but lists only workflows."""
+        """Lists up to `limit` workflow runs of the whole mesh, newest first.
+
+        The arguments are those of `tasks`, which also lists tasks that are not workflows.
+        """
         wanted = {"workflows": True, "states": states, "limit": limit}
         return self._listed(wanted, everywhere)
 
     def export(self, task: str, *, sensitive: bool = False) -> "RunHistory":
-        """Returns the history of a workflow's run, ended or not, for `mesh.testing.replay`.
+        """Returns the recorded history of a workflow run, to replay it with `mesh.testing.replay`.
 
-        It has the input, the state of ``go_on``, every step with its value, the blobs that the run
-        has read, and the result. Its ``save(path)`` writes it to a file.
+        The run need not have ended. The history has its input, the state that it passed to
+        ``ctx.go_on``, every step with its value, the blobs that it has read, and its result. Call
+        ``save(path)`` on the history to write it to a file.
 
         Args:
-            task: the id of the run, whichever peer leads it.
-            sensitive: export it even if it holds values that are marked as sensitive. They cannot
-                be masked, because the replay needs them.
+            task: The run's task id. It does not matter which peer manages the task.
+            sensitive: Whether to export the history even if it has values that are marked as
+                sensitive. They cannot be masked, because the replay needs them.
 
         Raises:
             Refused: ``UnknownTask``, ``Unavailable``, ``NoWorkflow``, ``NoHistory``, ``Sensitive``,
@@ -892,7 +919,9 @@ class Calls:
         dry_run: bool = False,
         progress: Progress | None = None,
     ) -> dict[str, Any]:
-        """Moves the suspended and queued runs of a workflow to another version.
+        """Migrates the suspended and queued runs of a workflow to another version of its code.
+
+        The home peer is the peer that this client is connected to.
 
         A worker of the home peer replays each run against that version. A run is moved only if it
         replays without any difference, and its history has not grown since.
@@ -935,7 +964,9 @@ class Calls:
         return list(told["tasks"] if isinstance(told, dict) else told)
 
     def questions(self, id: str = "") -> list[dict[str, Any]]:
-        """Lists the questions that tasks in the mesh are asking people: the oldest 1000, in order.
+        """Lists the open questions that tasks have asked people with ``ctx.ask``, oldest first.
+
+        The list covers the whole mesh, and has at most 1000 questions.
 
         Args:
             id: Returns only this question, in full, even if it has already been answered.
@@ -946,7 +977,9 @@ class Calls:
         return list((self.ask("questions", {"id": id}))["questions"])
 
     def answer(self, id: str, value: Any) -> dict[str, Any]:
-        """Answers a question, whichever peer stores it. The first valid answer is accepted.
+        """Answers a question that a task has asked with ``ctx.ask``, given the question's id.
+
+        The first valid answer is accepted. It does not matter which peer stores the question.
 
         Returns:
             A dict with the ``id``, the ``answer``, and ``by``, which names who answered as
@@ -1019,11 +1052,13 @@ class Calls:
         raise with_unknown_outcome(last, text)
 
     def peers(self) -> list[dict[str, Any]]:
-        """Lists the peers of the mesh, as the home peer sees them."""
+        """Lists the peers of the mesh, as seen by the peer that this client is connected to."""
         return list(self.ask("peers"))
 
     def ask(self, verb: str, arguments: Any = None) -> Any:
-        """Sends any command of the local protocol to the home peer, and returns the reply.
+        """Sends a low-level command to the peer that this client is connected to.
+
+        `verb` is the name of any command of the local protocol. This returns the peer's reply.
 
         Raises:
             Refused: The peer does not know the command `verb`, or cannot answer it.
@@ -1052,7 +1087,10 @@ class Calls:
         return entry.outcome
 
     def parts_of(self, entry: ClientTask, timeout: float | None) -> Iterator[Any]:
-        """Yields a task's parts as they arrive, then the rest from its result. Used by `Handle`."""
+        """Yields the values that a task streams, as they arrive. This implements `Handle.parts`.
+
+        Values that had not arrived when the task ended are taken from its result.
+        """
         reader, clock = StreamReader(entry.id, entry.order.read), self._core.clock
         until = None if timeout is None else clock() + timeout
         while entry.outcome is None and (until is None or clock() < until):

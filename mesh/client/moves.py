@@ -1,5 +1,5 @@
 # Made of async_moves.py by `make unasync`: change that one.
-"""Moves the waiting runs of a workflow to another version, one at a time; for callers that wait.
+"""Moves the waiting runs of a workflow to another version, one at a time; for synchronous code.
 
 For each run the home peer has its own worker replay the history against the new version. The run's
 leader is then asked to move it, provided that its history is still the one that was replayed.

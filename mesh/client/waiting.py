@@ -1,5 +1,5 @@
 # Made of async_waiting.py by `make unasync`: change that one.
-"""Waiting for tasks, and no longer than their deadlines; for callers that wait."""
+"""Waiting for tasks, and no longer than their deadlines; for synchronous code."""
 
 import contextlib
 from collections import deque

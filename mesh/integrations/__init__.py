@@ -1,1 +1,4 @@
-"""Frameworks and protocols of others, on workflows, questions and budgets; each is an extra."""
+"""Connects agent frameworks and MCP to the mesh's workflows, questions and budgets.
+
+Each integration needs its own package extra.
+"""

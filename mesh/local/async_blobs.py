@@ -1,10 +1,9 @@
-"""Blobs, for coroutines: up to 64 MiB of bytes, by their content.
+"""The blob store, for coroutines: values of up to 64 MiB, addressed by their content.
 
-A blob is put at the peer that is asked, and stays there until it is removed. Whoever has
-the reference gets it from any peer: that one fetches it, piece by piece, from whichever
-peers have it.
+A blob is stored on the connected peer, and stays there until it is removed. Anyone who has its
+reference can read it through any peer, which fetches it in pieces from the peers that have it.
 
-Files are read and written on the spot, a mebibyte at a time.
+Files are read and written directly in the calling thread, one mebibyte at a time.
 """
 
 import os
@@ -30,10 +29,13 @@ from mesh.local.errors import Refused
 
 
 class AsyncBlobs:
-    """Blobs, for coroutines."""
+    """The store for large binary values (blobs) of up to 64 MiB, for coroutines.
+
+    `put` returns a small `BlobRef`, which can be passed to tasks and read at any peer.
+    """
 
     def __init__(self, ask: Callable[[BoardAsked], Awaitable[Any]]) -> None:
-        """Takes what sends a request and has its answer."""
+        """Takes the function that sends a request and returns its reply."""
         self._ask = ask
 
     async def put(self, content: Content) -> BlobRef:
@@ -97,8 +99,11 @@ class AsyncBlobs:
     async def rm(self, ref: RefLike) -> bool:
         """Removes a blob from the peer where it was put. Other copies are removed automatically.
 
+        Returns:
+            Whether the blob was removed. It is False if something else still needs it on that peer.
+
         Raises:
-            Refused: UnknownBlob.
+            Refused: The peer does not have the blob (``UnknownBlob``).
         """
         return bool(await self._ask(rm_asked(ref)))
 

@@ -45,9 +45,12 @@ T = TypeVar("T")
 
 
 class AsyncBoard:
-    """The blackboard, for coroutines.
+    """The blackboard, a key-value store that all peers share, for coroutines.
 
-    When a write returns, it is on the peer's disk, and also on another peer's if one is alive.
+    Every peer has a full replica, and the replicas are eventually consistent. A key holds a
+    register (a single value), a multivalue, a counter, a set, a map, a log or a pheromone (a number
+    that decays over time). When a write returns, it is on the peer's disk, and also on another
+    peer's if one is alive.
     """
 
     def __init__(self, ask: Callable[[BoardAsked], Awaitable[Any]]) -> None:
@@ -56,7 +59,10 @@ class AsyncBoard:
 
     @property
     def strong(self) -> AsyncStrongBoard:
-        """The strongly consistent keys and leases. A quorum commits each call before it returns."""
+        """A separate, strongly consistent store with compare-and-set, transactions and leases.
+
+        A quorum of the voting peers commits each call before it returns.
+        """
         return AsyncStrongBoard(self._ask)
 
     # Reading.
@@ -67,7 +73,7 @@ class AsyncBoard:
         return default if entry is None else entry.value
 
     async def entry(self, key: str) -> Entry | None:
-        """Returns a key's value with its type, writer and conflicts, or None if it is absent."""
+        """Returns a key's value with its metadata as an `Entry`, or None if the key is absent."""
         found: Entry | None = await self._ask(entry_asked(key))
         return found
 
@@ -89,7 +95,10 @@ class AsyncBoard:
             left = None if left is None else left - len(page)
 
     async def export(self, prefix: str = "") -> AsyncIterator[Entry]:
-        """Yields the entries under a prefix with their embeddings, for use with `restore`."""
+        """Yields the entries whose keys start with `prefix`, in a form that `restore` can write.
+
+        Unlike those from `ls`, the entries include their embedding vectors.
+        """
         after, is_more = "", True
         while is_more:
             page, is_more = await self._ask(page_asked(prefix, after, PAGE, embeddings=True))
@@ -98,7 +107,9 @@ class AsyncBoard:
                 yield entry
 
     async def sense(self, key: str) -> float:
-        """Returns what is left of all deposits to a pheromone, or 0.0 if the key is absent.
+        """Returns the current strength of a pheromone, or 0.0 if the key is absent.
+
+        A pheromone is a number that `deposit` adds to and that decays over time.
 
         Raises:
             Refused: The key is not a pheromone (``WrongType``).
@@ -132,7 +143,9 @@ class AsyncBoard:
         seconds: float = SECONDS,
         everywhere: bool = False,
     ) -> Answer:
-        """Runs a SQL query on the views entries, tasks, attempts, awards and events.
+        """Runs a read-only SQL query on the blackboard and on the mesh's records of its work.
+
+        The query can use the views ``entries``, ``tasks``, ``attempts``, ``awards`` and ``events``.
 
         Args:
             sql: One read-only statement.
@@ -207,7 +220,8 @@ class AsyncBoard:
     async def write(self, edits: Edits, *, durable: bool = False) -> Written:
         """Applies several edits atomically: ``board.write(Edits().put(…).add(…))``.
 
-        With `durable`, both disks sync the edits before this returns, so they survive a power cut.
+        With `durable`, this peer and the peer that takes the second copy both sync the edits to
+        disk before this returns, so that they survive a power cut.
         """
         written: Written = await self._ask(edits.asked(durable))
         return written
@@ -222,7 +236,10 @@ class AsyncBoard:
         embedding: Vector | None = None,
         durable: bool = False,
     ) -> Written:
-        """Sets a register. The last writer wins, unless ``type="multivalue"`` keeps conflicts.
+        """Sets the value of a key.
+
+        By default the key is a register: of several concurrent writes, the last one wins. With
+        ``type="multivalue"``, all concurrently written values are kept.
 
         Args:
             key: The key to set.
@@ -240,7 +257,7 @@ class AsyncBoard:
         return await self.write(edits, durable=durable)
 
     async def put_many(self, values: Mapping[str, Any], *, ttl: float | None = None) -> Written:
-        """Sets up to 4,096 registers atomically."""
+        """Sets the values of up to 4,096 keys atomically, each as `put` would."""
         edits = Edits()
         for key, value in values.items():
             edits.put(key, value, ttl=ttl)
@@ -251,35 +268,36 @@ class AsyncBoard:
         return await self.write(Edits().delete(key))
 
     async def increment(self, key: str, by: int = 1) -> Written:
-        """Adds `by`, which may be negative, to a counter."""
+        """Adds `by`, which may be negative, to the counter at `key`."""
         return await self.write(Edits().increment(key, by))
 
     async def add(self, key: str, element: Any) -> Written:
-        """Adds an element to a set."""
+        """Adds an element to the set at `key`."""
         return await self.write(Edits().add(key, element))
 
     async def remove(self, key: str, element: Any) -> Written:
-        """Removes an element from a set. A concurrent add of the same element wins."""
+        """Removes an element from the set at `key`. A concurrent add of the same element wins."""
         return await self.write(Edits().remove(key, element))
 
     async def set(self, key: str, field: str, value: Any) -> Written:
-        """Sets a field of a map."""
+        """Sets one field of the map (a dict) at `key`."""
         return await self.write(Edits().set(key, field, value))
 
     async def unset(self, key: str, field: str) -> Written:
-        """Removes a field of a map."""
+        """Removes one field from the map (a dict) at `key`."""
         return await self.write(Edits().unset(key, field))
 
     async def append(self, key: str, item: Any, *, ttl: float | None = None) -> Written:
-        """Adds an item to a log."""
+        """Appends an item to the log (an append-only list) at `key`."""
         return await self.write(Edits().append(key, item, ttl=ttl))
 
     async def deposit(
         self, key: str, amount: float = 1.0, *, half_life: float | None = None
     ) -> Written:
-        """Adds to a pheromone, which is an amount that halves every `half_life` seconds.
+        """Adds `amount` to the pheromone at `key`, a number that halves every `half_life` seconds.
 
-        The default half-life is that of the key's last deposit, or else ten minutes.
+        Use it for scores that should fade unless they are reinforced, and read it with `sense`. The
+        default half-life is that of the key's last deposit, or else ten minutes.
         """
         return await self.write(Edits().deposit(key, amount, half_life=half_life))
 
@@ -312,7 +330,7 @@ class AsyncBoard:
 
 
 class AsyncBoardPrefix(Generic[T]):
-    """A view of the entries below one prefix, whose values all have the same type."""
+    """A view of the blackboard entries below one key prefix, whose values have the same type."""
 
     def __init__(self, board: AsyncBoard, prefix: str, schema: type[T] | None) -> None:
         self._board = board
@@ -320,7 +338,7 @@ class AsyncBoardPrefix(Generic[T]):
         self._schema = schema
 
     async def put(self, name: str, value: T, *, ttl: float | None = None) -> Written:
-        """Sets the entry with this name.
+        """Sets the value of the key that consists of this view's prefix and `name`.
 
         Raises:
             TypeError: The value does not match the view's type.
@@ -337,7 +355,7 @@ class AsyncBoardPrefix(Generic[T]):
         return None if entry is None else typed(entry, self._schema)
 
     async def delete(self, name: str) -> Written:
-        """Removes an entry."""
+        """Deletes the key that consists of this view's prefix and `name`."""
         return await self._board.delete(self._prefix + name)
 
     async def ls(self) -> AsyncIterator[tuple[str, T]]:

@@ -1,7 +1,7 @@
-"""What is asked of a peer for blobs, and what its answers mean. No I/O.
+"""The blob store's data types, and the requests that it sends to a peer. This does no I/O.
 
-`blobs` and `async_blobs` are what people use; both follow the steps that are made here:
-a step is a request, and is sent the answer to it.
+Users call `blobs` and `async_blobs`. Both drive the generators of this module, which yield a
+request and are sent its reply.
 """
 
 import os
@@ -35,12 +35,14 @@ Progress = Callable[[int, int], None]
 
 
 class BlobRef(msgspec.Struct, frozen=True):
-    """A blob, as it travels in inputs, results and on the blackboard.
+    """A reference to a large binary value (a blob), which `blobs.put` returns.
+
+    Pass the reference instead of the bytes in inputs, in results and on the blackboard.
 
     Attributes:
-        blob: its name, 64 hexadecimal digits, a hash of its bytes.
-        size: in bytes; 0 where it is not known.
-        at: the id of a peer that has it; "" asks all.
+        blob: The blob's name, which is a hash of its bytes as 64 hexadecimal digits.
+        size: The blob's size in bytes, or 0 if that is not known.
+        at: The id of a peer that has the blob. With "", all peers are asked for it.
     """
 
     blob: str
@@ -52,7 +54,14 @@ RefLike = BlobRef | Mapping[str, Any] | str
 
 
 class BlobRow(msgspec.Struct, frozen=True):
-    """A blob on a peer's disk. One that is not `kept` is a copy that goes when it must."""
+    """One blob on a peer's disk, as `blobs.ls` lists it.
+
+    Attributes:
+        blob: The blob's name, which is a hash of its bytes.
+        size: The blob's size in bytes.
+        kept: Whether the peer keeps the blob until it is removed. Otherwise it is a cached copy,
+            which the peer may evict.
+    """
 
     blob: str
     size: int
@@ -60,7 +69,13 @@ class BlobRow(msgspec.Struct, frozen=True):
 
 
 class BlobUse(msgspec.Struct, frozen=True):
-    """What a peer holds, and how many bytes of its quota that takes."""
+    """The result of `blobs.ls`: the blobs that a peer stores, and the disk space that they use.
+
+    Attributes:
+        blobs: One row for each blob.
+        used: The number of bytes that the blobs take.
+        quota: The maximum number of bytes that the peer allows for blobs.
+    """
 
     blobs: list[BlobRow]
     used: int

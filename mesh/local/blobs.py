@@ -1,11 +1,10 @@
 # Made of async_blobs.py by `make unasync`: change that one.
-"""Blobs, for callers that wait: up to 64 MiB of bytes, by their content.
+"""The blob store, for synchronous code: values of up to 64 MiB, addressed by their content.
 
-A blob is put at the peer that is asked, and stays there until it is removed. Whoever has
-the reference gets it from any peer: that one fetches it, piece by piece, from whichever
-peers have it.
+A blob is stored on the connected peer, and stays there until it is removed. Anyone who has its
+reference can read it through any peer, which fetches it in pieces from the peers that have it.
 
-Files are read and written on the spot, a mebibyte at a time.
+Files are read and written directly in the calling thread, one mebibyte at a time.
 """
 
 import os
@@ -31,10 +30,13 @@ from mesh.local.errors import Refused
 
 
 class Blobs:
-    """Blobs, for callers that wait."""
+    """The store for large binary values (blobs) of up to 64 MiB, for synchronous code.
+
+    `put` returns a small `BlobRef`, which can be passed to tasks and read at any peer.
+    """
 
     def __init__(self, ask: Callable[[BoardAsked], Any]) -> None:
-        """Takes what sends a request and has its answer."""
+        """Takes the function that sends a request and returns its reply."""
         self._ask = ask
 
     def put(self, content: Content) -> BlobRef:
@@ -98,8 +100,11 @@ class Blobs:
     def rm(self, ref: RefLike) -> bool:
         """Removes a blob from the peer where it was put. Other copies are removed automatically.
 
+        Returns:
+            Whether the blob was removed. It is False if something else still needs it on that peer.
+
         Raises:
-            Refused: UnknownBlob.
+            Refused: The peer does not have the blob (``UnknownBlob``).
         """
         return bool(self._ask(rm_asked(ref)))
 

@@ -1,6 +1,6 @@
-"""What is asked of a peer for the blackboard, and what its answers mean. No I/O.
+"""The blackboard's data types, and the requests that it sends to a peer. This does no I/O.
 
-`board` and `async_board` are what people use; both make these requests.
+Users call `board` and `async_board`, which both send these requests.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -35,19 +35,19 @@ _TYPED = msgspec.structs.replace(SHARED, has_zones=True)
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True):
-    """What a key reads as.
+    """One key of the blackboard (the shared key-value store), with its value and metadata.
 
     Attributes:
-        key: in full.
-        type: register, multivalue, counter, set, map, log or pheromone.
-        value: the plain value.
-        writer: the name of the peer that wrote last.
-        updated: when, by that peer's clock, seconds since 1970.
-        expires: when it ends, seconds since 1970; None for never.
-        conflicts: how many other values of a register were written at the same time.
-        embedding: what `search` compares; None where there is none, and in what `ls` and
-            `watch` tell.
-        half_life: of a pheromone's last deposit, seconds.
+        key: The full key, in the form ``space/name``.
+        type: The key's data type: register, multivalue, counter, set, map, log or pheromone.
+        value: The key's value, as plain data.
+        writer: The name of the peer that wrote to the key last.
+        updated: The time of that write by the writer's clock, in seconds since 1970.
+        expires: The time at which the key expires, in seconds since 1970, or None if it never does.
+        conflicts: The number of other values that were written to a register concurrently.
+        embedding: The vector that `search` compares. It is None if the key has none, and always in
+            entries from `ls` and `watch`.
+        half_life: For a pheromone, the half-life of its last deposit in seconds.
     """
 
     key: str
@@ -62,14 +62,15 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Change(msgspec.Struct, frozen=True, kw_only=True):
-    """A key that changed.
+    """A change to one blackboard key, as `board.watch` yields it.
 
     Attributes:
-        key: in full.
-        entry: what it reads as now; None where it is absent.
-        cursor: where to go on after this one, at any peer: ``watch(since=change.cursor)``.
-        is_reset: this is of the whole state, because where the watch went on from is too
-            long ago: keys that are not told are gone.
+        key: The full key, in the form ``space/name``.
+        entry: The key's current entry, or None if the key is now absent.
+        cursor: The position from which to resume watching after this change, at any peer:
+            ``watch(since=change.cursor)``.
+        is_reset: Whether this change is part of a full snapshot, which is sent if the watch's
+            cursor is too old. Keys that the snapshot does not include no longer exist.
     """
 
     key: str
@@ -79,26 +80,30 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def value(self) -> Any:
-        """The plain value; None where the key is absent."""
+        """The key's new value, or None if the key is now absent."""
         return None if self.entry is None else self.entry.value
 
 
 class Written(msgspec.Struct, frozen=True):
-    """A write is on the peer's disk. `replicated`: on that of another peer too."""
+    """The confirmation that a blackboard write is on the connected peer's disk.
+
+    Attributes:
+        replicated: Whether the write is also on another peer's disk.
+    """
 
     replicated: bool
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """What a question in SQL is answered with.
+    """The result of a SQL query with `board.sql`. Iterate over it to get each row as a dict.
 
     Attributes:
-        columns: their names.
-        rows: a list of values each.
-        is_cut: there were more rows than the limit.
-        silent: with `everywhere`, the names of peers that did not answer.
-        left: with `everywhere`, how many older tasks were left out.
-        unavailable: with `everywhere`, the partitions for which no leader answered.
+        columns: The names of the columns.
+        rows: The rows, each as a list of values.
+        is_cut: Whether rows were left out because the query returned more than its `limit`.
+        silent: With `everywhere`, the names of the peers that did not answer.
+        left: With `everywhere`, the number of older tasks that the query did not cover.
+        unavailable: With `everywhere`, the partitions for which no leader answered.
     """
 
     columns: list[str]
@@ -109,16 +114,24 @@ class Answer(msgspec.Struct, frozen=True):
     unavailable: list[int] = []
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
-        """The rows, each by the names of its columns."""
+        """Yields each row as a dict from column names to values."""
         return (dict(zip(self.columns, row, strict=True)) for row in self.rows)
 
     def __len__(self) -> int:
-        """How many rows there are."""
+        """Returns the number of rows."""
         return len(self.rows)
 
 
 class Found(msgspec.Struct, frozen=True, kw_only=True):
-    """An entry that a search has found. `score` is the cosine, from -1 to 1."""
+    """A blackboard entry that the similarity search `board.search` has found.
+
+    Attributes:
+        key: The entry's full key.
+        score: The cosine similarity between the entry's embedding and the query, from -1 to 1.
+        type: The entry's data type, as in `Entry`.
+        value: The entry's value.
+        writer: The name of the peer that wrote to the key last.
+    """
 
     key: str
     score: float
@@ -128,18 +141,18 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
 
 
 Parameters = Sequence[Any] | Mapping[str, Any]
-"""Of a question in SQL: a list for each ``?``, or by name for ``:name``."""
+"""The parameters of a SQL query: a list for ``?`` placeholders, or a dict for ``:name``."""
 
 
 class BoardAsked(msgspec.Struct, frozen=True):
-    """One request to a peer.
+    """One request to a peer, with the function that decodes its reply.
 
     Attributes:
-        verb: of the local protocol's ``ask``.
-        arguments: plain.
-        read: makes of the answer what the caller gets.
-        is_repeatable: may be asked again where no answer came; what adds to something may not,
-            for it might add twice.
+        verb: The name of the local protocol's command.
+        arguments: The command's arguments, as plain data.
+        read: The function that converts the reply to the value that the caller gets.
+        is_repeatable: Whether the request may be retried if no reply arrives. A request that adds
+            to something may not, because it might add twice.
     """
 
     verb: str
@@ -317,7 +330,11 @@ def events_of(answer: Any) -> Iterator[dict[str, Any]]:
 
 
 class Edits:
-    """A batch of blackboard edits that `Board.write` applies atomically."""
+    """A batch of edits to the blackboard (the shared key-value store), applied atomically.
+
+    Each method adds one edit and returns the batch, so that calls can be chained. Nothing is
+    written until you pass the batch to `Board.write`.
+    """
 
     def __init__(self) -> None:
         self.edits: list[dict[str, Any]] = []
@@ -337,40 +354,46 @@ class Edits:
         ttl: float | None = None,
         embedding: Vector | None = None,
     ) -> "Edits":
-        """Sets a register. With ``type="multivalue"``, it keeps conflicting values."""
+        """Adds an edit that sets the value of a key. The arguments are those of `Board.put`.
+
+        The last of several concurrent writes wins, unless ``type="multivalue"`` keeps them all.
+        """
         return self._add(_put(key, value, type, ttl, embedding))
 
     def delete(self, key: str) -> "Edits":
-        """Deletes a key of any type."""
+        """Adds an edit that deletes a key of any type."""
         return self._add(_edit(key, "delete"))
 
     def increment(self, key: str, by: int = 1) -> "Edits":
-        """Adds `by`, which may be negative, to a counter."""
+        """Adds an edit that changes the counter at `key` by `by`, which may be negative."""
         return self._add(_edit(key, "increment", by), is_repeatable=False)
 
     def add(self, key: str, element: Any) -> "Edits":
-        """Adds an element to a set."""
+        """Adds an edit that puts an element into the set at `key`."""
         return self._add(_edit(key, "add", element))
 
     def remove(self, key: str, element: Any) -> "Edits":
-        """Removes an element from a set."""
+        """Adds an edit that removes an element from the set at `key`."""
         return self._add(_edit(key, "remove", element))
 
     def set(self, key: str, field: str, value: Any) -> "Edits":
-        """Sets a field of a map."""
+        """Adds an edit that sets one field of the map (a dict) at `key`."""
         return self._add(_edit(key, "set", value, field=field))
 
     def unset(self, key: str, field: str) -> "Edits":
-        """Removes a field of a map."""
+        """Adds an edit that removes one field from the map (a dict) at `key`."""
         return self._add(_edit(key, "unset", field=field))
 
     def append(self, key: str, item: Any, *, ttl: float | None = None) -> "Edits":
-        """Adds an item to a log."""
+        """Adds an edit that appends an item to the log (an append-only list) at `key`."""
         edit = _edit(key, "append", item, ttl_ms=_ms(ttl))
         return self._add(edit, is_repeatable=False)
 
     def deposit(self, key: str, amount: float = 1.0, *, half_life: float | None = None) -> "Edits":
-        """Adds to a pheromone, which is an amount that halves every `half_life` seconds."""
+        """Adds an edit that increases the pheromone at `key` by `amount`.
+
+        A pheromone is a number that decays over time: it halves every `half_life` seconds.
+        """
         if not 0.5 < amount * MICRO <= DEPOSIT_MOST * MICRO:
             raise ValueError(f"a deposit is from 0.000001 to {DEPOSIT_MOST}, not {amount:g}")
         edit = _edit(key, "deposit", round(amount * MICRO), half_life_ms=_ms(half_life))

@@ -1,4 +1,4 @@
-"""How a decision is asked for, and what came of it, as callers see it."""
+"""The arguments and the result of `Client.decide`, in which peers vote on a skill's result."""
 
 import os
 from collections.abc import Iterable, Mapping
@@ -17,7 +17,7 @@ AFTERWARDS_S = 30.0
 
 
 class Choices(TypedDict, total=False):
-    """How a decision is made, by keyword; see `Client.decide`."""
+    """The keyword arguments that configure a vote. `Client.decide` describes each."""
 
     voters: int | None
     rule: str
@@ -29,15 +29,18 @@ class Choices(TypedDict, total=False):
 
 
 class Vote(msgspec.Struct, frozen=True, kw_only=True):
-    """What one voter said.
+    """One peer's vote in a `Decision`.
 
     Attributes:
-        peer: its name, or its id where the name is not known.
-        id: its id.
-        answer: what its agents returned, as it was compared; None where it abstained.
-        confidence: its own, from 0 to 1; None where it stated none. It weighs nothing.
-        abstains: it had no answer.
-        contradicts: the two answers that it signed, which is a lie; it counts for nothing.
+        peer: The voter's name, or its id if the name is not known.
+        id: The voter's peer id.
+        answer: The result of the skill at this voter, in the normalised form in which answers were
+            compared. It is None if the voter abstained or contradicted itself.
+        confidence: The confidence that the voter reported, from 0 to 1, or None. It does not affect
+            the weight of the vote.
+        abstains: Whether the voter had no answer.
+        contradicts: The two different answers that the voter signed, if it cheated in this way. Its
+            vote is then not counted.
     """
 
     peer: str
@@ -49,11 +52,11 @@ class Vote(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LookAlikes(msgspec.Struct, frozen=True, kw_only=True):
-    """Two answers that a reader might take for one, and that count as two.
+    """Two answers in a vote that look almost the same, but were counted as different.
 
     Attributes:
-        answers: both.
-        difference: what sets them apart, in words.
+        answers: The two answers.
+        difference: A description of how they differ.
     """
 
     answers: list[Any]
@@ -61,25 +64,32 @@ class LookAlikes(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Decision(msgspec.Struct, frozen=True, kw_only=True):
-    """What an electorate settled.
+    """The result of `Client.decide`: the answer that won the peers' vote, and how it won.
 
     Attributes:
-        outcome: what won, as it was compared; None where it is undecided.
-        status: ``certified``, ``leaning`` or ``undecided``.
-        margin: by how many votes the outcome leads its nearest rival; of a median, how
-            many numbers there are.
-        needed: what the margin must exceed to be beyond the reach of liars and of voters
-            that were left out.
-        votes: what each voter said that is in the certificate.
-        dissent: those that said something else than the outcome.
-        missing: the voters that are not in it.
-        rule: the rule.
-        tolerates: how many of the voters may lie.
-        honest_majority: more than half of the honest voters chose the outcome, whoever lies.
-        compared: by which rule answers were found the same; see docs/reference/certificate.md.
-        look_alikes: answers that differ in little, which may be why it is undecided.
-        ballot: its id.
-        certificate: the file that anybody can verify, with the mesh's ``root.pub`` alone.
+        outcome: The winning answer, in the normalised form in which answers were compared. It is
+            None if the vote is undecided.
+        status: ``certified`` if dishonest voters cannot have changed the outcome, ``leaning`` if
+            there is a winner but they could have, or ``undecided`` if there is no winner. It is
+            ``answered`` if the vote was escalated and people gave the outcome.
+        margin: The number of votes by which the outcome leads the runner-up. Under the rule
+            ``median``, it is the number of numeric answers.
+        needed: The value that `margin` must exceed, so that neither dishonest voters nor missing
+            ones could have changed the outcome.
+        votes: The `Vote` of each voter that is included in the certificate.
+        dissent: The votes for answers other than the outcome.
+        missing: The voters whose answers are not in the certificate.
+        rule: The voting rule that was applied, such as ``majority``.
+        tolerates: The number of dishonest voters that the vote tolerates.
+        honest_majority: Whether more than half of the honest voters chose the outcome, no matter
+            which voters are dishonest.
+        compared: The name of the rule that decided which answers count as equal; see
+            docs/reference/certificate.md.
+        look_alikes: Pairs of answers that differ only slightly, which may explain why the vote is
+            undecided.
+        ballot: The id of this vote.
+        certificate: The signed proof of the decision. Anyone can verify it with only the mesh's
+            public key, ``root.pub``.
     """
 
     outcome: Any
@@ -103,7 +113,7 @@ class Decision(msgspec.Struct, frozen=True, kw_only=True):
         return self.status == "certified"
 
     def save(self, path: str | os.PathLike[str]) -> Path:
-        """Writes the certificate to a file for `mesh verify`."""
+        """Writes the decision's signed certificate to a file, which `mesh verify` can check."""
         file = Path(path)
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_bytes(self.certificate)

@@ -75,7 +75,7 @@ OUTCOME_UNKNOWN = ("OutcomeUnknown", "Unknown", "Stopped", "Superseded")
 
 
 class Refused(MeshError):
-    """A request was refused. Nothing has changed, unless `outcome_unknown` is true.
+    """The mesh rejected a request. Nothing has changed, unless `outcome_unknown` is true.
 
     Attributes:
         kind: A stable CamelCase error code that scripts may match on, such as ``UnknownSkill``.

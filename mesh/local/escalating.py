@@ -1,4 +1,4 @@
-"""When a decision is put to people, and what they are asked: the `escalate=` of `decide`."""
+"""Escalation of a vote to people, which the `escalate=` argument of `decide` requests."""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -22,7 +22,9 @@ _KINDS = {bool: "boolean", int: "number", float: "number", str: "string"}
 
 
 class Escalate(msgspec.Struct, frozen=True, kw_only=True):
-    """Says when a ballot is escalated to people, and to whom. An undecided ballot always is.
+    """Says when `decide` asks people instead of accepting the peers' vote, and whom it asks.
+
+    Pass it as ``escalate=``. People are always asked if the vote is undecided.
 
     Attributes:
         below: Also escalate if the winning voters' average confidence is below this value, from 0

@@ -1,5 +1,5 @@
 # Made of async_exports.py by `make unasync`: change that one.
-"""Reads the history of a run from a peer, page by page; for callers that wait."""
+"""Reads the history of a run from a peer, page by page; for synchronous code."""
 
 import re
 from collections.abc import Callable, Iterator

@@ -1,4 +1,4 @@
-"""How a skill is called, apart from its inputs; and which skill is meant."""
+"""The options of a call to a skill, and how a caller names the skill."""
 
 import re
 import time
@@ -27,7 +27,7 @@ GROWN_MOST = 100
 
 
 class Changes(TypedDict, total=False):
-    """What may be given as an option, by keyword; None leaves it as it is. See `Options`."""
+    """The keyword arguments of ``options(…)``; see `Options`. None leaves an option unchanged."""
 
     timeout: float | None
     deadline: float | None
@@ -54,7 +54,7 @@ class Changes(TypedDict, total=False):
 
 
 class HandlerChanges(Changes, total=False):
-    """What only a handler may give besides."""
+    """The keyword arguments of `Context.options`, including those that only handlers have."""
 
     fresh: bool | None
     repeatable: bool | None
@@ -80,7 +80,10 @@ class Backoff(msgspec.Struct, frozen=True):
     errors: tuple[type[BaseException], ...] = ()
 
     def numbers(self) -> list[int]:
-        """Returns the wire format: `first` in ms, `growth` in thousandths, and `most` in ms."""
+        """Returns the policy as the three integers that are sent to peers. Internal.
+
+        They are `first` in milliseconds, `growth` in thousandths, and `most` in milliseconds.
+        """
         return [milliseconds(self.first), round(self.growth * 1000), milliseconds(self.most)]
 
     def pause(self, failures: int) -> float:
@@ -93,40 +96,44 @@ class Backoff(msgspec.Struct, frozen=True):
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
-    """Options of calls. Durations in seconds; 0 means none.
+    """The options of calls to skills. Durations are in seconds, and 0 means that none is set.
 
     Attributes:
-        timeout: the longest that one attempt may run.
-        deadline: the longest that the whole task may take, from submission.
-        to: a peer's name or id; implies the strategy ``direct``.
-        strategy: ``auction``, ``board``, ``direct`` or ``least_loaded``; "" for the usual one.
-        key: idempotency key; the same key is the same task.
-        retries: attempts after the first; -1 takes the skill's own.
-        weight: an estimate of the duration, so that the longest start first.
-        priority: higher goes first.
-        version: of the skill; "" for what the call names, or else the highest.
-        traceparent: the W3C trace context that the work belongs to; "" for a new one, or, in a
-            handler, for that of its own task.
-        tracestate: what came with that `traceparent`; a new one begins without.
-        requires: labels that the peer that runs it must have, such as ``("gpu", "region:eu")``.
-        exclusive: a key under which no two attempts have a valid lease at any time; "" for the
-            task's own, None for no such thing. As an option True stands for "", False for None.
-        patience: the longest that peers may have no room for it, or its partition no leader; 0
-            waits for ever, or until the deadline. For clients; a handler's call is a part of work
-            that was taken already.
-        backoff: how long to wait between attempts; None takes the skill's own.
-        fresh: whether it is a new task whatever earlier attempts of the caller had made. For
-            handlers.
-        repeatable: whether a step of a workflow may run again where nobody knows how it ended.
-        awaited: whether the caller awaits the ends, and submits again what its peer takes with it:
-            no second disk is waited for. None where the verb and the key say so. For clients.
-        budget: its limits, and whether people are asked at its end.
-        principal: whose work it is; all of it shares the `budget`. For clients.
-        delay: how long after its submission it may begin.
-        at: when it may begin, since 1970.
-        repeats: the most equal calls below it.
-        depth: the most levels of calls below it.
-        name: of a step, within its run. For workflows.
+        timeout: The longest time that one attempt may run.
+        deadline: The longest time that the whole task may take, counted from its submission.
+        to: The name or id of the peer that must run the task. It implies the strategy ``direct``.
+        strategy: How a peer is chosen: ``auction``, ``board``, ``direct`` or ``least_loaded``. ""
+            selects the default.
+        key: The idempotency key. Calls with the same key refer to the same task.
+        retries: How often a failed attempt is retried. -1 uses the skill's own setting.
+        weight: The estimated duration. Long tasks start first.
+        priority: Tasks with a higher priority start first.
+        version: The skill's version. "" uses the one that the call names, or else the highest.
+        traceparent: The W3C trace context that the work belongs to. With "", a client starts a new
+            trace, and a handler continues the trace of its own task.
+        tracestate: The W3C ``tracestate`` that came with `traceparent`. A new trace has none.
+        requires: Labels that a peer must have to run the task, such as ``("gpu", "region:eu")``.
+        exclusive: A mutual exclusion key, under which at most one attempt has a valid lease at any
+            time. "" gives the task its own key, and None means that it is not exclusive. In
+            ``options(…)``, True stands for "" and False for None.
+        patience: The timeout for getting the task accepted while the peers are full or its
+            partition has no leader. 0 waits until the deadline, or indefinitely. Only clients have
+            it, because a handler's call is part of work that was already accepted.
+        backoff: How long to wait before a retry. None uses the skill's own policy.
+        fresh: Whether to start a new child task instead of reusing the one that an earlier attempt
+            of the caller started. Only handlers have it.
+        repeatable: Whether a workflow step may run again if its earlier outcome is unknown.
+        awaited: Whether the caller waits for the results and resubmits tasks that are lost with its
+            peer, so that it need not wait for a second disk. With None, that depends on the method
+            that is called and on `key`. Only clients have it.
+        budget: The spending limits, and whether people are asked when the budget runs out.
+        principal: The name that the work is charged to. All work of a principal shares the
+            `budget`. Only clients have it.
+        delay: How long after its submission the task may start.
+        at: The earliest start time, in seconds since 1970.
+        repeats: The maximum number of calls of one skill with equal inputs below the task.
+        depth: The maximum depth of nested calls below the task.
+        name: The name that identifies a step within its run. Only workflows have it.
     """
 
     timeout: float = 0
@@ -156,7 +163,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     name: str = ""
 
     def over(self, others: "Options") -> "Options":
-        """These options, and those of `others` where these have their defaults."""
+        """Returns these options, with the values of `others` wherever these have their defaults."""
         defaults = msgspec.structs.asdict(Options())
         chosen = msgspec.structs.asdict(self).items()
         return msgspec.structs.replace(
@@ -164,11 +171,11 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def changed(self, changes: Mapping[str, Any]) -> "Options":
-        """These options with some of them changed; None leaves one as it is.
+        """Returns a copy with some options changed. A value of None leaves an option unchanged.
 
         Raises:
-            TypeError: there is no such option, or its value is of another type.
-            ValueError: a value that is out of range.
+            TypeError: There is no such option, or its value has the wrong type.
+            ValueError: A value is out of range.
         """
         said = {name: value for name, value in changes.items() if value is not None}
         unknown = [name for name in said if name not in self.__struct_fields__]
@@ -195,7 +202,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def terms(self) -> Terms | None:
-        """What tasks are held to; None for nothing."""
+        """The budget, start time and call limits to send with a task, or None if none is set."""
         if not (self.budget or self.delay or self.at or self.repeats or self.depth):
             return None
         limits, asks = self.budget or (None, False)
@@ -203,11 +210,11 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         return Terms(delay_ms, at_ms, limits, asks, self.repeats, self.depth)
 
     def meant(self, skill: "SkillLike") -> tuple[str, str]:
-        """The name and the version ("" for the highest) of the skill that is to be called.
+        """Returns the name and the version of the skill to call. "" means the highest version.
 
         Raises:
-            TypeError: as `skill_named`.
-            ValueError: the call names one version, and these options another.
+            TypeError: `skill` is neither a name nor a decorated function.
+            ValueError: The call names one version, and these options name another.
         """
         name, version = skill_named(skill)
         if version and self.version and version != self.version:
@@ -217,7 +224,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         return name, version or self.version
 
     def fields(self) -> dict[str, Any]:
-        """The fields of `Submit` that follow from these options, `deadline_ms` and keys aside."""
+        """Returns these options as fields of a `Submit` message, except the deadline and keys."""
         fields: dict[str, Any] = {
             "strategy": self.strategy or ("direct" if self.to else "auction"),
             "to": self.to,

@@ -34,11 +34,11 @@ PathLike = str | os.PathLike[str]
 
 
 class BadHistory(MeshError):
-    """A file does not hold a history that this release can read."""
+    """A file does not contain a workflow history that this release can read."""
 
 
 class Value:
-    """A value exactly as it is on record, in MessagePack."""
+    """A value in a workflow history, exactly as it was recorded. `raw` is its MessagePack form."""
 
     __slots__ = ("raw",)
 
@@ -47,7 +47,7 @@ class Value:
 
     @property
     def plain(self) -> Any:
-        """The value as lists, dicts and scalars."""
+        """The decoded value, as lists, dicts and scalars."""
         return msgspec.msgpack.decode(self.raw)
 
     def __eq__(self, other: object) -> bool:
@@ -65,7 +65,22 @@ NO_VALUE = Value()
 
 
 class RecordedStep(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """One step of a history, with the fields of `KeptStep`."""
+    """One step in the history of a workflow run.
+
+    Attributes:
+        place: The position or name that identifies the step within the run.
+        kind: The type of step, such as ``call``, ``sleep``, ``ask`` or ``receive``. The result of a
+            function is a ``note``.
+        label: The step's display name, such as a function's name.
+        state: ``open`` if the step has not ended, ``done``, or the way in which it failed.
+        value: The step's recorded result.
+        error_kind: The name of the error, if the step failed.
+        error_message: The message of that error.
+        task: The id of the child task, if the step is a call.
+        attempts: The number of attempts that the child task had.
+        fingerprint: A hash of the step's function and arguments, which a replay compares.
+        is_withdrawn: Whether the workflow stopped waiting for the step, as for the loser of a race.
+    """
 
     place: Annotated[str, msgspec.Meta(min_length=1, max_length=128)]
     kind: Name
@@ -80,12 +95,14 @@ class RecordedStep(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
     is_withdrawn: bool = False
 
     def kept(self) -> KeptStep:
-        """The step as a worker is told of it."""
+        """Returns the step as the `KeptStep` message that a worker gets for a replay."""
         return KeptStep(**{**msgspec.structs.asdict(self), "value": self.value.raw})
 
 
 class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """Everything that is needed to replay one run of a workflow.
+    """The recorded history of one workflow run, with everything that is needed to replay it.
+
+    `Client.export` returns it, and `mesh.testing.replay` checks code against it.
 
     Attributes:
         task: The id of the run.
@@ -93,10 +110,18 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
         version: The run's version when the history was exported.
         revision: A value that changes whenever the history does.
         state: The task's state. While its undo steps run, this is the state in which it will end.
+        error_kind: The name of the run's error, or "" if it has none.
+        error_message: The message of that error.
         is_raised: Whether the run ended because its handler raised the error in `error_kind`.
         attempts: The number of attempts so far.
+        is_redriven: Whether the run was started again with `Client.redrive`.
+        parent: The id of the task that started the run, or "".
+        budget: The run's budget limit for each unit, or None if it has no budget.
+        scheduled_ms: The time for which a schedule started the run, in ms since 1970, or 0.
+        input: The workflow's inputs.
         go_on_state: How often the run has continued as new and with which state, or nil if it never
             has.
+        result: The workflow's result, or nil if it has none.
         steps: The finished steps in the order in which they ended, followed by the open ones.
         blobs: The blobs that the run may have read, by name.
     """
@@ -121,7 +146,7 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     blobs: dict[Name, bytes] = {}
 
     def __post_init__(self) -> None:
-        """Refuses what no peer could have recorded."""
+        """Rejects a history that no peer could have recorded."""
         if len({step.place for step in self.steps}) != len(self.steps):
             raise ValueError("two steps stand at the same place")
         match self.go_on_state.plain:
@@ -135,10 +160,10 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
         return f"<history of {run}: {self.state}, {len(self.steps)} steps>"
 
     def save(self, path: PathLike) -> None:
-        """Write the history to a file that only its owner can read, whole or not at all.
+        """Writes the history atomically to a JSON file that only its owner can read.
 
         Raises:
-            OSError: the file cannot be written.
+            OSError: The file cannot be written.
         """
         target = Path(path)
         descriptor, draft = tempfile.mkstemp(prefix=f".{target.name[:64]}.", dir=target.parent)
@@ -156,11 +181,11 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
 
     @classmethod
     def load(cls, path: PathLike) -> "RunHistory":
-        """Read a file that `save` wrote.
+        """Reads a workflow history from a file that `save` or ``mesh export`` wrote.
 
         Raises:
-            BadHistory: it is damaged, too large, no history, or of a later format.
-            OSError: it cannot be read.
+            BadHistory: The file is damaged, too large, not a history, or in a newer format.
+            OSError: The file cannot be read.
         """
         data = bytearray()
         with Path(path).open("rb") as file:

@@ -1,7 +1,8 @@
-"""Values that are marked as sensitive: found by a skill's schema, and masked where they are shown.
+"""Finds the values that a skill's schema marks as sensitive, and masks them for display.
 
-``Annotated[str, Sensitive]`` puts ``"sensitive": true`` into the JSON Schema of a parameter,
-a field or a result. All who know the schema know which values are meant, in any language.
+``Annotated[str, Sensitive]`` puts ``"sensitive": true`` into the JSON Schema of a parameter, a
+field or a result. Any program that has the schema, in any language, can therefore tell which values
+are sensitive.
 """
 
 import json
@@ -15,7 +16,7 @@ USABLE = "usable"
 """Beside the mark of a `SecretStr`: it is masked, but a handler may put it into any result."""
 MASK = "[sensitive]"
 Sensitive = msgspec.Meta(extra_json_schema={KEY: True})
-"""Marks a value that people shall not read: ``password: Annotated[str, Sensitive]``."""
+"""Marks a value to be masked wherever it is shown: ``password: Annotated[str, Sensitive]``."""
 SCHEMA_DEPTH = 64
 VISITS_LIMIT = 200_000
 """Places of a value looked at in one question; a schema that needs more marks all of it."""

@@ -1,4 +1,4 @@
-"""What a reader makes of the parts of a stream, and of its result; for clients and handlers.
+"""Reads the values (parts) that a task streams, for clients and handlers.
 
 Invariant: what a reader was given since its last `Restart` is, in the end, the task's result.
 """
@@ -15,7 +15,10 @@ PARTS = "parts"
 
 
 class Restart(msgspec.Struct, frozen=True):
-    """Among the parts of a stream: forget those so far, it begins again."""
+    """A marker in a stream that means: discard the values so far, because the stream starts again.
+
+    It is yielded, for example, when an attempt was lost and its retry streams from the beginning.
+    """
 
     def __str__(self) -> str:
         return "\n[it begins again]\n"

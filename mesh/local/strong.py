@@ -1,9 +1,10 @@
 # Made of async_strong.py by `make unasync`: change that one.
-"""The strong part of the blackboard, for callers that wait: few keys, no conflicts.
+"""The strongly consistent part of the blackboard, for synchronous code.
 
-What `board.put` writes is everywhere in time; what is written here is settled by a quorum of
-the electors before the call returns, in one order for all (docs/protocols/voting.md). It costs
-a few messages each time, and needs a quorum alive. Its keys are apart from the board's.
+A write with `board.put` reaches all peers eventually. A write here is committed by a quorum of the
+electors before the call returns, in the same order for all peers (docs/protocols/voting.md). Each
+call costs a few messages and needs a live quorum, so use it for few keys. These keys are separate
+from those of the ordinary blackboard.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -26,10 +27,13 @@ from mesh.local.strong_requests import (
 
 
 class StrongBoard:
-    """Compare-and-set, transactions and leases, for callers that wait."""
+    """A strongly consistent key-value store, for synchronous code.
+
+    It offers compare-and-set, transactions and leases.
+    """
 
     def __init__(self, ask: Callable[[BoardAsked], Any]) -> None:
-        """Takes what sends a request and has its answer."""
+        """Takes the function that sends a request and returns its reply."""
         self._ask = ask
 
     def get(self, key: str, default: Any = None) -> Any:
@@ -63,9 +67,10 @@ class StrongBoard:
         return done
 
     def lease(self, name: str, *, ttl: float = TTL_S, holder: str = "") -> Grant | None:
-        """Acquires a lease, or returns None if it is already held. `held` says by whom.
+        """Acquires a lease (a lock that expires) and returns its `Grant`, or None if it is taken.
 
-        The lease expires after `ttl` seconds. `holder` is a label that is shown to people.
+        The lease expires after `ttl` seconds. `holder` is a label that is shown to people. Call
+        `held` to find out who has a lease.
         """
         grant: Grant | None = self._ask(lease_asked(name, ttl, holder))
         return grant
@@ -76,7 +81,10 @@ class StrongBoard:
         return holding
 
     def renew(self, grant: Grant, *, ttl: float = TTL_S) -> Grant | None:
-        """Extends a lease and returns the new grant, or None if the lease has already ended."""
+        """Extends a lease to `ttl` seconds from now, and returns the new `Grant`.
+
+        It returns None if the lease has already ended.
+        """
         renewed: Grant | None = self._ask(renewal_asked(grant, ttl))
         return renewed
 

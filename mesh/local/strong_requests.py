@@ -1,4 +1,4 @@
-"""What is asked of a peer for the strong board, and what its answers mean. No I/O."""
+"""The data types and requests of the strongly consistent store. This does no I/O."""
 
 import os
 import platform
@@ -18,13 +18,15 @@ TTL_MOST_S = 86_400
 
 
 class Transaction(msgspec.Struct, frozen=True, kw_only=True):
-    """What came of a transaction.
+    """The result of `board.strong.transaction`. It is true if the transaction was applied.
 
     Attributes:
-        done: whether its checks held, so that it was carried out.
-        reason: why not: ``changed``, ``ended`` or ``full``.
-        values: of the keys that were read, or whose checks failed; None for absent.
-        version: of what it wrote; versions only grow, over all keys.
+        done: Whether all checks passed, so that the transaction was applied.
+        reason: Why it was not applied: ``changed`` if a checked key had another value, ``ended`` if
+            a required lease was no longer held, or ``full`` if the store has no room.
+        values: The values of the keys that were read, or of those whose checks failed. None means
+            that a key is absent.
+        version: The version number of the writes. Versions only grow, across all keys.
     """
 
     done: bool
@@ -33,19 +35,20 @@ class Transaction(msgspec.Struct, frozen=True, kw_only=True):
     version: int = 0
 
     def __bool__(self) -> bool:
-        """Whether it was carried out."""
+        """Returns whether the transaction was applied."""
         return self.done
 
 
 class Grant(msgspec.Struct, frozen=True, kw_only=True):
-    """A lease that is held.
+    """A lease (a lock that expires) that the caller has acquired with `board.strong.lease`.
 
     Attributes:
-        name: what is leased.
-        token: grows with each holder. Show it to whatever the lease protects, which turns
-            away a smaller one than it has seen.
-        ends: until when to rely on it, by `time.monotonic` here: counted from before it was
-            asked for, so this is never later than when others may have it.
+        name: The name of the lease.
+        token: The fencing token, which grows with each new holder. Pass it to the resource that the
+            lease protects, which should reject a token lower than the highest that it has seen.
+        ends: The local `time.monotonic` value until which the holder may rely on the lease. It is
+            counted from before the request was sent, so it is never later than the time at which
+            somebody else can acquire the lease.
     """
 
     name: str
@@ -54,24 +57,24 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_held(self) -> bool:
-        """Whether it may still be relied on."""
+        """Whether the holder may still rely on the lease, judged by the local clock."""
         return time.monotonic() < self.ends
 
     @property
     def left(self) -> float:
-        """Seconds for which it may be relied on."""
+        """The number of seconds for which the holder may still rely on the lease."""
         return max(0.0, self.ends - time.monotonic())
 
 
 class Holding(msgspec.Struct, frozen=True, kw_only=True):
-    """Who has a lease.
+    """The current holder of a lease (a lock that expires), as `board.strong.held` returns it.
 
     Attributes:
-        name: what is leased.
-        holder: who has it, as its holder said when it took it.
-        token: its token; whoever took it can renew and release it with this.
-        left: for how many seconds more, unless it is renewed or given back.
-        until: when that is, in seconds since 1970 by the electors' clocks.
+        name: The name of the lease.
+        holder: The label that the holder gave when it acquired the lease.
+        token: The lease's fencing token, with which its holder can renew or release it.
+        left: The number of seconds until the lease expires, unless it is renewed or released.
+        until: The time at which it expires, in seconds since 1970 by the voting peers' clocks.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Language models: any OpenAI-compatible endpoint, or a small one on this host.
+"""Calls language models, at any OpenAI-compatible endpoint or as a small model on this host.
 
 The packages of the extras are imported at the first request, not before.
 """

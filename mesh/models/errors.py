@@ -16,11 +16,14 @@ class NoModel(MeshError):
 
 
 class ModelFailed(MeshError):
-    """A model gave no answer, or none of the requested type. A retry may succeed."""
+    """A language model gave no answer, or none of the requested type. A retry may succeed."""
 
 
 class ModelRefused(NoRetry):
-    """A retry cannot help, as with a wrong API key, an unknown model or too long a prompt."""
+    """A request to a language model failed in a way that a retry cannot fix.
+
+    Examples are a wrong API key, an unknown model, and a prompt that is too long.
+    """
 
 
 def need(extra: str) -> None:

@@ -1,4 +1,4 @@
-"""A request and its tries, without I/O: what it may cost, what came, what it cost, what next."""
+"""The state of one model request across its retries: its reservation, answer and cost. No I/O."""
 
 import contextlib
 import random
@@ -34,7 +34,14 @@ _NO_BUDGET_HOLDS = (
 
 
 class Usage(msgspec.Struct, frozen=True):
-    """What an answer cost; `is_estimate` where the endpoint did not say, and bounds stand in."""
+    """The tokens that one answer of a language model used, and its cost.
+
+    Attributes:
+        input_tokens: The number of tokens in the prompt.
+        output_tokens: The number of tokens in the answer.
+        usd: The cost in US dollars, or 0 if the model has no prices.
+        is_estimate: Whether the endpoint reported no usage, so that the numbers are upper bounds.
+    """
 
     input_tokens: int = 0
     output_tokens: int = 0
@@ -48,12 +55,13 @@ class Usage(msgspec.Struct, frozen=True):
 
 
 class Reply(msgspec.Struct, Generic[T], frozen=True):
-    """A model's answer.
+    """A language model's answer, with its usage and finish reason. `Model.reply` returns it.
 
     Attributes:
-        value: the text, or what it says as the type that was asked for.
-        usage: what it cost.
-        finish: why it ended: ``stop``, or ``length`` if it reached the caller's ``max_tokens``.
+        value: The answer's text or, if a `type` was requested, the answer converted to that type.
+        usage: The tokens that the answer used, and its cost.
+        finish: Why the model stopped: ``stop`` if it was done, or ``length`` if it reached the
+            caller's ``max_tokens``.
     """
 
     value: T

@@ -1,4 +1,7 @@
-"""`Model`: a language model that keeps to the budget, the rates and the journal of its caller."""
+"""`Model`, a language model client that obeys its caller's budget and rate limits.
+
+In a workflow, its requests are recorded as steps.
+"""
 
 import math
 import os
@@ -125,7 +128,11 @@ class Model:
         return (await self.reply(prompt, type=type, **settings)).value
 
     async def reply(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Reply[Any]:
-        """Like `ask`, but returns a `Reply`, which adds the usage and the finish reason."""
+        """Sends a prompt to the model, and returns a `Reply` with its answer and metadata.
+
+        The arguments and errors are those of `ask`, which returns only the answer. A `Reply` also
+        has the token usage, the cost and the finish reason.
+        """
         structure = _structure_of(type)
         request = self._request(prompt, structure, settings)
         # Headers may hold credentials, so they are not among the step's arguments.
@@ -144,9 +151,9 @@ class Model:
         return _read(await model(request), structure)
 
     async def stream(self, prompt: Prompt, **settings: Any) -> AsyncGenerator[str]:
-        """Yields the answer's text as it is generated.
+        """Sends a prompt to the model, and yields the answer's text as it is generated.
 
-        In a workflow, the request is one step, and the whole text is yielded as a single part.
+        In a workflow, the request is one recorded step, and the whole text is yielded at once.
         """
         request = self._request(prompt, None, settings) | _STREAMED
         if _is_between_steps():
@@ -164,11 +171,17 @@ class Model:
     @overload
     def ask_sync(self, prompt: Prompt, *, type: object, **settings: Any) -> Any: ...
     def ask_sync(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Any:
-        """The blocking version of `ask`, for plain handlers and scripts."""
+        """Sends a prompt to the model, and blocks until it can return the answer.
+
+        This is the version of `ask` for synchronous handlers and scripts.
+        """
         return self.reply_sync(prompt, type=type, **settings).value
 
     def reply_sync(self, prompt: Prompt, *, type: Any = None, **settings: Any) -> Reply[Any]:
-        """The blocking version of `reply`, for plain handlers and scripts."""
+        """Sends a prompt to the model, and blocks until it can return a `Reply` with the usage.
+
+        This is the version of `reply` for synchronous handlers and scripts.
+        """
         structure = _structure_of(type)
         request = self._request(prompt, structure, settings)
         exchange = self._exchange(request, structure, current_context())
@@ -178,7 +191,10 @@ class Model:
         return _read(exchange.reply, structure)
 
     def stream_sync(self, prompt: Prompt, **settings: Any) -> Generator[str]:
-        """The blocking version of `stream`, for plain handlers and scripts."""
+        """Sends a prompt to the model, and yields the answer's text as it is generated.
+
+        This is the blocking version of `stream`, for synchronous handlers and scripts.
+        """
         request = self._request(prompt, None, settings) | _STREAMED
         return self._run_sync(self._exchange(request, None, current_context()))
 

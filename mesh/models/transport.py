@@ -23,7 +23,13 @@ HTTP_SETTINGS = ("extra_headers", "extra_query")
 
 @dataclass(frozen=True)
 class Endpoint:
-    """What an OpenAI client needs: its ``base_url``, its ``model`` and its ``api_key``."""
+    """The settings with which any OpenAI-compatible client can reach a model.
+
+    Attributes:
+        url: The value for the client's ``base_url``.
+        name: The value for ``model`` in its requests.
+        key: The value for the client's ``api_key``.
+    """
 
     url: str
     name: str

@@ -32,11 +32,16 @@ So long take functions that are steps of a workflow, too, where they are named.
 
 
 class LogLine(msgspec.Struct, frozen=True):
-    """What a handler wrote with `ctx.log`.
+    """One line that a handler logged with `ctx.log` in a `LocalMesh` test.
 
     Attributes:
-        at: virtual seconds since the mesh was ready.
-        peer: the name of the peer that ran it.
+        at: The time of the line, in virtual seconds since the mesh was ready.
+        peer: The name of the peer that ran the handler.
+        task: The id of the handler's task.
+        attempt: The number of the attempt at that task, starting at 1.
+        level: The log level, such as ``info``.
+        text: The logged message.
+        fields: The further keyword arguments of `ctx.log`.
     """
 
     at: float

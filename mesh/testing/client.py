@@ -291,10 +291,10 @@ class VirtualTransport:
 
 
 class LocalClient(Client):
-    """`Client`, for a simulated mesh. Its waits, and its timeouts, are virtual."""
+    """A `Client` that is connected to a `LocalMesh`. Its waits and timeouts use virtual time."""
 
     def __init__(self, core: ClientCore, transport: VirtualTransport) -> None:
-        """Use `LocalMesh.client`, or `LocalMesh.connect`."""
+        """Internal. Tests get a client from `LocalMesh.client` or `LocalMesh.connect`."""
         self._core = core
         self._transport = transport
         self._options = Options()

@@ -1,4 +1,4 @@
-"""The context of a handler in a simulated mesh: production's, with virtual time below it."""
+"""The handler context under `LocalMesh`, which is the production context on virtual time."""
 
 import math
 import time
@@ -32,7 +32,7 @@ class VirtualPort(Port, Protocol):
 
 
 class VirtualContext(Context):
-    """One attempt at one task, in virtual time."""
+    """The `Context` that a handler gets under `LocalMesh`. Its waits use virtual time."""
 
     def __init__(
         self,
@@ -50,13 +50,16 @@ class VirtualContext(Context):
 
     @property
     def deadline(self) -> float | None:
-        """As far ahead of `time.monotonic()` as the virtual end of this attempt is of now."""
+        """The attempt's timeout as `time.monotonic()` plus the virtual seconds left, or None."""
         left = self.time_left
         return None if left is None else time.monotonic() + left
 
     @property
     def cancelled(self) -> bool:
-        """Whether the job is to stop. A plain handler that asks lets `POLL_S` pass."""
+        """Whether this attempt was told to stop.
+
+        Each check by a synchronous handler advances virtual time by `POLL_S` seconds.
+        """
         script = self._script
         if isinstance(script, ThreadScript) and not self._stops:
             # A handler that asks for ever, as it may, would stop the world's time.

@@ -14,15 +14,19 @@ WAYS_OUT = (
 
 
 class ForeignAwait(MeshError):
-    """A handler awaited something other than its context, and the result is not being recorded."""
+    """A handler in a `LocalMesh` test awaited something other than its context, such as real I/O.
+
+    The simulation cannot control such a wait. Move it into a skill or step of its own, and record
+    that with ``LocalMesh(record=…)``.
+    """
 
 
 class NotRecorded(MeshError):
-    """A skill is being replayed from a recording that has no result for this call."""
+    """A ``LocalMesh(replay=…)`` test made a call for which its recording has no result."""
 
 
 class BadRecording(MeshError):
-    """A file is not a valid recording, or a result cannot be recorded."""
+    """A file is not a valid `LocalMesh` recording of skill results, or a result cannot be saved."""
 
 
 def foreign_await(skill: str, what: str) -> ForeignAwait:

@@ -1,4 +1,4 @@
-"""What a test may do to the peers of its mesh, a call at a time or by a schedule."""
+"""Fault injection for `LocalMesh` tests, either one fault at a time or from a schedule."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -45,7 +45,7 @@ class Faults:
     """The methods of `LocalMesh` that inject process and network faults."""
 
     def __init__(self, world: World, deaths: Deaths) -> None:
-        """Takes the world whose peers suffer, and who hears of their deaths there."""
+        """Takes the simulated world, and the listener that is told when one of its peers stops."""
         self._world = world
         self._deaths = deaths
         self._conditions = CALM
@@ -56,7 +56,10 @@ class Faults:
     # Processes.
 
     def kill(self, peer: str) -> None:
-        """Kills a peer like ``kill -9``, losing what is not on disk. It is down until `restart`."""
+        """Kills a simulated peer like ``kill -9``, so that it loses whatever is not on its disk.
+
+        The peer stays down until `restart` is called.
+        """
         victim = self._strike(peer)
         self._deaths.is_killing = True
         victim.stop()
@@ -75,7 +78,10 @@ class Faults:
         victim.paused_until = max(victim.paused_until, until)
 
     def slow(self, peer: str, factor: float) -> None:
-        """Makes handlers at a peer take `factor` times their usual duration (see `takes`)."""
+        """Makes the handlers at a peer take `factor` times their usual virtual duration.
+
+        The usual duration is set by the `takes` argument of `LocalMesh`.
+        """
         if factor <= 0:
             raise ValueError("factor must be above zero")
         self._strike(peer).speed = 1 / factor
@@ -107,15 +113,15 @@ class Faults:
         self._conditions, self._imposed = CALM, 0
 
     def loss(self, share: float) -> None:
-        """Drops each network frame with probability `share` from now on."""
+        """Drops each network message with probability `share` from now on."""
         self._impose(loss=_probability(share))
 
     def duplication(self, share: float) -> None:
-        """Delivers each network frame twice with probability `share` from now on."""
+        """Delivers each network message twice with probability `share` from now on."""
         self._impose(duplication=_probability(share))
 
     def reorder(self, share: float) -> None:
-        """Lets each network frame overtake others with probability `share` from now on."""
+        """Delivers each network message out of order with probability `share` from now on."""
         self._impose(reorder=_probability(share))
 
     def delay(self, least: float, most: float | None = None) -> None:

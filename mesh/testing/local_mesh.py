@@ -1,4 +1,4 @@
-"""A mesh in memory, for people who test their agents."""
+"""`LocalMesh`, a simulated in-memory mesh in which tests run their agents."""
 
 import os
 import random
@@ -163,7 +163,7 @@ class LocalMesh(Faults):
 
     @property
     def now(self) -> float:
-        """Virtual seconds since the mesh was ready."""
+        """The current simulated time, in virtual seconds since the mesh became ready."""
         return (self._world.now + self._waits.passed - self._ready_ns) / SECOND_NS
 
     @property
@@ -173,7 +173,7 @@ class LocalMesh(Faults):
 
     @property
     def logs(self) -> Sequence[LogLine]:
-        """What handlers wrote with `ctx.log`, in order."""
+        """The lines that handlers have logged with `ctx.log` so far, in order."""
         return tuple(self._agents.logs)
 
     def running(self, task: Handle[Any] | str | None = None) -> list[str]:
@@ -203,7 +203,10 @@ class LocalMesh(Faults):
     # People.
 
     def questions(self) -> list[dict[str, Any]]:
-        """Lists the running peers' open questions like `Client.questions`, but takes no time."""
+        """Lists the open questions that tasks have asked people, without advancing virtual time.
+
+        The result is like that of `Client.questions`, and covers the peers that are running.
+        """
         found: dict[str, dict[str, Any]] = {}
         servers = [
             peer.workers.server
@@ -221,7 +224,10 @@ class LocalMesh(Faults):
         return list(found.values())
 
     def answer(self, id: str, value: Any) -> dict[str, Any]:
-        """Answers a question like `Client.answer`, but retries if no peer knows the question yet.
+        """Answers a question that a task has asked with ``ctx.ask``, as a person would.
+
+        Unlike `Client.answer`, this retries for up to a virtual minute if no peer knows the
+        question yet.
 
         Raises:
             Refused: The question cannot be answered, or has already been answered.

@@ -20,7 +20,11 @@ GRACE_S = 5.0
 
 
 class ReplayMismatch(AssertionError):
-    """A workflow's code does not fit a history. The `report` lists the differences."""
+    """`replay` found that a workflow's code does not match the recorded history of a run.
+
+    Attributes:
+        report: The `ReplayReport`, which lists the differences.
+    """
 
     def __init__(self, report: ReplayReport) -> None:
         lines = "".join(f"\n- {difference}" for difference in report.differences)
@@ -41,24 +45,25 @@ def replay(
     version: str = "",
     loop: Loop | None = None,
 ) -> ReplayReport:
-    """Replays a history against a workflow, and raises if they differ in any way.
+    """Replays a recorded run against a workflow's code, and raises if they differ in any way.
 
-    Only the handler runs: no function of a step, no call, and no request to a model. It has an
-    event loop of its own, so this is called in the same way from sync and async tests.
+    Use it in a test to check that changed code is compatible with existing runs. Only the handler
+    runs: step functions, calls and model requests are not executed. The replay has its own event
+    loop, so sync and async tests call this in the same way.
 
     Args:
-        history: a file that ``mesh export`` wrote, or what `Client.export` returned.
-        code: the workflow's function, or an agent that has a workflow of the recorded name.
-        version: which of the agent's versions to take; by default the highest.
-        loop: ``"asyncio"`` or ``"trio"``; by default the agent's, or asyncio for a function.
+        history: A file that ``mesh export`` wrote, or the result of `Client.export`.
+        code: The workflow's function, or an agent that has a workflow of the recorded name.
+        version: The version of the agent's workflow to use. The default is the highest.
+        loop: ``"asyncio"`` or ``"trio"``. The default is the agent's, or asyncio for a function.
 
     Raises:
-        ReplayMismatch: the code asks for other steps or with other arguments, leaves steps unread,
-            or does not end as the recorded run did.
-        BadHistory: the file is not a history.
-        LookupError: the agent has no such workflow.
-        TypeError: the function is not a workflow.
-        TimeoutError: the handler blocks its event loop.
+        ReplayMismatch: The code asks for other steps or passes other arguments, leaves recorded
+            steps unread, or does not end as the recorded run did.
+        BadHistory: The file is not a history.
+        LookupError: The agent has no such workflow.
+        TypeError: The function is not a workflow.
+        TimeoutError: The handler blocks its event loop.
     """
     if not isinstance(history, RunHistory):
         history = RunHistory.load(history)

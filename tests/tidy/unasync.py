@@ -1,4 +1,4 @@
-"""Writes the modules for callers that wait from those for coroutines: `make unasync`.
+"""Writes the modules for synchronous code from those for coroutines: `make unasync`.
 
 A call is written once, as a coroutine, in `async_….py`. Without `async` and `await` it is the
 call of a thread that waits, in the module of the same name without `async_`.
@@ -31,7 +31,7 @@ RULES = [
         (r"\bAsync(?=[A-Z])", ""),
         (r"\basync_(?=\w)", ""),
         (r"\bwhile_awaiting\b", "while_waiting"),
-        (r"\bcoroutines\b", "callers that wait"),
+        (r"\bcoroutines\b", "synchronous code"),
     )
 ]
 FIXED = "F401,I,RUF100,UP028"
@@ -39,12 +39,12 @@ FIXED = "F401,I,RUF100,UP028"
 
 
 def target_of(source: str) -> Path:
-    """Where the module for callers that wait is."""
+    """Where the module for synchronous code is."""
     return ROOT / source.replace("async_", "")
 
 
 def unasynced(source: str) -> str:
-    """The module for callers that wait."""
+    """The module for synchronous code."""
     text = (ROOT / source).read_text(encoding="utf-8")
     for pattern, by in RULES:
         text = pattern.sub(by, text)

@@ -1,1 +1,1 @@
-"""What the frameworks' integrations share: steps by name, errors on record, approvals, metering."""
+"""Code that the framework integrations share: named steps, recorded errors, approvals and costs."""

@@ -1,8 +1,8 @@
-"""A framework's request to a model, within the budget of the running task.
+"""Charges a framework's model requests to the budget of the running task.
 
-The most that it can cost is reserved before it is sent, and what the provider reports is spent
-afterwards. Where the provider reports nothing, all that was reserved is spent. An answer that was
-cut off is paid for, and then raises an error.
+A request's maximum cost is reserved before it is sent, and the usage that the provider reports is
+charged afterwards. If the provider reports none, the whole reservation is charged. An answer that
+was cut off is charged, and then raises an error.
 """
 
 import math
@@ -29,10 +29,15 @@ _prices: dict[str, tuple[float, float]] = {}
 
 
 def set_price(model: str, *, input: float, output: float) -> None:
-    """Says what a model costs, in US dollars a million tokens; it goes before the list price.
+    """Sets the price of a model for budgets, overriding its list price.
+
+    Args:
+        model: The model's name.
+        input: The price in US dollars per million input tokens.
+        output: The price in US dollars per million output tokens.
 
     Raises:
-        ValueError: a price is negative or not finite.
+        ValueError: A price is negative or not finite.
     """
     if not all(0 <= price < math.inf for price in (input, output)):
         raise ValueError(f"prices are finite and not negative; those of {model}: {input}, {output}")

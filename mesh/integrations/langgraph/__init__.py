@@ -1,4 +1,4 @@
-"""Graphs of LangGraph, made durable: see docs/how-to/frameworks.md."""
+"""Runs LangGraph graphs as durable workflows. See docs/how-to/frameworks.md."""
 
 from mesh.integrations.durable.extras import needs_extra
 

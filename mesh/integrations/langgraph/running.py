@@ -1,8 +1,9 @@
-"""Runs a graph in a workflow, and asks people wherever it is interrupted.
+"""Runs a LangGraph graph in a workflow, and asks people whenever the graph is interrupted.
 
-A run is a series of legs, each from the input or from answers to the next interrupts or the end.
-A leg that has ended is a step, so a replay runs none of its nodes. One that has not goes on from
-its last checkpoint. The questions between the legs are steps too.
+A run is a series of legs. Each leg starts from the input or from people's answers, and stops at the
+next interrupts or at the graph's end. A finished leg is a recorded step, so a replay runs none of
+its nodes. An unfinished leg resumes from its last checkpoint. The questions between the legs are
+steps too.
 """
 
 from collections.abc import Awaitable, Callable
@@ -47,17 +48,20 @@ async def run_graph(
     context: Any = None,
     who: str = "",
 ) -> Any:
-    """`graph.ainvoke` in a workflow, on a thread of its own; interrupts become questions.
+    """Runs a LangGraph graph durably inside a workflow, and returns its output.
+
+    Use it instead of `graph.ainvoke`. The run gets its own LangGraph thread id, and each
+    ``interrupt()`` in the graph becomes a question to people.
 
     Args:
-        graph: compiled with a `MeshSaver`.
-        input: as for ``ainvoke``.
-        config: the same; its ``thread_id`` is replaced.
-        context: the same.
-        who: the role that a peer must have to answer.
+        graph: A graph that was compiled with a `MeshSaver` as its checkpointer.
+        input: The graph's input, as for ``ainvoke``.
+        config: The configuration, as for ``ainvoke``. Its ``thread_id`` is replaced.
+        context: The runtime context, as for ``ainvoke``.
+        who: The role that a peer must have to answer the questions.
 
     Raises:
-        Refused: this is not in a workflow, or the graph cannot be made durable.
+        Refused: This was called outside a workflow, or the graph cannot be made durable.
     """
     saver = _saver_of(graph)
     async with durable_run(graph.get_name(), repr(input), runs_nodes=True) as lane:
@@ -121,7 +125,10 @@ async def _run_legs(
 
 
 def durable_call(thing: Any) -> Callable[[Any], Awaitable[Any]] | None:
-    """For `Agent.add`: what runs a graph that has a `MeshSaver`; None for other things."""
+    """Returns an async function that runs `thing` durably, if it is a graph with a `MeshSaver`.
+
+    It returns None for any other object. `Agent.add` uses it to register a graph as a workflow.
+    """
     if not (isinstance(thing, Pregel) and isinstance(thing.checkpointer, MeshSaver)):
         return None
     _saver_of(thing)

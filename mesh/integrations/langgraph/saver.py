@@ -1,7 +1,7 @@
-"""A checkpointer on the journal of the running workflow.
+"""A LangGraph checkpointer that stores checkpoints in the history of the running workflow.
 
-Each change is a step, in one numbered log a run. An attempt begins by applying the log to
-LangGraph's own saver in memory, which answers all reads.
+Each change is recorded as a step, in one numbered log for each run. An attempt starts by applying
+that log to LangGraph's own in-memory saver, which then serves all reads.
 """
 
 import asyncio
@@ -212,10 +212,12 @@ LOG: ContextVar[Log | None] = ContextVar("mesh_checkpoints", default=None)
 
 
 class MeshSaver(BaseCheckpointSaver[str]):
-    """Keeps a graph's checkpoints as steps of the workflow that runs it.
+    """A LangGraph checkpointer that records checkpoints as steps of the running workflow.
+
+    Compile a graph with ``checkpointer=MeshSaver()`` so that it resumes after a crash.
 
     Args:
-        types: classes that checkpoints may hold besides those that the graph's schemas name.
+        types: The classes that checkpoints may contain, besides those in the graph's schemas.
     """
 
     def __init__(self, *, types: Types = ()) -> None:
@@ -224,7 +226,10 @@ class MeshSaver(BaseCheckpointSaver[str]):
 
     @contextmanager
     def opened(self, types: Types = ()) -> Iterator[Log]:
-        """For `run_graph`: within it, this saver reads and writes a log of the running workflow."""
+        """Connects this saver to the running workflow's checkpoint log for a ``with`` block.
+
+        `run_graph` calls this. `types` are further classes that checkpoints may contain.
+        """
         log = Log(StrictSerializer([*self._types, *types]))
         reset = LOG.set(log)
         try:
@@ -233,7 +238,11 @@ class MeshSaver(BaseCheckpointSaver[str]):
             LOG.reset(reset)
 
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
-        """The checkpoint that is named, or else the newest of its call, or else the newest."""
+        """Returns the checkpoint whose id `config` gives, or None if there is no such checkpoint.
+
+        Without an id, it returns the newest checkpoint of the current subgraph call, or else the
+        newest one in the thread and namespace.
+        """
         log, where = current_log(), _where(config)
         call = config["configurable"].get(CALL, "")
         if prepare := log.before_reading.pop((where["checkpoint_ns"], call), None):
@@ -247,7 +256,7 @@ class MeshSaver(BaseCheckpointSaver[str]):
     async def alist(
         self, config: RunnableConfig | None, **which: Any
     ) -> AsyncIterator[CheckpointTuple]:
-        """Checkpoints, the newest first; by ``filter``, ``before`` and ``limit``."""
+        """Yields checkpoints, newest first. It takes ``filter``, ``before`` and ``limit``."""
         for each in tuple(current_log().memory.list(config, **which)):
             yield each
 
@@ -258,7 +267,7 @@ class MeshSaver(BaseCheckpointSaver[str]):
         metadata: CheckpointMetadata,
         new_versions: ChannelVersions,
     ) -> RunnableConfig:
-        """Keeps a checkpoint, with the channels that have changed."""
+        """Records a checkpoint as a workflow step, with the values of the channels that changed."""
         values, where = checkpoint["channel_values"], _where(config)
         changed = {name: values[name] for name in new_versions if name in values}
         noted: dict[str, Any] = {**get_checkpoint_metadata(config, metadata)}
@@ -276,7 +285,7 @@ class MeshSaver(BaseCheckpointSaver[str]):
         task_id: str,
         task_path: str = "",
     ) -> None:
-        """Keeps what a node wrote."""
+        """Records a graph node's writes to its channels as a workflow step."""
         log = current_log()
         if isinstance(error := dict(writes).get(ERROR), Exception):
             log.errors[task_id] = error
@@ -284,15 +293,18 @@ class MeshSaver(BaseCheckpointSaver[str]):
         await log.append("writes", _where(config), list(writes), task_id, task_path, check=check)
 
     async def adelete_thread(self, thread_id: str) -> None:
-        """Forgets a thread. Its steps stay on record as long as the run."""
+        """Deletes the checkpoints of a LangGraph thread, so that reads no longer return them.
+
+        The steps that recorded them stay in the workflow's history for as long as the run is kept.
+        """
         await current_log().append("delete", thread_id)
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
-        """`aget_tuple`, for a subgraph that a plain node invokes."""
+        """Returns a checkpoint like `aget_tuple`, for a subgraph that a sync node invokes."""
         return current_log().from_thread(self.aget_tuple(config))
 
     def put(self, *args: Any, **kwargs: Any) -> RunnableConfig:
-        """`aput`, for a subgraph that a plain node invokes."""
+        """Records a checkpoint like `aput`, for a subgraph that a synchronous node invokes."""
         return current_log().from_thread(self.aput(*args, **kwargs))
 
     def put_writes(
@@ -302,11 +314,11 @@ class MeshSaver(BaseCheckpointSaver[str]):
         task_id: str,
         task_path: str = "",
     ) -> None:
-        """`aput_writes`, for a subgraph that a plain node invokes."""
+        """Records writes like `aput_writes`, for a subgraph that a synchronous node invokes."""
         current_log().from_thread(self.aput_writes(config, writes, task_id, task_path))
 
     def get_next_version(self, current: str | None, channel: None) -> str:
-        """The version of a channel that has changed."""
+        """Returns the version after `current`, for a graph channel whose value has changed."""
         return current_log().memory.get_next_version(current, channel)
 
 

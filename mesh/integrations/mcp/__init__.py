@@ -1,7 +1,8 @@
-"""The Model Context Protocol both ways, by its official SDK: the extra ``mcp``.
+"""Model Context Protocol (MCP) support in both directions. This needs the ``mcp`` extra.
 
-Skills as tools, for `mesh mcp`: `offer`, `runs`, `media`, `server`, `http`.
-Tools as skills, for `Agent.add_mcp`: `tools`, `values`, `connection`, `endpoints`, `guard`.
+`mesh mcp` serves skills as MCP tools, using the modules `offer`, `runs`, `media`, `server` and
+`http`. `Agent.add_mcp` registers an MCP server's tools as skills, using `tools`, `values`,
+`connection`, `endpoints` and `guard`. Both use the official MCP SDK.
 """
 
 from importlib.util import find_spec

@@ -1,4 +1,4 @@
-"""How a call of an MCP tool fails; the names are the kinds of its task's error."""
+"""The errors of calls to MCP tools. A failed task has the class's name as its error kind."""
 
 import re
 
@@ -9,36 +9,40 @@ _TRACEBACK = re.compile(r'\n(?:Traceback \(|  \+ Exception Group Traceback|  Fil
 
 
 def without_traceback(message: str) -> str:
-    """An error's own text, of the message of a task or a step."""
+    """Returns the error message of a task or a step without its traceback."""
     return _TRACEBACK.split(message, maxsplit=1)[0]
 
 
 class ToolFailed(NoRetry):
-    """The server answered with an error."""
+    """The MCP server answered a tool call with an error. The call is not retried."""
 
 
 class ServerFault(MeshError):
-    """A call did not get its answer; `wait_s` is how long the server asked us to wait."""
+    """A call to an MCP server got no answer.
+
+    Attributes:
+        wait_s: The number of seconds that the server asked to wait before a retry, or None.
+    """
 
     def __init__(self, message: str, wait_s: float | None = None) -> None:
         super().__init__(message)
         self.wait_s = wait_s
 
     def for_retry(self) -> MeshError:
-        """What a handler raises, so that its next attempt waits as long as the server asked."""
+        """Returns the error to raise so that the retry waits as long as the server asked."""
         return RetryAfter(self.wait_s, str(self)) if self.wait_s else self
 
 
 class ServerUnavailable(ServerFault):
-    """The server cannot be started or reached, or turned the request away: no tool has run."""
+    """The MCP server cannot be started or reached, or rejected the request. No tool has run."""
 
 
 class ServerLost(ServerFault):
-    """The connection ended during a call: the tool may have run."""
+    """The connection to the MCP server ended during a call, so the tool may have run."""
 
 
 class OutcomeUnknown(NoRetry):
-    """A tool that is not idempotent may have run, and is not called again."""
+    """An MCP tool that is not idempotent may or may not have run, so it is not called again."""
 
     def __init__(self, tool: str, why: str) -> None:
         super().__init__(

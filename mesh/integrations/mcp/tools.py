@@ -1,8 +1,8 @@
-"""The tools of an MCP server as skills of an agent: `Agent.add_mcp`.
+"""Registers the tools of an MCP server as skills of an agent. This implements `Agent.add_mcp`.
 
-An idempotent tool is a plain skill, tried again as any other. Any other tool is a workflow whose
-call is a step that may not run twice: that it was begun is on record before the server hears of
-it, so that no later attempt, at whatever peer, calls it again.
+An idempotent tool becomes an ordinary skill, and is retried like any other. Every other tool
+becomes a workflow with one step that must not run twice. The start of that step is recorded before
+the server is called, so that no later attempt, at any peer, calls the tool again.
 """
 
 import inspect
@@ -53,30 +53,34 @@ def add_tools(
     each: Mapping[str, Mapping[str, Any]] | None = None,
     **limits: Any,
 ) -> list[Handler]:
-    """Asks a server for its tools, and makes a skill of each.
+    """Asks an MCP server for its tools, and registers each of them as a skill of an agent.
 
-    In `env`, `headers` and a URL, ``${secret:NAME}`` stands for what ``ctx.secret(NAME)`` gives.
+    In `env`, `headers` and a URL, ``${secret:NAME}`` is replaced by ``ctx.secret(NAME)``.
 
     Args:
-        agent: who gets the skills.
-        server: a command, as words or as one text (no shell runs it); or a URL.
-        tools: which ones, by name or by a pattern such as ``read_*``.
-        prefix: put before each tool's name.
-        idempotent: which ones may be called again where nobody knows how a call ended: all, none,
-            or these. By default those that the server marks as read-only or idempotent.
-        env: a command's variables. It inherits only ``PATH``, ``HOME`` and a few such.
-        cwd: where a command runs, relative to the agent's file.
-        headers: of each request to a URL.
-        start_timeout: seconds until the server must have listed its tools.
-        each: by a tool's name, arguments of `Agent.skill` for that one alone.
-        **limits: as for `Agent.skill`, for all of them: ``timeout``, ``slots`` (4), and so on.
+        agent: The agent that gets the skills.
+        server: The server's URL, or the command that starts it, as a list of words or as one
+            string. The command is not run by a shell.
+        tools: The tools to register, by name or by a pattern such as ``read_*``.
+        prefix: Text that is put before each tool's name to form the skill's name.
+        idempotent: The tools that may be called again if the outcome of a call is unknown: True for
+            all, False for none, or their names. The default is those that the server marks as
+            read-only or idempotent.
+        env: The command's environment variables. It inherits only a few, such as ``PATH`` and
+            ``HOME``.
+        cwd: The command's working directory, relative to the agent's file.
+        headers: The HTTP headers to send with each request to a URL.
+        start_timeout: The number of seconds within which the server must list its tools.
+        each: Arguments of `Agent.skill` for individual tools, by the tool's name.
+        **limits: Arguments of `Agent.skill` for all tools, such as ``timeout`` and ``slots`` (4 by
+            default).
 
     Returns:
-        The handlers, in the server's order.
+        The handlers, in the order in which the server lists its tools.
 
     Raises:
-        ServerUnavailable: it cannot be started or reached.
-        ValueError: it has no tool that is named here, or the arguments do not go together.
+        ServerUnavailable: The server cannot be started or reached.
+        ValueError: An argument names a tool that the server lacks, or the arguments conflict.
     """
     endpoint = _endpoint(server, env or {}, cwd, headers or {})
     connection = Connection(endpoint, checked_seconds("start_timeout", start_timeout))

@@ -1,4 +1,4 @@
-"""Runs an agent of the SDK in a workflow, and asks people wherever it stops for approval.
+"""Runs an OpenAI Agents SDK agent in a workflow, and asks people when it needs an approval.
 
 The SDK has no interface for durable engines: its hooks can watch a request or a tool call, but
 not answer it. So the two internal functions by which its run loop finds models and calls tools
@@ -50,16 +50,20 @@ for _module, _name, _wrapper in (
 async def run_agent(
     agent: Agent[Any], input: str | list[TResponseInputItem], *, who: str = "", **how: Any
 ) -> RunResult:
-    """`Runner.run` in a workflow: model requests and tool calls are steps, approvals questions.
+    """Runs an OpenAI Agents SDK agent durably inside a workflow, and returns its `RunResult`.
+
+    Use it instead of `Runner.run`. Model requests and tool calls are recorded as steps, and each
+    tool approval becomes a question to people.
 
     Args:
-        agent: the one that begins.
-        input: a prompt, or the items of a conversation.
-        who: the role that a peer must have to approve a tool call.
-        **how: as for `Runner.run`: ``context``, ``max_turns``, ``run_config`` and so on.
+        agent: The agent that starts the run.
+        input: A prompt, or the items of a conversation.
+        who: The role that a peer must have to approve a tool call.
+        **how: Further arguments of `Runner.run`, such as ``context``, ``max_turns`` and
+            ``run_config``.
 
     Raises:
-        Refused: this is not in a workflow, or a session is given.
+        Refused: This was called outside a workflow, or a ``session`` was passed.
     """
     if how.get("session") is not None:
         raise Refused(
@@ -101,7 +105,10 @@ async def _run_with_approvals(
 
 
 def durable_call(thing: Any) -> Callable[[str], Awaitable[Any]] | None:
-    """For `Agent.add`: what runs an agent of the SDK; None for other things."""
+    """Returns an async function that runs `thing` durably, if it is an OpenAI Agents SDK agent.
+
+    It returns None for any other object. `Agent.add` uses it to register an agent as a workflow.
+    """
 
     async def call(prompt: str) -> Any:
         return (await run_agent(thing, prompt)).final_output

@@ -1,4 +1,4 @@
-"""Agents of pydantic-ai, made durable: see docs/how-to/frameworks.md."""
+"""Runs pydantic-ai agents as durable workflows. See docs/how-to/frameworks.md."""
 
 from mesh.integrations.durable.extras import needs_extra
 

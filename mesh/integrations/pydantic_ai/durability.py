@@ -1,4 +1,4 @@
-"""A durable engine for `pydantic_ai.durable_exec`: its operations are steps of the workflow."""
+"""An engine for `pydantic_ai.durable_exec` that records an agent's operations as workflow steps."""
 
 import copy
 import json
@@ -52,16 +52,19 @@ ADDED_USAGE = "mesh_usage"
 
 
 class MeshDurability(BaseDurabilityCapability[AgentDepsT]):
-    """Makes an agent's model requests and tool calls steps, and its approvals questions.
+    """A pydantic-ai capability that makes an agent's runs durable inside a mesh workflow.
 
-    In a plain skill it only draws from the budget; outside handlers it does nothing.
+    Model requests and tool calls are recorded as steps, and each tool approval becomes a question
+    to people. In a skill that is not a workflow, it only charges model requests to the task's
+    budget. Outside a handler, it does nothing.
 
     Args:
-        name: what its steps are called by; the agent's name otherwise.
-        models: by id, model objects that runs use besides the agent's own.
-        event_stream_handler: is given the events of each run, within steps.
-        retries: how often a model request is sent again after an error that may pass.
-        who: the role that a peer must have to approve a tool call.
+        name: The name under which the steps are recorded. The default is the agent's name.
+        models: The model objects that runs use besides the agent's own, by their id.
+        event_stream_handler: A function that gets the events of each run. It is called inside
+            steps.
+        retries: How often a model request is retried after a transient error.
+        who: The role that a peer must have to approve a tool call.
     """
 
     engine_spec = DurabilityEngineSpec(
@@ -94,11 +97,11 @@ class MeshDurability(BaseDurabilityCapability[AgentDepsT]):
 
     @property
     def in_durable_context(self) -> bool:
-        """Whether this is in a workflow."""
+        """Whether the calling code runs inside a mesh workflow."""
         return units.in_workflow()
 
     def get_durable_operation_backend(self) -> "_Backend":
-        """What runs this agent's operations."""
+        """Returns the backend that runs this agent's operations as workflow steps."""
         return _Backend(
             agent_name=self.name,
             default_model_id=self.default_model_id,
@@ -108,30 +111,36 @@ class MeshDurability(BaseDurabilityCapability[AgentDepsT]):
         )
 
     def get_default_run_id(self) -> str | None:
-        """The same in each replay."""
+        """Returns a run id that is the same in every replay, or None outside a workflow."""
         if not self.in_durable_context:
             return None
         with units.lane("run id"):
             return units.workflow()[0].idempotency_key
 
     def get_default_conversation_id(self, run_id: str) -> str | None:
-        """The same in each replay."""
+        """Returns a conversation id that is stable across replays, or None outside a workflow."""
         return conversation_id_from_run_id(run_id) if self.in_durable_context else None
 
     def get_wrapper_model(self, model: Model) -> Model | None:
-        """Has requests draw from the task's budget."""
+        """Wraps a model so that its requests are charged to the running task's budget.
+
+        It returns None outside a handler.
+        """
         ctx = current_context()
         return None if ctx is None else metered(model, ctx)
 
     async def durable_sleep(self, seconds: float) -> None:
-        """A wait that a replay does not repeat."""
+        """Sleeps as a recorded workflow step, so that a replay does not wait again."""
         with units.lane("sleep"):
             await units.workflow()[0].sleep(max(seconds, 0))
 
     async def wrap_run(
         self, ctx: RunContext[AgentDepsT], *, handler: WrapRunHandler
     ) -> AgentRunResult[Any]:
-        """Gives the run its place in the workflow."""
+        """Runs the agent, with its steps recorded under their own position in the workflow.
+
+        Outside a workflow, it just calls `handler`.
+        """
         if not self.in_durable_context:
             return await handler()
         is_nested = units.in_run()
@@ -155,7 +164,7 @@ class MeshDurability(BaseDurabilityCapability[AgentDepsT]):
         args: ValidatedToolArgs,
         handler: WrapToolExecuteHandler,
     ) -> Any:
-        """Gives each call a lane, for calls run side by side."""
+        """Runs a tool call with its own sequence of steps, because calls may run concurrently."""
         if not self.in_durable_context:
             return await handler(args)
         current_answers().settle(units.workflow()[1].branch)
@@ -167,7 +176,11 @@ class MeshDurability(BaseDurabilityCapability[AgentDepsT]):
     async def handle_deferred_tool_calls(
         self, ctx: RunContext[AgentDepsT], *, requests: DeferredToolRequests
     ) -> DeferredToolResults | None:
-        """Asks people for the approvals that no other capability gave, all at once."""
+        """Asks people to approve the tool calls that no other capability has approved.
+
+        All questions are asked at once. It returns None outside a workflow, or if no call needs an
+        approval.
+        """
         if not self.in_durable_context or not requests.approvals:
             return None
         calls = [
@@ -245,7 +258,10 @@ async def _kept_call(name: str, identity: str, run: units.Body, ctx: RunContext[
 
 
 def durable_call(thing: Any) -> Callable[[str], Awaitable[Any]] | None:
-    """For `Agent.add`: what runs an agent that has `MeshDurability`; None for other things."""
+    """Returns an async function that runs `thing`, if it is an agent with `MeshDurability`.
+
+    It returns None for any other object. `Agent.add` uses it to register an agent as a workflow.
+    """
     if not isinstance(thing, AbstractAgent) or MeshDurability.from_agent(thing) is None:
         return None
 
