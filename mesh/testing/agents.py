@@ -1,4 +1,4 @@
-"""What the peers of one simulated mesh share of its agents: who hosts what, times, recordings."""
+"""The agent state that all peers of a `LocalMesh` share: skills, durations and recordings."""
 
 import inspect
 import random
@@ -21,13 +21,13 @@ from mesh.testing.scripts import Script
 from protocols.tasks.skills import SkillSpec
 
 Duration = float | tuple[float, float]
-"""Virtual seconds, or the least and the most of them, between which the seed chooses."""
+"""A duration in virtual seconds, or a minimum and a maximum between which the seed chooses."""
 Hosts = Agent | Iterable[Agent] | Mapping[str, Agent | Iterable[Agent]]
-"""Agents that every peer runs, or those of each peer by its name."""
+"""The agents that every peer runs, or a dict from peer names to the agents of each."""
 Takes = Duration | Mapping[Any, Duration]
-"""How long every handler takes, or those of each skill, by its name or function.
+"""How long handlers take: one duration for all, or a dict by a skill's name or function.
 
-So long take functions that are steps of a workflow, too, where they are named.
+The dict may also name functions that workflows run as steps.
 """
 
 
@@ -57,14 +57,14 @@ class HandlerSkill:
     """A skill of an agent, as a simulated peer hosts it."""
 
     def __init__(self, agent: Agent, skill: Skill) -> None:
-        """Takes the skill, and the agent that it is one of."""
+        """Takes the skill and the agent that it belongs to."""
         self.agent = agent
         self.skill = skill
         self.declaration: SkillDeclaration = skill.declaration()
 
     @property
     def name(self) -> str:
-        """What callers call; versions share it."""
+        """The name by which callers call the skill, which all its versions share."""
         return self.skill.name
 
     @property
@@ -78,22 +78,22 @@ class HandlerSkill:
 
 
 class HostedAgents:
-    """The agents of a mesh.
+    """The agents that the peers of a `LocalMesh` run, and the test state that they share.
 
     Attributes:
-        labels: those that each peer has from its agents, by its name.
-        clock: virtual seconds.
-        loop: what asyncio finds while a handler takes a step.
-        logs: what handlers wrote with `ctx.log`.
-        calls: which call each task is that a handler submitted.
-        questions: the ids of what was ever asked of people.
-        scripts: the runs that have not ended, those of dead peers among them.
-        record: where answers are kept, while they are recorded.
-        replay: where answers come from.
-        verdict: what a step has come to that ends the test, whatever its handler makes of it.
-        loops: real loops, for what is recorded.
-        files: where the events of peers are, for questions about them. None in a mesh that
-            `is_bare`: its peers serve tasks, steps and people, and nothing else.
+        labels: The labels that each peer gets from its agents, by the peer's name.
+        clock: A function that returns the virtual time in seconds.
+        loop: The stand-in that asyncio sees as the running loop while a handler runs.
+        logs: The lines that handlers have logged with `ctx.log`.
+        calls: For each task that a handler submitted, which call of that handler it is.
+        questions: The ids of all questions that people have been asked.
+        scripts: The handler executions that have not ended, including those of dead peers.
+        record: The recording to which results are added, or None.
+        replay: The recording from which results are taken, or None.
+        verdict: An error from a step that must fail the test, even if the handler catches it.
+        loops: The real event loops for handlers that are being recorded.
+        files: The peers' event files, for queries. It is None if the mesh `is_bare`, which means
+            that its peers serve only tasks, steps and questions to people.
     """
 
     def __init__(
@@ -141,30 +141,30 @@ class HostedAgents:
         self.files = None if is_bare else EventFiles()
 
     def takes(self, skill: Skill, rng: random.Random) -> float | None:
-        """How long a handler of this skill takes, by what the test states; None where nothing."""
+        """Returns the virtual seconds that the test sets for a skill's handler, or None."""
         duration = self._named.get(skill.name)
         return _drawn(self._takes_by_default or None if duration is None else duration, rng)
 
     def step_takes(self, function: Callable[..., Any], rng: random.Random) -> float | None:
-        """The same for a function that is a step of a workflow."""
+        """Returns the virtual seconds that the test sets for a step's function, or None."""
         return _drawn(self._named.get(plain_function(function)), rng)
 
     def must_record(self, skill: Skill) -> bool:
-        """Whether every end of this skill is recorded."""
+        """Returns whether every outcome of this skill is recorded."""
         return self.record is not None and skill.name in (self._recorded or ())
 
     def may_record(self, skill: Skill) -> bool:
-        """Whether an end of this skill is recorded if its handler waits for the outside."""
+        """Returns whether this skill's outcome is recorded if its handler awaits real I/O."""
         # Of a workflow the steps are recorded, and not the whole.
         is_asked = self.record is not None and self._recorded is None
         return is_asked and skill.is_async and not skill.is_workflow
 
     def must_record_step(self, function: Callable[..., Any]) -> bool:
-        """Whether every end of a function is recorded, where it is a step."""
+        """Returns whether every outcome of this function is recorded when it runs as a step."""
         return self.record is not None and plain_function(function) in (self._recorded or ())
 
     def may_record_step(self, function: Callable[..., Any]) -> bool:
-        """Whether an end of it is recorded if it waits for the outside."""
+        """Returns whether this step function's outcome is recorded if it awaits real I/O."""
         is_asked = self.record is not None and self._recorded is None
         return is_asked and inspect.iscoroutinefunction(function)
 
@@ -173,7 +173,7 @@ class HostedAgents:
         return self.replay is not None and self.replay.holds(skill.name)
 
     def call(self, task: str) -> Hashable:
-        """Which call a task is: a client's are known by their ids."""
+        """Returns the identity of a task's call in recordings. A client's is its task id."""
         return self.calls.get(task, task)
 
     @property
@@ -182,7 +182,7 @@ class HostedAgents:
         return self.record is not None or self.replay is not None
 
     def accepted(self, task: str, skill: str, inputs: msgspec.Raw, parent: str, place: str) -> None:
-        """A task was accepted: which call it is, of a client or at a place in a handler."""
+        """Registers an accepted task as a call, made by a client or at a position in a handler."""
         if place:
             self.calls.setdefault(task, (self.call(parent), place))
         for recording in (self.record, self.replay):
@@ -190,17 +190,17 @@ class HostedAgents:
                 recording.accepted(skill, msgspec.msgpack.decode(inputs), self.call(task))
 
     def check(self) -> None:
-        """Ends the test where a step has come to a verdict.
+        """Raises the error in `verdict`, if a step has set one, in order to fail the test.
 
         Raises:
-            MeshError: that one.
+            MeshError: The error that the step has set.
         """
         verdict, self.verdict = self.verdict, None
         if verdict is not None:
             raise verdict
 
     def close(self) -> None:
-        """Unwinds what has not ended."""
+        """Unwinds the handlers that have not ended, and closes the event loops and files."""
         scripts, self.scripts = self.scripts, {}
         for script in reversed(scripts):
             script.close()
@@ -210,7 +210,7 @@ class HostedAgents:
 
 
 def plain_function(function: Callable[..., Any]) -> Callable[..., Any]:
-    """What a partial function is a part of, and any other one itself."""
+    """Unwraps `functools.partial` objects, and returns the underlying function."""
     while isinstance(function, partial):
         function = function.func
     return function

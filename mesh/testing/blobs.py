@@ -1,4 +1,4 @@
-"""The blobs of a simulated peer: production's machine, with files in memory."""
+"""The blob store of a simulated peer: the production state machine, with files in memory."""
 
 from collections.abc import Callable
 from typing import Any
@@ -19,7 +19,7 @@ After = Callable[[float, Callable[[], None]], None]
 
 
 class VirtualBlobs:
-    """Answers what clients and handlers ask one simulated peer of blobs."""
+    """Answers the blob requests that clients and handlers send to one simulated peer."""
 
     def __init__(
         self,
@@ -28,7 +28,7 @@ class VirtualBlobs:
         find_peer: Callable[[str], bytes | None],
         after: After,
     ) -> None:
-        """Takes a peer that runs, the way to its core, who knows peers, and virtual time."""
+        """Takes a running peer, and functions to submit commands, find peers and set timers."""
         assert peer.core is not None, "it belongs to a peer that runs"
         self._core = peer.core
         self._files = peer.blobs
@@ -40,7 +40,7 @@ class VirtualBlobs:
         self._ends: dict[int, tuple[VirtualEvent, list[msgspec.Struct]]] = {}
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
-        """The verbs of ``ask``, and what answers them."""
+        """Returns the method that answers each blob command of the local protocol, by its name."""
         return {
             "blob.put": self.put,
             "blob.fetch": self.fetch,
@@ -50,7 +50,7 @@ class VirtualBlobs:
         }
 
     def notify(self, event: msgspec.Struct) -> None:
-        """Takes an event of the core."""
+        """Wakes the request that is waiting for this event of the peer's core, if there is one."""
         if isinstance(event, events.BlobKept | events.BlobFetched | events.BlobNotFetched):
             waiting = self._ends.pop(event.number, None)
             if waiting is not None:

@@ -1,8 +1,7 @@
-"""The client of a simulated mesh: production's `Client`, over links in virtual time.
+"""The client of a simulated mesh: the production `Client`, connected in virtual time.
 
-It has the fail-over of the real one: home is the first peer that runs, one that
-does not answer a ping is left after a while, and what has not ended is
-submitted again at the next. Waiting lets the world's time pass.
+It fails over like the real client. It connects to the first running peer, leaves a peer that stops
+answering pings, and resubmits its unfinished tasks to the next one. Waiting advances virtual time.
 """
 
 from collections.abc import Callable
@@ -26,12 +25,12 @@ SOCKET_NS = 20 * MICROSECOND_NS
 
 
 class Advance(Protocol):
-    """Lets time pass until something holds, or so many virtual seconds."""
+    """A function that advances virtual time until a condition holds or a timeout passes."""
 
     def __call__(
         self, done: Callable[[], object], seconds: float, *, is_patience: bool = False
     ) -> bool:
-        """Whether it held before; `is_patience`: nobody stated a time."""
+        """Returns whether the condition held in time. `is_patience` marks a default timeout."""
 
 
 class ClientLink:
@@ -56,16 +55,16 @@ class ClientLink:
 
     @property
     def is_broken(self) -> bool:
-        """Whether the process at the other end is no more."""
+        """Whether the peer process at the other end of the connection has ended."""
         return self.peer.workers is not self._executor
 
     @property
     def welcome(self) -> Welcome:
-        """What the peer says of itself."""
+        """The greeting in which the peer gives its name and id."""
         return self._executor.server.welcome
 
     def send(self, message: LocalMessage) -> None:
-        """A word of the peer to the client."""
+        """Delivers a message from the peer to the client, after the socket's latency."""
 
         def arrives() -> None:
             if not self.closed:
@@ -74,7 +73,7 @@ class ClientLink:
         self._world.after(SOCKET_NS, arrives)
 
     def write(self, data: bytes) -> None:
-        """Bytes of the client to the peer."""
+        """Delivers bytes from the client to the peer, after the socket's latency."""
         for message in self._unpacker.feed(data):
             self._world.after(SOCKET_NS, self._arrival(message))
 
@@ -90,21 +89,21 @@ class ClientLink:
         return arrives
 
     def close(self) -> None:
-        """The client leaves."""
+        """Closes the connection from the client's side."""
         self.closed = True
         if not self.is_broken:
             self._executor.server.forget(self)
 
 
 class VirtualTransport:
-    """Keeps a client's core connected to some live peer; the interface of `Transport`.
+    """Keeps a simulated client connected to a live peer. It has the interface of `Transport`.
 
     Args:
-        core: the client's.
-        world: where its peers are.
-        advance: lets time pass until something holds, or so many virtual seconds.
-        patience: the most virtual seconds that a wait without a timeout lasts.
-        home: the name of the peer to prefer, or "".
+        core: The client's state machine.
+        world: The simulation that has the peers.
+        advance: A function that advances virtual time until a condition holds or a timeout passes.
+        patience: The longest wait without a timeout, in virtual seconds.
+        home: The name of the peer to prefer, or "".
     """
 
     def __init__(
@@ -130,20 +129,20 @@ class VirtualTransport:
 
     @property
     def welcome(self) -> Welcome | None:
-        """What the home peer said of itself."""
+        """The greeting of the connected peer, or None if there is no connection."""
         return None if self._link is None else self._link.welcome
 
     @property
     def core(self) -> ClientCore:
-        """What it carries messages for."""
+        """The client's state machine, whose messages this transport carries."""
         return self._core
 
     def usable(self) -> "VirtualTransport":
-        """This one: nothing interrupts virtual time."""
+        """Returns this transport, because nothing can interrupt it in virtual time."""
         return self
 
     def elsewhere(self) -> "VirtualTransport":
-        """Another connection, which simulated clients do without: their core `is_alone`."""
+        """Returns this transport, because a simulated client never opens a second connection."""
         return self
 
     def connect(self) -> None:
@@ -156,12 +155,12 @@ class VirtualTransport:
             raise NoPeer(self._problems)
 
     def close(self) -> None:
-        """Closes the connection; whoever waits is told."""
+        """Closes the connection, and notifies the calls that are waiting."""
         self._closed = True
         self._drop()
 
     def do(self, act: Callable[[], object]) -> None:
-        """Lets `act` change the core, and sends what follows from it."""
+        """Calls `act` to change the client's state, and sends the resulting messages."""
         self.pump()
         if self._link is None:
             self._wait_for(lambda: self._link is not None, None)
@@ -169,16 +168,16 @@ class VirtualTransport:
         self._send()
 
     def note(self, act: Callable[[], object]) -> None:
-        """Lets `act` change the core where nothing is to be sent."""
+        """Calls `act` to change the client's state, without sending anything."""
         act()
 
     def wait(self, done: Callable[[], object], timeout: float | None = None) -> bool:
-        """Lets time pass until `done()`; False where the timeout came first.
+        """Advances virtual time until `done()` is true. Returns False if `timeout` passes first.
 
         Raises:
-            NoPeer: no peer has run for some time.
-            ConnectionLost: the client was closed.
-            TimeoutError: there was no timeout, and the mesh's patience is at its end.
+            NoPeer: No peer has been running for some time.
+            ConnectionLost: The client was closed.
+            TimeoutError: No timeout was given, and the `patience` of the `LocalMesh` has run out.
         """
         if self._wait_for(done, timeout):
             return True
@@ -213,7 +212,7 @@ class VirtualTransport:
     # While time passes.
 
     def due(self) -> Instant | None:
-        """When `pump` is wanted next, or None."""
+        """Returns the virtual time at which `pump` must be called next, or None."""
         now = self._core.clock()
         wanted = [at for at in (self._core.due(),) if at is not None]
         if self._closed:
@@ -227,10 +226,10 @@ class VirtualTransport:
         return self._world.now + max(1, round((min(wanted) - now) * 1_000_000_000))
 
     def pump(self) -> None:
-        """Fails over where home is gone or silent, and sends what is to be sent.
+        """Fails over if the connected peer is down or silent, and sends pending messages.
 
-        Pings of a real client are not sent one by one: a peer that runs answers them,
-        and one that is paused does not.
+        Individual pings are not simulated: a running peer counts as answering them, and a paused
+        one does not.
         """
         if self._closed:
             return

@@ -19,13 +19,13 @@ POLL_S = 0.01
 
 
 class VirtualPort(Port, Protocol):
-    """What a virtual context needs, beside what every context does."""
+    """The timing operations that a `VirtualContext` needs in addition to those of `Port`."""
 
     async def sleep(self, seconds: float) -> None:
         """Waits in virtual time."""
 
     async def at_most(self, event: Event, seconds: float) -> None:
-        """Waits for an event, so long at most."""
+        """Waits for an event, but for at most `seconds` virtual seconds."""
 
     def wall(self) -> float:
         """What the peer's wall clock says, in seconds since 1970."""
@@ -42,7 +42,7 @@ class VirtualContext(Context):
         clock: Callable[[], float],
         functions: StepFunctions,
     ) -> None:
-        """Takes the attempt, what it speaks through, its run, the clock, and what runs steps."""
+        """Takes the attempt, its port to the peer, its script, the clock and the step runner."""
         super().__init__(job, port, clock=clock)
         self._virtual = port
         self._script = script

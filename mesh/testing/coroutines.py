@@ -1,4 +1,4 @@
-"""Coroutines that are driven by hand, and the events that they wait for.
+"""Coroutines that the simulation steps without an event loop, and the events that they await.
 
 A driven coroutine takes one step at a time: it runs until it awaits a `VirtualEvent`, and
 goes on some virtual time after that has happened. Nothing else may be awaited.
@@ -14,7 +14,7 @@ ENDED: Any = object()
 
 
 class VirtualEvent:
-    """Something that happens once. Who waits for it goes on in the order of coming."""
+    """A one-time event in virtual time. Its waiters resume in the order in which they arrived."""
 
     def __init__(self) -> None:
         self._happened = False
@@ -22,11 +22,11 @@ class VirtualEvent:
 
     @property
     def happened(self) -> bool:
-        """Whether it has."""
+        """Whether the event has been set."""
         return self._happened
 
     def set(self) -> None:
-        """It has happened."""
+        """Sets the event, and wakes the coroutines that wait for it."""
         if not self._happened:
             self._happened = True
             waiting, self._waiting = self._waiting, []
@@ -34,16 +34,16 @@ class VirtualEvent:
                 coroutine.wake()
 
     async def wait(self) -> None:
-        """Waits until it has happened."""
+        """Waits until the event is set."""
         if not self._happened:
             await _Trap(self)
 
     def join(self, coroutine: "DrivenCoroutine") -> None:
-        """A driven coroutine waits from now on."""
+        """Adds a coroutine to the event's waiters."""
         self._waiting.append(coroutine)
 
     def leave(self, coroutine: "DrivenCoroutine") -> None:
-        """A driven coroutine waits no more."""
+        """Removes a coroutine from the event's waiters."""
         if coroutine in self._waiting:
             self._waiting.remove(coroutine)
 
@@ -59,14 +59,14 @@ class _Trap:
 
 
 class DrivenCoroutine:
-    """One coroutine, and where it stands.
+    """A coroutine that the simulation runs from one await to the next, and its current state.
 
     Attributes:
-        ended: happens with its last step.
-        value: what it returned.
-        error: what it raised instead.
-        waits_for: what it awaits now.
-        throws: what its next step begins with, where it was cancelled.
+        ended: An event that is set after the coroutine's last step.
+        value: The value that the coroutine returned.
+        error: The exception that the coroutine raised instead.
+        waits_for: The event that the coroutine is awaiting now.
+        throws: The exception to raise in the coroutine at its next step, if it was cancelled.
     """
 
     def __init__(
@@ -87,14 +87,14 @@ class DrivenCoroutine:
         self.throws: BaseException | None = None
 
     def wake(self) -> None:
-        """Its next step may come; until then it is due."""
+        """Schedules the coroutine's next step, unless it is already scheduled or has ended."""
         self.waits_for = None
         if not self.is_due and not self.ended.happened:
             self.is_due = True
             self._wake(self)
 
     def cancel(self, error: BaseException) -> None:
-        """Its next step begins with an error."""
+        """Wakes the coroutine, and raises `error` in it at its next step."""
         if self.ended.happened:
             return
         self.throws = error
@@ -103,7 +103,7 @@ class DrivenCoroutine:
         self.wake()
 
     def step(self) -> Any:
-        """Runs it to its next await; what it awaits, or `ENDED`."""
+        """Runs the coroutine to its next await, and returns what it awaits, or `ENDED`."""
         self.is_due = False
         error, self.throws = self.throws, None
         try:

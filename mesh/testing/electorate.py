@@ -1,4 +1,4 @@
-"""Who decides in a simulated mesh: its first peers, as ``mesh up`` founds it."""
+"""Sets up the voting peers (electors) of a simulated mesh: its first peers, as in ``mesh up``."""
 
 import random
 
@@ -14,11 +14,11 @@ from simulations.peer import SimulatedPeer
 from simulations.world import World
 
 CLOCKS_APART_MS = 400
-"""By so much wall clocks differ, as those that are kept by the network's time do."""
+"""The maximum skew between the peers' wall clocks, as with network time synchronisation."""
 
 
 def found_electorate(world: World, rng: random.Random) -> None:
-    """Signs who the electors are, and sets the clocks, before anybody starts."""
+    """Signs the list of electors and skews the peers' clocks, before any peer starts."""
     electors = tuple(peer.peer for peer in world.peers)[:ELECTORS_LIMIT]
     world.bundle = world.sign_roll(GENESIS_EPOCH, electors)
     for peer in world.peers:
@@ -26,14 +26,14 @@ def found_electorate(world: World, rng: random.Random) -> None:
 
 
 class Voters:
-    """Hears, as checkers do, of ballots that want an answer, and asks agents for it."""
+    """Listens for ballots that need a peer's vote, and has that peer's agents compute it."""
 
     hears = (AskVoter,)
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """A ballot asks a voter."""
+        """Passes a ballot's request for a vote on to the peer's agents."""
         if isinstance(event, AskVoter) and isinstance(peer.workers, HandlerExecutor):
             peer.workers.server.questions.ask_voter(event)
 
     def finish(self, world: World) -> None:
-        """Nothing is left to say."""
+        """Does nothing, because this listener has no invariant to check at the end of a test."""

@@ -1,9 +1,8 @@
 """Runs the real handlers of one simulated peer, in place of its worker processes.
 
-Each skill runs as many jobs at once as it has slots, in the order in which they
-came. Everything happens a little later than it was asked for, by a time that the
-seed chooses: so seeds differ in the order of steps. Nothing of a dead process
-happens any more, and what a stopped process was about to do waits with it.
+Each skill runs as many jobs at once as it has slots, in order of arrival. Every action is delayed
+by a short time that the seed chooses, so different seeds give different interleavings. The pending
+actions of a killed peer never happen, and those of a paused peer wait until it resumes.
 """
 
 import math
@@ -51,14 +50,14 @@ from simulations.peer import SimulatedPeer
 from simulations.world import World
 
 Key = tuple[bytes, str, int]
-"""Custodian, task and attempt."""
+"""The identity of an attempt: the id of its leader, its task's id, and its number."""
 
 
 class Job:
-    """One attempt that is with the handlers of this peer."""
+    """One attempt that has been handed to the handlers of a simulated peer."""
 
     def __init__(self, number: int, run: RunJob, hosted: HandlerSkill) -> None:
-        """Takes what the core wants run, and by whom."""
+        """Takes the job's number, the core's request to run it, and the skill that runs it."""
         self.number = number
         self.run = run
         self.key: Key = (run.custodian, run.task, run.attempt)
@@ -80,9 +79,9 @@ class Job:
 SOCKET_NS = 20 * MICROSECOND_NS
 """How long a message between a worker and its peer takes."""
 STEP_MOST_NS = 50 * MICROSECOND_NS
-"""A step that may be taken is taken within this."""
+"""The maximum random delay before a coroutine that is ready takes its next step."""
 GRACE_S = 2.0
-"""What has not stopped so long after it was told to is killed, and its agent's process with it."""
+"""The seconds that a stopped handler has to end, before its agent's process is killed."""
 PROGRESS_INTERVAL_S = 0.1
 TEXT_LIMIT = 4096
 
@@ -127,7 +126,7 @@ class _StepStage:
 
 
 class HandlerExecutor:
-    """What executes the jobs of one running peer. It ends with the peer's process."""
+    """Executes the jobs of one running simulated peer, until that peer's process ends."""
 
     def __init__(
         self, agents: HostedAgents, world: World, peer: SimulatedPeer, rng: random.Random
@@ -149,7 +148,7 @@ class HandlerExecutor:
     # From the core.
 
     def hear(self, event: msgspec.Struct) -> None:
-        """Takes an event of the core, for clients and handlers."""
+        """Passes an event of the peer's core on to its clients and handlers."""
         self.server.notify(event)
         if isinstance(event, QuestionOpened):
             self.agents.questions[event.id] = None
@@ -171,7 +170,7 @@ class HandlerExecutor:
             self.agents.accepted(task, view.skill, inputs, event.parent, place)
 
     def execute(self, job: Any) -> None:
-        """Takes a `RunJobs`, `StopJobs`, `ReturnJobs` or `ResumeJobs`."""
+        """Carries out a `RunJobs`, `StopJobs`, `ReturnJobs` or `ResumeJobs` request of the core."""
         match job:
             case RunJobs():
                 for run in job.jobs:
@@ -249,17 +248,17 @@ class HandlerExecutor:
     # Time.
 
     def soon(self, job: Job, action: Callable[[], None]) -> None:
-        """Does something for a job after a time that the seed chooses."""
+        """Calls `action` for a job after a short delay that the seed chooses."""
         self.later(self._rng.randrange(1, STEP_MOST_NS), job, action)
 
     def later(self, delay_ns: int, job: Job, action: Callable[[], None]) -> None:
-        """Does something for a job, where it is still there by then."""
+        """Calls `action` after `delay_ns`, unless the job has ended by then."""
         self._unless_dead(
             delay_ns, lambda: action() if self.handlings.get(job.key) is job else None
         )
 
     def after(self, seconds: float, action: Callable[[], None]) -> None:
-        """Does something after so much virtual time, unless the peer is dead by then."""
+        """Calls `action` after `seconds` virtual seconds, unless the peer is dead by then."""
         # A wait that is rounded to none would be begun again for ever.
         self._unless_dead(max(int(seconds > 0), round(seconds * SECOND_NS)), action)
 
@@ -438,7 +437,7 @@ class HandlerExecutor:
         self._unless_dead(SOCKET_NS, told)
 
     def step_takes(self, seconds: float | None, function: Callable[..., Any]) -> float:
-        """How long a function takes here that took so long in reality, or no time."""
+        """Returns a step's virtual duration: the one that the test sets, or else `seconds` or 0."""
         stated = self.agents.step_takes(function, self._rng)
         return ((seconds or 0.0) if stated is None else stated) / self._peer.speed
 
@@ -457,7 +456,7 @@ class HandlerExecutor:
     # What ports pass on.
 
     def said(self, number: int, message: Park | Progress | Log) -> None:
-        """A handler says something of its job."""
+        """Handles a handler's progress report, log line, or notice that it is waiting."""
         job = self._numbers.get(number)
         if job is None:
             return
@@ -480,11 +479,11 @@ class HandlerExecutor:
     def asked(
         self, link: InsideLink, message: Submit | Cancel | Ask | Keep | Recall | Part
     ) -> None:
-        """A handler submits children, cancels one, or asks something."""
+        """Forwards a handler's request, such as submitting a child task, to the peer."""
         self._unless_dead(SOCKET_NS, lambda: self.server.receive(link, message))
 
     def slot_changed(self, number: int, free: bool) -> None:
-        """A job gives its slot back, or has it again."""
+        """Notes that a waiting job has released its slot, or has taken it again."""
         job = self._numbers.get(number)
         if job is None:
             return

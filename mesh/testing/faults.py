@@ -22,7 +22,7 @@ CALM = NetworkConditions()
 
 
 class Deaths:
-    """Hears, as checkers do, of processes that end."""
+    """Listens for simulated peers that stop, and tells the fault schedule about them."""
 
     hears = (PeerStopped,)
 
@@ -33,12 +33,12 @@ class Deaths:
         """Whether the test itself ends a process now."""
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """A process has ended."""
+        """Tells the fault schedule that a peer has stopped, unless the test itself killed it."""
         if self.injector is not None and not self.is_killing:
             self.injector.event(world, peer, event)
 
     def finish(self, world: World) -> None:
-        """Nothing is left to say."""
+        """Does nothing, because this listener has no invariant to check at the end of a test."""
 
 
 class Faults:
@@ -199,12 +199,13 @@ def _probability(share: float) -> float:
 
 
 def faults_of(schedule: Sequence[Fault] | str | Path, seed: int, peers: int) -> tuple[Fault, ...]:
-    """The faults of a schedule, everything drawn that the seed draws.
+    """Returns the faults of a schedule, with all random choices resolved from `seed`.
 
-    Only a scenario's faults are taken: the load, the agents and the liars are a test's own.
+    Only the faults of a scenario are used. The load, the agents and any dishonest peers are up to
+    the test.
 
     Raises:
-        PlanError: there is no such scenario, or a fault names a peer that is not here.
+        PlanError: There is no such scenario, or a fault names a peer that is not in this mesh.
     """
     if isinstance(schedule, str | Path):
         scenario = find_scenario(str(schedule))

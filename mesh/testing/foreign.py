@@ -1,8 +1,8 @@
-"""Notices handlers that reach for a real event loop.
+"""Detects handlers that try to use a real event loop under `LocalMesh`.
 
-While a handler takes a step, asyncio finds a loop here that refuses whatever is
-asked of it: `asyncio.sleep`, `create_task`, sockets, threads. trio and anyio
-notice by themselves that they do not run, and what they raise is recognised.
+While a handler runs, asyncio sees a stand-in loop that rejects every use, such as `asyncio.sleep`,
+`create_task`, sockets and threads. trio and anyio notice by themselves that they are not running,
+and their errors are recognised.
 """
 
 from asyncio import _get_running_loop, _set_running_loop
@@ -23,7 +23,7 @@ _HOMELESS_TEXTS = (
 
 
 class RefusingLoop:
-    """What asyncio takes for the running loop while a handler takes a step."""
+    """A stand-in for asyncio's running loop that raises `ForeignAwait` if a handler uses it."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         """Takes the virtual clock, in seconds."""
@@ -32,19 +32,19 @@ class RefusingLoop:
         self._noticed: ForeignAwait | None = None
 
     def time(self) -> float:
-        """Virtual seconds."""
+        """Returns the virtual time in seconds."""
         return self._clock()
 
     def is_running(self) -> bool:
-        """As far as a handler can tell."""
+        """Returns True, because the loop must seem to be running to a handler."""
         return True
 
     def is_closed(self) -> bool:
-        """Not as long as a handler runs."""
+        """Returns False, because the loop must seem to be open while a handler runs."""
         return False
 
     def get_debug(self) -> bool:
-        """Asked by asyncio's own classes."""
+        """Returns False. asyncio's own classes call this."""
         return False
 
     def __getattr__(self, name: str) -> Any:
@@ -54,10 +54,10 @@ class RefusingLoop:
 
     @contextmanager
     def guarding(self, skill: str) -> Iterator[None]:
-        """Stands in for the running loop while a handler of `skill` takes a step.
+        """Installs this object as the running loop while a handler of `skill` takes a step.
 
         Raises:
-            ForeignAwait: the handler asked for anything, whatever it made of the refusal.
+            ForeignAwait: The handler tried to use the loop, even if it caught the resulting error.
         """
         before = _get_running_loop()
         self._skill, self._noticed = skill, None
@@ -72,7 +72,7 @@ class RefusingLoop:
 
 @contextmanager
 def without_loop() -> Iterator[None]:
-    """What runs here may well have an event loop of its own, for as long as it runs."""
+    """Hides the running asyncio loop during a ``with`` block, so that code can run its own."""
     before = _get_running_loop()
     _set_running_loop(None)
     try:
@@ -82,7 +82,7 @@ def without_loop() -> Iterator[None]:
 
 
 def homeless(skill: str, error: BaseException | None) -> ForeignAwait | None:
-    """What to say of a handler's error that comes from a library without its loop; else None."""
+    """Returns a `ForeignAwait` if a handler's error means "no running event loop", else None."""
     seen: list[BaseException] = []
     while error is not None and error not in seen:
         text = str(error)

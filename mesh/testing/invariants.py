@@ -1,7 +1,7 @@
-"""What is checked while a test runs, and how a mesh is brought to rest at its end.
+"""The invariants that `LocalMesh` checks during a test, and how it winds down at the end.
 
-These are the simulator's checkers, those aside that know what modelled handlers
-compute, or that hold only where a scenario says beforehand what may go wrong.
+These are the simulator's checkers, except those that depend on what its modelled handlers compute,
+and those that need a scenario to declare its faults in advance.
 """
 
 from collections.abc import Callable
@@ -38,23 +38,26 @@ from simulations.peer import SimulatedPeer
 from simulations.world import Checker, Violation, World
 
 PEACE_S = 60.0
-"""So long after faults stop everything has ended, but for handlers that still run."""
+"""The seconds after the last fault within which all tasks end, except running handlers."""
 STOPPING_S = 30.0
-"""So long after they are told to, those have stopped, too."""
+"""The seconds within which handlers must stop after they are cancelled."""
 CONVERGED_S = 45
-"""So long after faults stop every peer sees every other: three push-pulls."""
+"""The seconds after the last fault within which all peers see each other: three push-pulls."""
 LEASES_S = 8
-"""So long after its issuer has died a slot is free again."""
+"""The seconds after which a slot that was leased to a dead leader is free again."""
 QUIET_S = 1.0
 QUESTIONS = 1 << 48
 """Where the numbers of our own requests begin."""
 
 Advance = Callable[[Callable[[], object], float], bool]
-"""Lets time pass until something holds, or so many virtual seconds."""
+"""A function that advances virtual time until a condition holds or a timeout passes."""
 
 
 class Invariants:
-    """The checkers of one mesh; itself one of them, to ask again after a restart."""
+    """The invariant checkers of one `LocalMesh`.
+
+    It is itself registered as a checker, so that it can ask for outcomes again after a restart.
+    """
 
     hears = (PeerStarted,)
 
@@ -64,7 +67,7 @@ class Invariants:
         self._number = QUESTIONS
 
     def checkers(self) -> tuple[Checker, ...]:
-        """All of them."""
+        """Returns all checkers, including this object."""
         log = OneLog(self._electorate)
         return (
             self._accepted,
@@ -96,15 +99,15 @@ class Invariants:
         )
 
     def begin(self, world: World) -> None:
-        """Takes the world, before anybody starts in it."""
+        """Reads the list of electors from the simulation, before any peer starts."""
         self._electorate.read(world)
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """Asks a peer that is back for the ends that nobody was told."""
+        """Asks a restarted peer for the outcomes of the tasks that are not known to have ended."""
         world.after(1, lambda: self._attach(world, peer))
 
     def finish(self, world: World) -> None:
-        """Nothing is left to say."""
+        """Does nothing, because the other checkers make the final checks."""
 
     def _attach(self, world: World, peer: SimulatedPeer) -> None:
         tasks = tuple(self.open_tasks(world))
@@ -113,14 +116,14 @@ class Invariants:
             peer.submit(AttachTasks(self._number, tasks))
 
     def open_tasks(self, world: World) -> list[str]:
-        """Tasks that were accepted, and whose end was not told."""
+        """Returns the ids of the accepted tasks whose outcome has not been reported."""
         return self._accepted.open_tasks(world)
 
     def rest(self, world: World, advance: Advance) -> None:
-        """Lets a mesh without faults come to its end.
+        """Lets the open tasks of a healed mesh end, and cancels those that do not end in time.
 
         Raises:
-            Violation: a task is accepted, and nothing happens to it any more.
+            Violation: An accepted task is stuck without a reason.
         """
 
         def have_ended() -> bool:
@@ -150,7 +153,7 @@ class Invariants:
             peer.submit(CancelTasks(self._number, task, "the mesh of a test ends", force=force))
 
     def converge(self, world: World, advance: Advance) -> None:
-        """Lets a mesh that had faults find itself again, and leases of the dead run out."""
+        """Waits until the peers agree again after faults, and dead peers' leases have expired."""
         for second in range(CONVERGED_S):
             advance(lambda: False, 1.0)
             if second >= LEASES_S and world.promises.is_led() and _has_converged(world):

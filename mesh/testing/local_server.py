@@ -1,7 +1,6 @@
-"""What a peer's local socket does for clients and handlers, without the socket.
+"""Serves the local protocol to the clients and handlers of a simulated peer, without a socket.
 
-The production service turns requests into commands and events into answers; here
-it stands on a simulated peer.
+It uses the production service, which turns requests into commands and events into replies.
 """
 
 import random
@@ -58,7 +57,7 @@ class Driver:
         self._first_order = (world.peers.index(peer) * STARTS_MOST + peer.starts) * ORDERS_MOST
 
     def submit(self, command: msgspec.Struct) -> None:
-        """Takes a command.
+        """Passes a command to the peer's core, unless that peer's process has ended.
 
         Raises:
             Refused: the core does not want it.
@@ -88,10 +87,10 @@ class Driver:
             self._world.observe(self._peer, Ordered(command.request, ()))
 
     def flush(self) -> None:
-        """A simulated peer carries everything out at once."""
+        """Does nothing, because a simulated peer executes each command at once."""
 
     def renumbered(self, event: msgspec.Struct) -> msgspec.Struct:
-        """An event about a request, under the number that its service gave it."""
+        """Returns an event with its request number translated back to the service's numbering."""
         if isinstance(event, TasksAccepted | ChildrenAccepted | SubmissionRefused):
             own = self._numbers.pop(event.request, 0)
             return msgspec.structs.replace(event, request=own)
@@ -111,7 +110,7 @@ class SimulatedLocalServer:
         files: EventFiles | None,
         after: After,
     ) -> None:
-        """Opens that of a peer that runs; `after` does things unless that dies before."""
+        """Creates the server of a running peer. `after` sets timers that end with that peer."""
         assert peer.core is not None, "it belongs to a peer that runs"
         self._rng = rng
         self._driver = Driver(world, peer)
@@ -131,17 +130,17 @@ class SimulatedLocalServer:
         )
 
     def first_hint(self, link: Link) -> str:
-        """The hint for the keys of a client that has just connected."""
+        """Returns the hint from which a newly connected client derives its idempotency keys."""
         return self._tasks.first_hint(link)
 
     def notify(self, event: msgspec.Struct) -> None:
-        """Takes an event of the core."""
+        """Passes an event of the peer's core on to the services that answer requests."""
         event = self._driver.renumbered(event)
         self._tasks.notify(event)
         self.questions.notify(event)
 
     def receive(self, link: Link, message: LocalMessage) -> None:
-        """Takes a message of a client or a handler."""
+        """Handles a message from a client or a handler."""
         match message:
             case Submit():
                 self._tasks.submit(link, message)
@@ -164,7 +163,7 @@ class SimulatedLocalServer:
                 self._refuse(link, message, "Unsupported", text)
 
     def forget(self, link: Link) -> None:
-        """A client or a handler is gone; its tasks run on."""
+        """Forgets a client or handler that has disconnected. Its tasks keep running."""
         self._tasks.forget(link)
 
     def _ask(self, link: Link, ask: Ask) -> None:

@@ -1,9 +1,8 @@
-"""Days pass at once where nothing happens in them.
+"""Skips long stretches of virtual time in which the mesh only waits.
 
-Peers that do nothing but look after each other cost a second of reality for some minutes. So
-where all that the mesh has to do is to wait, for a person, a message or the time, its wall
-clocks are set forward together, as if all machines had been suspended. What waits for the time
-does so by the wall clock, and notices.
+Simulating idle peers costs about one real second for a few virtual minutes. So if the mesh is only
+waiting for a person, a message or a timer, all wall clocks are moved forward together, as if every
+machine had been suspended. Timers use the wall clock, so they notice the jump.
 """
 
 from collections.abc import Iterable, Iterator
@@ -15,16 +14,16 @@ from simulations.peer import SimulatedPeer
 from simulations.world import World
 
 LOOKED_NS = 2 * SECOND_NS
-"""Twice in so long there was nothing to do, before it is taken for sure."""
+"""The interval between checks for idleness. Time is skipped after two idle checks in a row."""
 LEFT_NS = 60 * SECOND_NS
-"""So long before anything is due time passes as ever: leaders look at the clock each 30 s."""
+"""A skip stops this long before the next timer, because leaders read the clock every 30 s."""
 
 
 class LongWaits:
-    """Finds out when nothing is due for long, and passes over that."""
+    """Detects that nothing is due for a long time, and skips that virtual time."""
 
     def __init__(self, world: World) -> None:
-        """Takes the world whose time it is."""
+        """Takes the simulation whose clocks it moves."""
         self._world = world
         self._looked: Instant = 0
         self._is_idle = False
@@ -36,20 +35,20 @@ class LongWaits:
         """Nanoseconds that were passed over in all."""
 
     def begin(self) -> None:
-        """The test asks for something: there may be something to do at once."""
+        """Restarts idle detection, because the test may just have given the mesh new work."""
         self._is_idle = False
         self._looked = self._world.now
 
     def is_due(self) -> bool:
-        """Whether it is time to look again."""
+        """Returns whether it is time to check again if the mesh is idle."""
         return self._world.now >= self._looked + LOOKED_NS
 
     def pass_over(self, most_ns: int | None, open_tasks: Iterable[str]) -> int:
-        """Passes over so much time at most, where nothing is due; how much that was.
+        """Skips virtual time if nothing is due, and returns the number of skipped nanoseconds.
 
         Args:
-            most_ns: until when the test waits; None for as long as it takes.
-            open_tasks: the tasks that have not ended.
+            most_ns: How much longer the test waits, or None if it waits for as long as it takes.
+            open_tasks: The ids of the tasks that have not ended.
         """
         world = self._world
         self._looked = world.now
@@ -99,11 +98,11 @@ FOR_EVER_NS = 1 << 62
 
 
 def kept(world: World, task: str) -> tuple[SimulatedPeer, TaskView] | None:
-    """A peer that holds a task now, and what it knows of it."""
+    """Returns a peer that stores a task now and that peer's view of the task, or None."""
     return next(iter(world.views(task)), None)
 
 
 def is_away(view: TaskView) -> bool:
-    """Whether a task is a workflow that waits for steps alone, or waits for people or its time."""
+    """Returns whether a task is a suspended workflow, or waits for people or its start time."""
     last = view.history[-1] if view.history else None
     return view.state == "waiting" and (last is None or last.status == AWAY)

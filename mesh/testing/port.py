@@ -1,4 +1,4 @@
-"""What handlers of a simulated peer speak through: one port a job."""
+"""The ports through which handlers talk to their simulated peer. Each job has its own port."""
 
 import threading
 from collections.abc import Callable, Coroutine
@@ -38,28 +38,28 @@ class Host(Protocol):
     waits: VirtualWaits
 
     def said(self, number: int, message: Park | Progress | Log) -> None:
-        """A handler says something of its job."""
+        """Handles a handler's progress report, log line, or notice that it is waiting."""
 
     def asked(
         self, link: InsideLink, message: Submit | Cancel | Ask | Keep | Recall | Part
     ) -> None:
-        """A handler wants something of the mesh."""
+        """Forwards a handler's request, such as submitting a child task, to the peer."""
 
     def slot_changed(self, number: int, free: bool) -> None:
-        """A job gives its slot back, or has it again."""
+        """Notes that a waiting job has released its slot, or has taken it again."""
 
     def after(self, seconds: float, action: Callable[[], None]) -> None:
-        """Does something after so much virtual time."""
+        """Calls `action` after `seconds` virtual seconds."""
 
     def wall(self) -> float:
         """What the peer's wall clock says, in seconds since 1970."""
 
 
 class JobPort:
-    """The port of one job."""
+    """The connection between the context of one job and its simulated peer."""
 
     def __init__(self, host: Host, number: int, peer: str, labels: tuple[str, ...]) -> None:
-        """Takes the peer side, the job's number there, and what it knows."""
+        """Takes the peer's side, the job's number there, and the peer's name and labels."""
         self.peer = peer
         self.labels = labels
         self._host = host
@@ -76,23 +76,23 @@ class JobPort:
         self.script: ThreadScript | None = None
 
     def send(self, message: LocalMessage) -> None:
-        """Passes on what the handler says."""
+        """Passes a message from the handler on to its peer."""
         if isinstance(message, Submit | Cancel | Ask | Keep | Recall | Part):
             self._host.asked(self.link, message)
         elif isinstance(message, Park | Progress | Log):
             self._host.said(self._number, message)
 
     def parking(self, job: int) -> Parking:
-        """Where the job stands with its slot."""
+        """Returns the object that releases and retakes the job's slot around its waits."""
         return self._parking
 
     @property
     def is_on_loop(self) -> bool:
-        """Whether the world runs, and not the thread of a plain handler."""
+        """Whether the caller is on the simulation's thread, not a synchronous handler's thread."""
         return self.script is None or threading.current_thread() is self._world_thread
 
     async def at_most(self, event: Event, seconds: float) -> None:
-        """Waits for an event, so much virtual time at most."""
+        """Waits for an event, but for at most `seconds` virtual seconds."""
         await self._host.waits.at_most(event, seconds)
 
     def secret(self, name: str) -> str:

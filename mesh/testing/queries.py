@@ -1,7 +1,7 @@
-"""SQL, the nearest entries and the events of a simulated peer: production's parts, without threads.
+"""Answers SQL, similarity and event queries at a simulated peer, with production code.
 
-A question is answered at one instant of virtual time. Its own time limit is real: nothing
-else ends one that never ends.
+It uses no threads, and answers a query at one instant of virtual time. A query's timeout is in real
+time, because nothing else could end a query that never finishes.
 """
 
 import time
@@ -43,7 +43,7 @@ from simulations.peer import SimulatedPeer
 
 
 class EventFiles:
-    """The events of all peers, in files for as long as their mesh is there."""
+    """The temporary event files of all simulated peers, which last as long as their mesh."""
 
     def __init__(self) -> None:
         self._folder: TemporaryDirectory[str] | None = None
@@ -51,26 +51,26 @@ class EventFiles:
         self._databases: list[SideDatabase] = []
 
     def path(self, peer: SimulatedPeer) -> Path:
-        """Where those of a peer are."""
+        """Returns the path of a peer's event file."""
         if self._folder is None:
             self._folder = TemporaryDirectory(prefix="local-mesh-")
         return Path(self._folder.name, f"{peer.name}.jsonl")
 
     def log(self, peer: SimulatedPeer) -> EventLog:
-        """What takes those of a peer, of all its processes."""
+        """Returns the writer of a peer's event file, which lasts across the peer's restarts."""
         if peer.name not in self._logs:
             path = self.path(peer)
             self._logs[peer.name] = EventLog(path, peer.name, lambda: peer.clock().wall_ns)
         return self._logs[peer.name]
 
     def database(self, peer: SimulatedPeer) -> SideDatabase:
-        """New tables for one process of a peer."""
+        """Creates the SQL database for one process lifetime of a peer."""
         database = SideDatabase(self.path(peer), text_id(peer.peer))
         self._databases.append(database)
         return database
 
     def close(self) -> None:
-        """Lets all of it go."""
+        """Closes all databases and event files, and deletes their folder."""
         for database in self._databases:
             database.close()
         for log in self._logs.values():
@@ -107,11 +107,11 @@ class VirtualQueries:
         self._all = AllTasks(driver, views.name_of, waits)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
-        """What it answers, by verb."""
+        """Returns the method that answers each query command of the local protocol, by its name."""
         return {"board.sql": self.sql, "board.search": self.search, "board.events": self.events}
 
     def notify(self, event: msgspec.Struct) -> None:
-        """Takes an event of the core."""
+        """Logs an event of the peer's core, and wakes the queries that wait for one."""
         if isinstance(event, EntriesChanged):
             self._for_sql.changed(event)
             self._for_search.changed(event)
@@ -121,7 +121,7 @@ class VirtualQueries:
         self._noted = self._waits.event()
 
     async def sql(self, arguments: Any) -> dict[str, Any]:
-        """Answers a question in SQL."""
+        """Runs a SQL query and returns its rows."""
         asked = checked(arguments, SqlAsked)
         told = await self._all.told() if asked.everywhere else None
         for changes in self._for_sql.changes():

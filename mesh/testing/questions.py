@@ -1,7 +1,7 @@
-"""What clients and handlers ask one simulated peer, answered by production's services.
+"""Answers requests to one simulated peer, using the production services.
 
-The blackboard and its strong part, ballots, blobs, SQL and the nearest entries: each answer
-comes when what it waits for has happened in virtual time.
+This covers the blackboard, its strongly consistent part, ballots, blobs, SQL and similarity search.
+Each reply is sent once what it waits for has happened in virtual time.
 """
 
 from collections.abc import Callable
@@ -35,13 +35,13 @@ from simulations.peer import SimulatedPeer
 from simulations.world import World
 
 UP_S = 0.001
-"""So long after its start a peer is told who the electors are, and its agents are up."""
+"""The seconds after its start at which a peer learns the electors and its agents are ready."""
 TESTER = "tester"
 """The system user who answers questions."""
 
 
 class VirtualQuestions:
-    """Answers verbs of ``ask`` at one running peer."""
+    """Answers the local protocol's ``ask`` commands at one running simulated peer."""
 
     def __init__(
         self,
@@ -52,9 +52,9 @@ class VirtualQuestions:
         files: EventFiles | None,
         after: After,
     ) -> None:
-        """Takes the peer, the way to its core, what is known of it, where events are, and time.
+        """Takes the peer, its command sink and views, the event files, and a timer function.
 
-        Without `files` it answers only the verbs for people's questions and messages.
+        Without `files`, it answers only the commands for people's questions and for messages.
         """
         core = peer.core
         assert core is not None, "it belongs to a peer that runs"
@@ -99,7 +99,7 @@ class VirtualQuestions:
         after(UP_S, begin)
 
     def notify(self, event: msgspec.Struct) -> None:
-        """Takes an event of the core."""
+        """Passes an event of the peer's core on to all services."""
         for listener in self._listeners:
             listener(event)
 
@@ -109,7 +109,7 @@ class VirtualQuestions:
             self._after(0, lambda: self._ballots.notify(event))
 
     def question(self, question: str) -> dict[str, Any] | None:
-        """An open question that this peer keeps; None where it keeps none of this id."""
+        """Returns the open question with this id, or None if this peer does not store it."""
         view = self._core.tasks.question(question)
         return self._people.shown(view) if view is not None and view.state == OPEN else None
 
@@ -122,7 +122,7 @@ class VirtualQuestions:
         self._after(0, ask)
 
     def knows(self, verb: str) -> bool:
-        """Whether it answers a verb."""
+        """Returns whether this peer answers the command named `verb`."""
         return verb in self._verbs
 
     def answer(self, link: Link, request: int, verb: str, arguments: Any) -> None:

@@ -17,14 +17,14 @@ from mesh.testing.errors import BadRecording
 
 
 class Stretch(msgspec.Struct, frozen=True):
-    """What became of a coroutine in a real loop.
+    """The result of running a coroutine on a real loop until it ended or awaited its context.
 
     Attributes:
-        foreign: how often it waited for something real.
-        trap: what of its context it waits for now; None where it has ended.
-        value: what it returned.
-        error: what it raised instead.
-        seconds: how long it took.
+        foreign: How often the coroutine awaited something real, such as I/O.
+        trap: The event of its context that it is awaiting now, or None if it has ended.
+        value: The value that it returned.
+        error: The exception that it raised instead.
+        seconds: The real time that it took.
     """
 
     foreign: int
@@ -106,7 +106,7 @@ def _forward(coroutine: Coroutine[Any, Any, Any]) -> Generator[Any, Any, Stretch
 
 
 def mixed(skill: str) -> BadRecording:
-    """The error for a handler that waits for the outside, and for its context too."""
+    """Returns the error for a recorded handler that awaits both real I/O and its context."""
     return BadRecording(
         f"skill {skill} waits for the outside and calls other skills as well: only a whole "
         "handler's answer can be recorded. Put what talks to the outside into a skill of its "

@@ -1,15 +1,13 @@
-"""Recorded answers of skills that talk to the outside, so that a test needs no outside.
+"""Records the results of skills that call external services, so that tests can run offline.
 
-A recording is a JSON file. Under each skill and inputs it holds the *calls* that
-were made with them, in the order in which they were accepted; a call holds how
-its attempts ended, in order: usually one answer, sometimes an error and then an
-answer.
+A recording is a JSON file. For each skill and inputs, it lists the *calls* that were made, in the
+order in which they were accepted. Each call lists the outcomes of its attempts in order: usually
+one result, and sometimes an error followed by a result.
 
-A call is told by where it comes from, not by when it runs: the n-th call of a
-handler with these inputs, or a client's task. So an attempt that is made again
-because a peer died, or because the handler that called is itself run again, is
-the same call and gets the same answer, whatever faults the test adds to those
-of the recording. Once a call's ends are used up the last one is repeated.
+A call is identified by where it comes from, not by when it runs: it is a handler's n-th call with
+these inputs, or a client's task. An attempt that is repeated because a peer died, or because the
+calling handler runs again, is therefore the same call and gets the same result, whatever faults the
+test adds. Once a call's outcomes are used up, the last one is repeated.
 """
 
 import json
@@ -28,11 +26,11 @@ SHOWN_INPUTS = 300
 
 
 class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
-    """How one attempt ended: its value, or its error without the traceback.
+    """The recorded outcome of one attempt: its value, or its error without the traceback.
 
     Attributes:
-        status: ``ok``, ``failed`` or ``rejected`` (not to be tried again).
-        seconds: how long it took; in a replay it takes so long in virtual time.
+        status: ``ok``, ``failed``, or ``rejected`` for a failure that must not be retried.
+        seconds: The real time that the attempt took. A replay takes as long in virtual time.
     """
 
     status: str = "ok"
@@ -43,7 +41,7 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
     seconds: float = 0.0
 
     def end(self, job: int) -> JobEnd:
-        """The same end, for another attempt."""
+        """Returns this outcome as the `JobEnd` message of the job with this number."""
         return JobEnd(
             job=job,
             status=self.status,
@@ -55,7 +53,7 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def ending_of(end: JobEnd, seconds: float) -> Ending:
-    """What is kept of an attempt's end."""
+    """Converts an attempt's outcome to the form in which a recording stores it."""
     return Ending(
         status=end.status,
         value=msgspec.msgpack.decode(end.value),
@@ -67,7 +65,7 @@ def ending_of(end: JobEnd, seconds: float) -> Ending:
 
 
 class Call(msgspec.Struct, frozen=True):
-    """One call, and how its attempts ended; none where all were cut off."""
+    """One recorded call, with the outcomes of its attempts. It has none if all were interrupted."""
 
     version: str
     ends: list[Ending]
@@ -87,7 +85,7 @@ class _File(msgspec.Struct, frozen=True):
 
 
 class Asked(msgspec.Struct, frozen=True):
-    """An attempt: what is asked of a skill, and which call that is."""
+    """The skill, version and inputs of an attempt, and the identity of the call it belongs to."""
 
     skill: str
     version: str
@@ -96,15 +94,15 @@ class Asked(msgspec.Struct, frozen=True):
 
     @property
     def key(self) -> tuple[str, str]:
-        """Where a recording keeps it."""
+        """The key under which a recording stores the call: its skill, and its inputs as JSON."""
         return self.skill, _text(self.inputs)
 
 
 class Recording:
-    """The calls of a recording, and which of them this run has come to."""
+    """The recorded calls in one file, and how many of them the current test has used."""
 
     def __init__(self, path: Path, entries: list[RecordedCalls]) -> None:
-        """Use `load`, or begin with no entries."""
+        """Takes the file's path and its entries. Use `load` to read an existing recording."""
         self._path = path
         self._entries = {(entry.skill, _text(entry.inputs)): entry for entry in entries}
         self._skills = {entry.skill: None for entry in entries}
@@ -132,7 +130,7 @@ class Recording:
         return cls(path, file.entries)
 
     def save(self) -> None:
-        """Writes the file, whole or not at all."""
+        """Writes the recording to its file atomically."""
         file = _File(FORMAT, [self._entries[key] for key in sorted(self._entries)])
         text = json.dumps(msgspec.to_builtins(file), indent=1, ensure_ascii=False)
         scratch = self._path.with_name(self._path.name + ".new")
@@ -144,12 +142,12 @@ class Recording:
         return skill in self._skills
 
     def accepted(self, skill: str, inputs: Any, call: Hashable) -> int:
-        """A call was accepted; which of those with its inputs it is, counted from 0."""
+        """Registers an accepted call, and returns its index among the calls with equal inputs."""
         places = self._places.setdefault((skill, _text(inputs)), {})
         return places.setdefault(call, len(places))
 
     def ending(self, asked: Asked) -> Ending:
-        """How the next attempt at a call ends.
+        """Returns the recorded outcome for the next attempt at a call.
 
         Raises:
             NotRecorded: the recording has no such call.
@@ -173,12 +171,12 @@ class Recording:
         )
 
     def ended(self, asked: Asked) -> None:
-        """An attempt came to its end: the next one at this call ends as the next one did."""
+        """Notes that an attempt has ended, so that the call's next one gets the next outcome."""
         name = (asked.key, self.accepted(asked.skill, asked.inputs, asked.call))
         self._ended[name] = self._ended.get(name, 0) + 1
 
     def add(self, asked: Asked, ending: Ending) -> None:
-        """Keeps how an attempt at a call ended."""
+        """Records the outcome of an attempt at a call."""
         self._skills[asked.skill] = None
         entry = self._entries.setdefault(asked.key, RecordedCalls(asked.skill, asked.inputs, []))
         place = self.accepted(asked.skill, asked.inputs, asked.call)

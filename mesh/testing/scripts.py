@@ -1,11 +1,11 @@
-"""One run of a handler, taken step by step: a coroutine by hand, a plain function in a thread.
+"""Runs one execution of a handler (a script) step by step, under the simulation's control.
 
-A plain function that takes no context, or is inline, is simply called. Another
-one has a thread of its own, and either the thread runs or the world does, never
-both: the order of everything stays the seed's.
+A coroutine is stepped directly. A synchronous function that takes no context, or is inline, is
+simply called. Any other synchronous function gets its own thread. That thread and the simulation
+never run at the same time, so the seed still determines the order of everything.
 
-A run that its peer's death cut off is not unwound, for kill -9 runs no
-``finally``; it is closed when the mesh is.
+An execution that was cut off by its peer's death is not unwound, because kill -9 runs no
+``finally`` block. It is closed together with the mesh.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ UNWINDING_S = 1.0
 
 
 class Stopped(BaseException):
-    """What stops the waits of a plain handler."""
+    """Interrupts a wait of a synchronous handler whose attempt was stopped."""
 
 
 class Abandoned(BaseException):
@@ -38,30 +38,30 @@ class Abandoned(BaseException):
 
 
 class Stage(Protocol):
-    """Where scripts run: who makes time pass between two steps."""
+    """The environment of a script, which lets virtual time pass between the script's steps."""
 
     @property
     def loop(self) -> RefusingLoop:
         """Stands in for asyncio's loop during a step."""
 
     def soon(self, action: Callable[[], None]) -> None:
-        """Does something a little later, unless its peer is dead by then."""
+        """Calls `action` after a short delay, unless the peer is dead by then."""
 
     def check(self) -> None:
-        """Raises what ends the test, if the last step has come to such a thing."""
+        """Raises the error that must fail the test, if the last step has produced one."""
 
 
 class Script:
-    """One handler's run.
+    """One execution of a handler in the simulation.
 
     Attributes:
-        value: what the handler returned.
-        error: what it raised instead.
-        has_waited: whether it waited for its context, as far as that is told apart.
+        value: The value that the handler returned.
+        error: The exception that the handler raised instead.
+        has_waited: Whether the handler has waited for its context, where that is tracked.
     """
 
     def __init__(self, stage: Stage, agent: Agent, skill: Skill, ended: Callable[[], None]) -> None:
-        """Takes where it runs, what it runs, and who is told when it has ended."""
+        """Takes the stage, the agent and skill to run, and a function to call at the end."""
         self._stage = stage
         self._loop = agent.loop
         self._told = ended
@@ -86,7 +86,7 @@ class Script:
             coroutine.cancel(self._cancellation())
 
     def close(self) -> None:
-        """The handler has ended, or the mesh is closed: what has not ended is unwound."""
+        """Unwinds the handler's unfinished coroutines, once it has ended or the mesh is closed."""
         coroutines, self._coroutines = self._coroutines, []
         for coroutine in reversed(coroutines):
             coroutine.close()
@@ -133,10 +133,10 @@ class Script:
             raise error
 
     def end(self, value: Any, error: BaseException | None) -> None:
-        """The handler has returned, or raised.
+        """Stores the value that the handler returned or the error that it raised, and reports it.
 
         Raises:
-            BaseException: what is not the task's business, but the test's.
+            BaseException: The error is one that must fail the test instead of the task.
         """
         self.value, self.error = value, error
         foreign = homeless(self.skill.name, error) if self.skill.is_async else None
@@ -189,11 +189,11 @@ class CoroutineScript(Script):
     """The run of a coroutine handler."""
 
     def start(self, coroutine: Coroutine[Any, Any, Any]) -> None:
-        """Begins; the first step comes a little later."""
+        """Starts the handler's coroutine. Its first step runs after a short delay."""
         self._main = self.spawn(coroutine)
 
     def adopt(self, coroutine: Coroutine[Any, Any, Any], trap: VirtualEvent) -> None:
-        """Goes on with one that was begun elsewhere, and waits."""
+        """Takes over a coroutine that was started on a real loop and is now awaiting `trap`."""
         self._main = DrivenCoroutine(coroutine, copy_context(), self._wake)
         self._coroutines.append(self._main)
         self._await(self._main, trap)
@@ -227,7 +227,7 @@ class ThreadScript(Script):
         self._let_it_run(first=True)
 
     def wait_in_thread(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Called in the thread: runs a coroutine in the world, and waits for it.
+        """Runs a coroutine in the simulation, and blocks the handler's thread until it ends.
 
         Raises:
             Cancelled: the job was stopped meanwhile.
@@ -248,7 +248,7 @@ class ThreadScript(Script):
         return value
 
     def poll(self, function: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Lets the world run for a moment, where this is the handler's own thread."""
+        """Lets the simulation run briefly, if this is called from the handler's own thread."""
         if threading.current_thread() is self._thread:
             has_waited = self.has_waited
             with contextlib.suppress(Cancelled):

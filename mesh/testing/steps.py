@@ -1,7 +1,8 @@
-"""Functions that are steps of a workflow, in virtual time: run at once, recorded or replayed.
+"""Runs, records or replays the functions that workflows use as steps, in virtual time.
 
-In reality a plain one runs in a thread. Here it is simply called, and what a test says that it
-takes goes by before its value is kept; whoever dies meanwhile has lost that value.
+In production, a synchronous function runs in a thread. Here it is simply called, and the duration
+that the test sets for it passes before its result is recorded. If the peer dies meanwhile, the
+result is lost.
 """
 
 import inspect
@@ -30,19 +31,19 @@ from mesh.testing.recording import Asked, Ending
 
 
 class Stage(Protocol):
-    """Where a handler runs whose steps these are."""
+    """The environment of the handler whose step functions are run."""
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any]) -> DrivenCoroutine:
         """Begins a branch of the handler."""
 
     def takes(self, seconds: float | None, function: Callable[..., Any]) -> float:
-        """How long a function takes here that took so long in reality, or no time."""
+        """Returns a step's virtual duration: the one that the test sets, or else `seconds` or 0."""
 
     async def sleep(self, seconds: float) -> None:
         """Waits in virtual time."""
 
     async def at_most(self, event: VirtualEvent, seconds: float) -> None:
-        """Waits for an event, so long at most."""
+        """Waits for an event, but for at most `seconds` virtual seconds."""
 
 
 class StepFunctions:
@@ -51,7 +52,7 @@ class StepFunctions:
     def __init__(
         self, agents: HostedAgents, agent: Agent, skill: Skill, call: Hashable, stage: Stage
     ) -> None:
-        """Takes the mesh's agents, the workflow, which call of it this is, and where it runs."""
+        """Takes the mesh's agents, the workflow, the identity of its call, and its stage."""
         self._agents = agents
         self._agent = agent
         self._skill = skill

@@ -1,4 +1,4 @@
-"""Latency targets as demands of a test, in virtual time."""
+"""Checks the latency targets of skills in virtual time, for `LocalMesh.assert_targets`."""
 
 import msgspec
 
@@ -10,7 +10,7 @@ MISSES_SHOWN = 10
 
 
 class Targets:
-    """Hears which tasks missed their skills' targets, and which task asked for which."""
+    """Tracks the latency of tasks that have a target, and which task submitted which."""
 
     hears = (TasksAccepted, TasksTimed)
 
@@ -19,7 +19,7 @@ class Targets:
         self._timed: dict[str, Timing] = {}
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """Takes an event of a peer."""
+        """Notes the parents of accepted tasks and the latencies of finished ones."""
         if isinstance(event, TasksAccepted):
             for task in event.tasks:
                 self._parents.setdefault(task, event.parent)
@@ -27,13 +27,15 @@ class Targets:
             self._timed |= {each.task: each for each in event.tasks if each.target_ms}
 
     def finish(self, world: World) -> None:
-        """A missed target breaks no invariant."""
+        """Does nothing, because a missed latency target breaks no invariant."""
 
     def demand(self, run: str = "") -> None:
-        """Demands their targets of the tasks that have ended: of one and all below it, or of all.
+        """Asserts that finished tasks met their latency targets.
+
+        If `run` is given, only that task and its descendants are checked.
 
         Raises:
-            AssertionError: some were late, or none has a target.
+            AssertionError: Some tasks were late, or no finished task has a target.
         """
         timed = [each for each in self._timed.values() if self._is_below(each.task, run)]
         if not timed:

@@ -1,4 +1,4 @@
-"""The verb ``replay`` at a simulated peer, whose agents stand in for its workers."""
+"""Answers the ``replay`` command at a simulated peer, whose agents stand in for its workers."""
 
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -28,7 +28,7 @@ class VirtualReplays:
     """Replays runs against the agents of one peer. A replay takes no virtual time."""
 
     def __init__(self, peer: SimulatedPeer, verbs: Mapping[str, Callable[[Any], Any]]) -> None:
-        """Takes the peer, and what answers the other verbs there."""
+        """Takes the peer, and the functions that answer its other commands, by name."""
         self._peer = peer
         self._verbs = verbs
 

@@ -9,33 +9,33 @@ from protocols.machine import SECOND_NS
 from simulations.world import World
 
 After = Callable[[float, Callable[[], None]], None]
-"""Does something after so many virtual seconds, unless the peer is dead by then."""
+"""A function that calls an action after some virtual seconds, unless the peer has died."""
 
 
 class VirtualWaits:
-    """Waits in virtual time."""
+    """Provides the clock, sleeps and timeouts of a simulated peer's services, in virtual time."""
 
     def __init__(self, world: World, after: After) -> None:
-        """Takes the world whose time it is, and what does things later."""
+        """Takes the simulation, and a function that calls an action after a delay."""
         self._world = world
         self._after = after
 
     def event(self) -> VirtualEvent:
-        """Something that may be waited for."""
+        """Returns a new event that can be awaited in virtual time."""
         return VirtualEvent()
 
     def time(self) -> float:
-        """Virtual seconds."""
+        """Returns the virtual time in seconds."""
         return self._world.now / SECOND_NS
 
     async def sleep(self, seconds: float) -> None:
-        """Waits so long."""
+        """Waits for `seconds` virtual seconds."""
         over = VirtualEvent()
         self._after(seconds, over.set)
         await over.wait()
 
     async def at_most(self, event: Happening, seconds: float) -> None:
-        """Waits for an event, so long at most."""
+        """Waits for an event, but for at most `seconds` virtual seconds."""
         assert isinstance(event, VirtualEvent), "made by these"
         either = VirtualEvent()
         waiting = DrivenCoroutine(_then(event, either), copy_context(), DrivenCoroutine.step)
