@@ -47,15 +47,15 @@ class _Chunk(msgspec.Struct):
 
 
 class Answer:
-    """What has arrived of one try's answer.
+    """The part of a model's answer that has arrived so far, during one try of a request.
 
     Attributes:
-        parts: its text so far, without the parts that are marked as the model's reasoning.
-        characters: the length of that text.
-        finish: why it ended, or "" if it has not.
-        has_begun: the model has produced something, if only reasoning, so the try has a cost.
-        has_declined: the text is the model's refusal.
-        counts: the tokens read and written, once the endpoint has reported both.
+        parts: The pieces of text so far, without those that are marked as the model's reasoning.
+        characters: The total length of that text.
+        finish: The finish reason, or "" if the answer has not ended.
+        has_begun: Whether the model has produced anything, even reasoning, so the try has a cost.
+        has_declined: Whether the text is the model's refusal to answer.
+        counts: The input and output token counts, once the endpoint has reported both.
     """
 
     def __init__(self) -> None:

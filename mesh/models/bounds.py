@@ -33,7 +33,7 @@ _IMAGES = ("image", "image_url", "image-url", "input_image")
 
 
 def prompt_bound(messages: Iterable[Any], schemas: Iterable[Any] = ()) -> int:
-    """The most tokens that a prompt can have.
+    """Returns an upper bound on the number of tokens in a prompt, without using a tokenizer.
 
     Args:
         messages: Texts, or messages as JSON data in any provider's or framework's shape.
@@ -49,7 +49,7 @@ def prompt_bound(messages: Iterable[Any], schemas: Iterable[Any] = ()) -> int:
 
 
 def answer_bound(budget: Mapping[str, float], usd_per_token: float = 0.0) -> int:
-    """The `max_tokens` for a request that has none: at most a quarter of the budget.
+    """Returns the `max_tokens` for a request that sets none: at most a quarter of the budget.
 
     Args:
         budget: The limits by unit, as `ctx.budget` gives them.

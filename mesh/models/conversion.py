@@ -21,7 +21,7 @@ _Q8 = gguf.GGMLQuantizationType.Q8_0
 
 
 def check(folder: Path, name: str) -> None:
-    """Refuses a model that cannot be converted; its weights need not be there yet."""
+    """Raises `NoModel` if a model cannot be converted to GGUF. The weights are not needed yet."""
     config, tokenizer = _read(folder / "config.json"), _read(folder / "tokenizer.json")
     splits = (tokenizer.get("pre_tokenizer") or {}).get("pretokenizers", ())
     if config.get("model_type") != "llama":
@@ -39,7 +39,7 @@ def check(folder: Path, name: str) -> None:
 
 
 def convert(folder: Path, target: Path) -> None:
-    """Writes the model of a folder that passed `check` as one file."""
+    """Converts the model in `folder`, which must have passed `check`, to one GGUF file."""
     config = _read(folder / "config.json")
     heads = config["num_attention_heads"]
     shared_heads = config.get("num_key_value_heads", heads)

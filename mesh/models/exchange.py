@@ -70,12 +70,12 @@ class Reply(msgspec.Struct, Generic[T], frozen=True):
 
 
 class Exchange:
-    """One request, through all its tries.
+    """The state of one request to a model, across all its retries.
 
     Attributes:
-        most: what a try has to reserve, by unit.
-        likely_tokens: what a try counts against a rate.
-        reply: the answer as text, once a try has succeeded.
+        most: The budget that each try must reserve, by unit.
+        likely_tokens: The estimated tokens that each try counts against a rate limit.
+        reply: The answer as text, once a try has succeeded.
     """
 
     def __init__(
@@ -123,14 +123,15 @@ class Exchange:
 
     @property
     def request(self) -> dict[str, Any]:
-        """What the next try sends. Under a budget it limits the answer's length."""
+        """The request body for the next try. Under a budget, it limits the answer's length."""
         return self._body | dict.fromkeys(self._fields if self._length else (), self._length)
 
     @contextlib.contextmanager
     def trying(self) -> Iterator[None]:
-        """Around one try, inside its reservation: spends what it cost, and checks the answer.
+        """Wraps one try, and afterwards charges its cost and validates its answer.
 
-        Where the cost is unknown nothing is spent here, and so the whole reservation is.
+        Use it inside the try's budget reservation. If the cost is unknown, nothing is reported
+        here, so the whole reservation is charged.
         """
         answer = self._answer = Answer()
         try:
@@ -160,7 +161,7 @@ class Exchange:
         return text
 
     def pause_after(self, failure: Failure) -> float:
-        """Seconds until the next try; raises where there is to be none."""
+        """Returns the seconds to wait before retrying a failure, or raises if there is no retry."""
         if self._switch_fields(failure):
             return 0
         self._failures += 1

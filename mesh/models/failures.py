@@ -23,13 +23,13 @@ _STATUS_OF_CODE = {
 
 
 class Failure(Exception):
-    """One try failed.
+    """One try of a request to a language model failed.
 
     Attributes:
-        is_free: it certainly cost nothing.
-        is_final: another try would end the same way.
-        wait_s: how long the endpoint asked us to wait, if it did.
-        complaint: the whole error, if the endpoint rejected the request's fields as invalid.
+        is_free: Whether the try certainly cost nothing.
+        is_final: Whether a retry would fail in the same way.
+        wait_s: The seconds that the endpoint asked to wait before a retry, or None.
+        complaint: The endpoint's full error, if it rejected the request's fields as invalid.
     """
 
     def __init__(self, reason: str, *, is_free: bool = False, is_final: bool = False) -> None:
@@ -40,7 +40,7 @@ class Failure(Exception):
 
 
 def reported_failure(who: str, error: object, status: int = 0) -> Failure:
-    """The failure that an endpoint reported.
+    """Converts an error that a model endpoint reported to a `Failure`.
 
     Args:
         who: how the message names the endpoint.
@@ -64,7 +64,7 @@ def reported_failure(who: str, error: object, status: int = 0) -> Failure:
 
 
 def excerpt(said: object) -> str:
-    """The beginning of what an endpoint said, on one line, without secrets."""
+    """Returns the start of an endpoint's message on one line, with secrets redacted."""
     return " ".join(redactor.clean(str(said))[:REASON_LIMIT].split())
 
 

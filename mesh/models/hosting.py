@@ -1,13 +1,13 @@
-"""One server for a local model on a host, shared by all processes of a user.
+"""Runs one server for each local model on a host, which all of a user's processes share.
 
-They meet in a folder that only this user can read, by three file locks, which the
-kernel releases whoever dies:
+The processes coordinate through three file locks in a folder that only this user can read. The
+kernel releases a lock if its holder dies.
 
-- ``starting`` is held by the one process that looks for the server, or starts it.
-- ``alive`` is held by the server. Its starter takes it and hands it down, so there
-  is no moment at which a second one could be started.
-- ``users`` is shared by all who have a request under way or have handed the URL
-  on. The server ends only while it holds this one alone.
+- ``starting`` is held by the one process that is looking for the server or starting it.
+- ``alive`` is held by the server. The process that starts the server takes the lock and passes it
+  on, so a second server can never be started in between.
+- ``users`` is shared by all processes that have a request in progress or have handed out the URL.
+  The server exits only while it holds this lock exclusively.
 """
 
 import contextlib
@@ -32,19 +32,22 @@ from mesh.models.weights import Tell
 
 POLL_S = 0.05
 WATCH_S = 1.0
-"""How often a process that has handed the URL on looks whether the server lives."""
+"""How often a process that has handed out the server's URL checks that the server is alive."""
 RESTART_S = 30.0
-"""How long it waits after a start that failed."""
+"""How long that process waits before it retries a failed start."""
 STALLED_S = 1800.0
-"""How long a starting server may have nothing new to say."""
+"""How long a starting server may report no progress before its users give up."""
 LOG_LINES = 4
-"""Of the server's log, in an error."""
+"""The number of lines from the server's log that an error message quotes."""
 _HUB_NAME = re.compile(r"\w[\w.-]*/\w[\w.-]*(?<!\.gguf)(:[\w./-]+)?")
 _kept: dict[tuple[int, Path], threading.Thread] = {}
 
 
 class State(msgspec.Struct, frozen=True):
-    """What a server says of itself. The successor of one that died takes its port and key."""
+    """The status that a local model's server publishes in a file.
+
+    A server that replaces a crashed one reuses its port and API key.
+    """
 
     pid: int = 0
     port: int = 0
@@ -63,24 +66,25 @@ class ServerFolder:
         self.users = path / "users"
 
     def read(self) -> State:
-        """What the last server said; it may have died since."""
+        """Returns the state that the most recent server wrote. That server may have died since."""
         try:
             return msgspec.json.decode((self.path / "state.json").read_bytes(), type=State)
         except (FileNotFoundError, msgspec.DecodeError):
             return State()
 
     def write(self, state: State) -> None:
-        """For whoever holds ``alive``."""
+        """Replaces the state file. Only the holder of the ``alive`` lock may call this."""
         draft = self.path / "state.part"
         draft.write_bytes(msgspec.json.encode(state))
         draft.replace(self.path / "state.json")
 
 
 class LocalServer:
-    """A local model's server, as its users see it.
+    """Finds or starts the server of a local model, on behalf of a process that uses the model.
 
     Raises:
-        NoModel: the name is neither a path nor fit for the hub, or there is no private folder.
+        NoModel: The name is neither a path nor a valid Hugging Face name, or no private folder is
+            available for the server's files.
     """
 
     def __init__(self, name: str) -> None:
@@ -91,7 +95,7 @@ class LocalServer:
 
     @contextlib.contextmanager
     def in_use(self) -> Iterator[None]:
-        """Keeps the server from going away as idle."""
+        """Keeps the server from shutting down as idle during a ``with`` block."""
         with _locked(self.folder.users, fcntl.LOCK_SH) as users:
             try:
                 yield
@@ -99,7 +103,7 @@ class LocalServer:
                 os.utime(users.fileno())
 
     def find(self, tell: Tell) -> State:
-        """Waits until the server is ready, and starts it where none runs. For use in `in_use`."""
+        """Waits until the server is ready, starting it if necessary. Call this inside `in_use`."""
         with _locked(self.folder.path / "starting", fcntl.LOCK_EX):
             has_started, doing, since = False, "", time.monotonic()
             while True:
@@ -123,7 +127,10 @@ class LocalServer:
                 time.sleep(POLL_S)
 
     def keep(self, tell: Tell) -> State:
-        """As `find`; the server then stays, and is started again, while this process lives."""
+        """Finds the server like `find`, and keeps it running for as long as this process lives.
+
+        If the server dies meanwhile, it is restarted.
+        """
         with contextlib.ExitStack() as stack:
             stack.enter_context(self.in_use())
             state = self.find(tell)
@@ -173,7 +180,7 @@ class LocalServer:
 
 
 def try_lock(file: BinaryIO) -> bool:
-    """Takes a file's lock alone, unless somebody holds it."""
+    """Takes an exclusive lock on a file without waiting, and returns whether that succeeded."""
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -24,7 +24,7 @@ class LengthFields:
         self._is_openai = host.endswith((".openai.com", ".openai.azure.com"))
 
     def first(self, given: Fields, *, is_budgeted: bool) -> Fields:
-        """The fields for the first try of a request whose caller set the fields `given`."""
+        """Returns the length limit fields to send first, if the caller set the fields `given`."""
         if self.accepted:
             return self.accepted
         if self._is_openai:

@@ -97,7 +97,7 @@ def _is_free(port: int) -> bool:
 
 
 def main() -> None:
-    """Leaves its starter's tree of processes, and serves."""
+    """Detaches from the process that started the server, and serves the model."""
     if os.fork():
         os._exit(0)
     folder = ServerFolder(Path(sys.argv[2]))

@@ -24,14 +24,14 @@ class _Ending:
 
 
 class Chunks(openai.Stream[T], _Ending):
-    """A stream whose `is_done` says whether the server ended it."""
+    """A stream of completion chunks whose `is_done` says whether the server sent ``[DONE]``."""
 
     def _iter_events(self) -> Iterator[Any]:
         return filter(self._has_data, super()._iter_events())
 
 
 class AsyncChunks(openai.AsyncStream[T], _Ending):
-    """`Chunks`, for coroutines."""
+    """An async stream of completion chunks whose `is_done` says whether ``[DONE]`` arrived."""
 
     async def _iter_events(self) -> AsyncGenerator[Any]:
         events = super()._iter_events()

@@ -1,4 +1,4 @@
-"""Answers of a type: the JSON Schema that a model is held to, and the value of what it says."""
+"""Structured output: builds the JSON Schema for a requested type, and parses the answer."""
 
 import copy
 import re
@@ -23,7 +23,9 @@ _STRICT_FORMATS = (
 
 
 class Structure:
-    """One type of answers. Endpoints take objects only, so others travel as ``{"value": …}``.
+    """The type that a model's answer must have, as a JSON Schema and a parser.
+
+    Endpoints accept only object schemas, so other types are wrapped as ``{"value": …}``.
 
     Attributes:
         format: the ``response_format`` that describes the type. It needs no `openai` package,
@@ -53,10 +55,10 @@ class Structure:
         return _format(strict or self._schema, is_strict=strict is not None)
 
     def read(self, text: str) -> Any:
-        """The value of an answer.
+        """Parses the text of a model's answer into a value of the requested type.
 
         Raises:
-            msgspec.DecodeError: it is no JSON, or does not fit.
+            msgspec.DecodeError: The text is not JSON, or does not match the type.
         """
         text = without_reasoning(text)
         fenced = _FENCED.fullmatch(text)

@@ -57,7 +57,7 @@ async def send(to: Endpoint, request: dict[str, Any], seconds: float) -> AsyncGe
 
 
 def send_sync(to: Endpoint, request: dict[str, Any], seconds: float) -> Generator[object]:
-    """`send`, for threads."""
+    """Yields the whole answer or its chunks as JSON data. This is the blocking form of `send`."""
     import openai
 
     from mesh.models.streams import Chunks

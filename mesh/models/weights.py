@@ -17,12 +17,14 @@ _SHARD = re.compile(r"-\d{5}-of-\d{5}(?=\.gguf$)")
 
 
 def gguf_of(source: str, kept: Path, tell: Tell) -> Path:
-    """The file to load. Once there is one, the hub is not asked again.
+    """Returns a model's GGUF file, downloading or converting the model on first use.
+
+    Once the file exists, the Hugging Face hub is not contacted again.
 
     Args:
-        source: an absolute path, or ``owner/name[:quantisation]``.
-        kept: where a converted model goes, or a link to a downloaded one.
-        tell: hears of progress.
+        source: An absolute path, or ``owner/name[:quantisation]`` on the hub.
+        kept: The path at which to store a converted model, or a link to a downloaded one.
+        tell: A function that is called with progress messages.
     """
     if kept.exists():
         return kept.readlink() if kept.is_symlink() else kept
@@ -45,7 +47,10 @@ def gguf_of(source: str, kept: Path, tell: Tell) -> Path:
 
 
 def choose(names: Sequence[str], source: str, wanted: str = "") -> list[str]:
-    """The GGUF file among the files of a model, or its shards; none where safetensors must do."""
+    """Picks the GGUF file, or its shards, from the file names of a model.
+
+    It returns an empty list if the model has only safetensors, which must be converted.
+    """
     models: dict[str, list[str]] = {}
     for name in sorted(names):
         if name.endswith(".gguf") and "mmproj" not in name:

@@ -52,7 +52,7 @@ class Answers:
         self._pending.setdefault(lane, []).append(_Pending(id, lane.count, is_of_person))
 
     def settle(self, lane: Branch, *, only_latest: bool = False) -> None:
-        """Notes that something durable depends on a lane's answers."""
+        """Marks a lane's pending answers as final, because recorded work now depends on them."""
         pending = self._pending.pop(lane, [])
         if only_latest:
             self._pending[lane] = pending[:-1]
@@ -73,5 +73,5 @@ ANSWERS: ContextVar[Answers | None] = ContextVar("mesh_answers", default=None)
 
 
 def current_answers() -> Answers:
-    """The answers of the run that this code is in; outside of one, nothing is remembered."""
+    """Returns the `Answers` of the current framework run, or a throwaway one outside a run."""
     return ANSWERS.get() or Answers()

@@ -1,4 +1,4 @@
-"""Tool calls that need approval, as questions."""
+"""Asks people to approve an agent's tool calls."""
 
 import json
 from collections.abc import Sequence
@@ -10,7 +10,7 @@ from mesh.integrations.durable import units
 
 
 class ToolCall(NamedTuple):
-    """What an agent wants to do; `arguments` is the text that its model wrote."""
+    """A tool call that needs an approval. `arguments` is the text that the agent's model wrote."""
 
     agent: str
     tool: str
@@ -20,14 +20,14 @@ class ToolCall(NamedTuple):
 
 
 async def approved(calls: Sequence[ToolCall], who: str, *, blocks: bool = False) -> list[bool]:
-    """Asks people about all calls at once.
+    """Asks people about several tool calls at once, and returns whether each was approved.
 
     Args:
-        calls: each answer stays with the very call that it was given for, in whatever order a
-            replay lists them.
-        who: the role that a peer must have to answer.
-        blocks: this is a framework's task, and the handler waits for nothing else: it may be put
-            away meanwhile.
+        calls: The tool calls. Each answer stays with the call that it was given for, even if a
+            replay lists the calls in another order.
+        who: The role that a peer must have to answer.
+        blocks: Whether this runs in a framework's own task while the handler waits for nothing
+            else, so that the workflow may be suspended meanwhile.
     """
     ctx, journal = units.workflow()
     waiting = journal.asking

@@ -75,7 +75,7 @@ def write_error(error: Exception, depth: int = DEPTH_LIMIT) -> Any:
 
 
 def read_error(record: Any) -> Exception:
-    """The exception that `write_error` wrote.
+    """Rebuilds an exception from the plain data that `write_error` returned.
 
     Raises:
         Exception: the record is malformed, or the exception's class is not loaded.

@@ -48,7 +48,7 @@ _SENDING: ContextVar[Sending | None] = ContextVar("mesh_sending", default=None)
 
 @contextmanager
 def sending(request: Sending) -> Iterator[None]:
-    """What the client sends within this block belongs to `request`."""
+    """Attributes the `openai` client's requests inside a ``with`` block to `request`."""
     if openai := sys.modules.get("openai"):
         _wrap_clients(openai)
     outer = _SENDING.get()
@@ -134,7 +134,7 @@ class _Negotiation:
 
 @lru_cache(ENDPOINTS_REMEMBERED)
 def lengths_of(host: str, url: str, model: str) -> LengthFields:
-    """What this process has learned about one model at one endpoint."""
+    """Returns what this process knows about the length limit fields that an endpoint accepts."""
     return LengthFields(host)
 
 

@@ -1,4 +1,4 @@
-"""What to install, where a framework is missing."""
+"""Tells the user which package extra to install if a framework is missing."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def needs_extra(extra: str) -> Iterator[None]:
-    """An import that fails within it says which extra brings the package, in a fitting version."""
+    """Adds the command that installs `extra` to any `ImportError` inside a ``with`` block."""
     try:
         yield
     except ImportError as error:

@@ -1,4 +1,6 @@
-"""Records the error of a unit, raises it again on replay, and tells which errors may pass.
+"""Records the error of a model request or tool call, and raises it again in a replay.
+
+It also tells which errors are transient.
 
 Frameworks branch on the type and attributes of an error, for example to fall back to another
 model, so a replay has to raise the same error. One that cannot be rebuilt becomes `StepFailed`.
@@ -29,7 +31,7 @@ PLACE = "__mesh_place__"
 
 
 def noted_error(error: Exception) -> Noted:
-    """The end of a unit that raised. Of a large error, the deeply nested parts are left out."""
+    """Encodes an exception as a step's outcome. A large error loses its deeply nested parts."""
     for depth in (DEPTH_LIMIT, 4, 2, 1):
         details = {"text": text_of(error), "error": write_error(error, depth)}
         raw = encode_plain(redactor.plain(details))
@@ -39,7 +41,7 @@ def noted_error(error: Exception) -> Noted:
 
 
 def error_of(step: KeptStep) -> Exception:
-    """The error of a unit that is on record as failed."""
+    """Returns the exception to raise for a step that the history records as failed."""
     with suppress(Exception):  # the record may have any shape, and the class runs its own code
         if (error := rebuilt(decode_value(step.value))) is not None:
             error.add_note(f"On record for {step.label}: {step.error_message}")
@@ -48,7 +50,7 @@ def error_of(step: KeptStep) -> Exception:
 
 
 def rebuilt(details: Any) -> Exception | None:
-    """The error that the value of `noted_error` describes, if it can be made again as it was."""
+    """Rebuilds the exception that `noted_error` encoded, or returns None if it would differ."""
     with suppress(Exception):  # the record may have any shape, and the class runs its own code
         if isinstance(details, dict):
             error, text = read_error(details["error"]), details["text"]
@@ -60,14 +62,14 @@ def rebuilt(details: Any) -> Exception | None:
 
 
 def marked(error: Exception, place: str) -> Exception:
-    """The same error, marked as the one that is recorded at this place."""
+    """Tags an exception with the position of the step that records it, and returns it."""
     vars(error)[PLACE] = place
     journal = journal_of(current_context())
     return error if journal is None else journal.blame(error, place)
 
 
 def causes_of(error: BaseException) -> Iterator[BaseException]:
-    """An error, and then the errors that it was raised from."""
+    """Yields an exception, and then each exception in its ``__cause__`` chain."""
     cause: BaseException | None = error
     for _ in range(CAUSES_LIMIT):
         if cause is None:

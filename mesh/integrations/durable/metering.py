@@ -45,7 +45,7 @@ def set_price(model: str, *, input: float, output: float) -> None:
 
 
 def is_limited(ctx: Context) -> bool:
-    """Whether a budget applies that requests draw from."""
+    """Returns whether the task has a budget in tokens or dollars, which model requests use."""
     return "tokens" in ctx.budget or "usd" in ctx.budget
 
 
@@ -60,21 +60,21 @@ def _no_replay() -> Iterator[None]:
 
 
 class Meter:
-    """One request.
+    """Reserves and charges the cost of one model request that a framework sends.
 
     Args:
-        ctx: of the task that pays.
-        model: its name, by which its price is found.
-        provider: who serves it, as genai-prices has them; "" where that is not known.
-        prompt: gives the most tokens that the prompt can have.
-        max_tokens: the user's limit of an answer, if any.
-        answers: how many answers are asked for.
+        ctx: The context of the task whose budget pays for the request.
+        model: The model's name, by which its price is looked up.
+        provider: The provider's id in the genai-prices package, or "" if it is not known.
+        prompt: A function that returns an upper bound on the prompt's tokens.
+        max_tokens: The user's limit on the length of an answer, or None.
+        answers: The number of answers that the request asks for.
 
     Attributes:
-        cap: the ``max_tokens`` that the request has to be given; None where it needs none.
+        cap: The ``max_tokens`` that must be added to the request, or None if none is needed.
 
     Raises:
-        Refused: a budget of money applies, and the model's price is not known.
+        Refused: A budget in dollars applies, and the model's price is not known.
     """
 
     def __init__(
@@ -115,10 +115,12 @@ class Meter:
 
     @asynccontextmanager
     async def reserved(self) -> AsyncIterator[None]:
-        """The request is sent within it, and then `spend` and `check` are called.
+        """Reserves the request's maximum cost for an ``async with`` block.
+
+        Inside the block, send the request and then call `spend` and `check`.
 
         Raises:
-            BudgetExceeded: the budget does not cover it.
+            BudgetExceeded: The budget does not cover the reservation.
         """
         async with AsyncExitStack() as stack:
             with _no_replay():
@@ -129,12 +131,15 @@ class Meter:
 
     @contextmanager
     def reserved_sync(self) -> Iterator[None]:
-        """`reserved`, for threads."""
+        """Reserves the request's maximum cost like `reserved`, for a ``with`` block in a thread."""
         with self._ctx.reserve(tokens=self._most_tokens, usd=self._most_usd), self._settling():
             yield
 
     def spend(self, read: int, written: int, cache_read: int = 0, cache_write: int = 0) -> None:
-        """Spends what the provider reported; tokens of its cache are part of those read."""
+        """Charges the input (`read`) and output (`written`) tokens that the provider reported.
+
+        Tokens that were read from or written to the provider's cache are included in `read`.
+        """
         self._read, self._written = read, written
         if not read + written:
             self._pay(tokens=self._most_tokens, usd=self._most_usd)
@@ -149,7 +154,7 @@ class Meter:
         self._pay(tokens=read + written, usd=self._usd(usage) or 0)
 
     def check(self, finish_reason: str | None, *, is_empty: bool) -> None:
-        """Raises unless the answer is whole, or as long as the caller's own limit allows.
+        """Raises if the model's answer was cut off, except by the caller's own length limit.
 
         Args:
             finish_reason: why the answer ended, if the framework tells.

@@ -47,13 +47,13 @@ class _Failure:
 
 @asynccontextmanager
 async def durable_run(name: str, prompt: str, *, runs_nodes: bool = False) -> AsyncIterator[Branch]:
-    """Gives a run its lane, and records how it failed.
+    """Gives a framework's run its own sequence of steps (a lane), and records how the run fails.
 
     Args:
-        name: of the agent or graph.
-        prompt: tells apart runs that are started within another run.
-        runs_nodes: the run can fail in code that is not a step, so replaying its steps need not
-            lead to the same error.
+        name: The name of the agent or graph.
+        prompt: Text that distinguishes runs which are started inside another run.
+        runs_nodes: Whether the run can fail in code that is not a step, so that replaying its steps
+            need not lead to the same error.
     """
     _, journal = units.workflow()
     outer, is_nested = journal.branch, units.in_run()

@@ -1,9 +1,10 @@
-"""A framework's units of work (model requests, tool calls) as steps of the running workflow.
+"""Records a framework's units of work (model requests and tool calls) as workflow steps.
 
-A run of a framework takes one numbered place of the handler. Below it each unit has a lane that
-goes by name (`mesh.agent.places`), so the order in which the framework's tasks start is of no
-account. A unit's end is step 0 of its lane. What the unit asks of the context stands in the same
-lane, and no other step moves when a replay skips it.
+A framework's run takes one numbered position in the handler. Below that position, each unit has a
+lane, which is a sequence of steps that is identified by name (`mesh.agent.places`). The order in
+which the framework starts its tasks therefore does not matter. A unit's outcome is step 0 of its
+lane. The unit's own context calls are in the same lane, so no other step changes its position when
+a replay skips the unit.
 """
 
 import math
@@ -36,21 +37,24 @@ _write_plain, _ = returned_by(lambda: None)
 
 
 def in_workflow() -> bool:
-    """Whether steps can be kept here: not in a thread, which may run a loop of its own."""
+    """Returns whether the calling code can record workflow steps.
+
+    Code in another thread cannot, even if that thread runs its own event loop.
+    """
     journal = journal_of(current_context())
     return journal is not None and journal.thread == get_ident()
 
 
 def in_run() -> bool:
-    """Whether steps can be kept here, and this is within a run of a framework."""
+    """Returns whether the calling code can record steps and is inside a framework's run."""
     return LANE.get() is not None and in_workflow()
 
 
 def workflow() -> tuple[Context, Journal]:
-    """The running workflow.
+    """Returns the context and the step journal of the running workflow.
 
     Raises:
-        Refused: there is none, or this is within one of its steps or threads.
+        Refused: No workflow is running, or the caller is inside one of its steps or threads.
     """
     ctx = current_context()
     journal = journal_of(ctx)
@@ -65,10 +69,12 @@ def workflow() -> tuple[Context, Journal]:
 
 @contextmanager
 def run(name: str, prompt: str = "") -> Iterator[Branch]:
-    """A run of a framework. One within another goes by its name and prompt.
+    """Opens the sequence of steps (the lane) of a framework's run, for a ``with`` block.
+
+    A run inside another run is identified by its name and prompt.
 
     Raises:
-        Refused: another step of the same branch is under way.
+        Refused: Another step of the same branch is in progress.
     """
     if in_run():
         with lane(f"{name}/{prompt}") as inner:
@@ -83,7 +89,7 @@ def run(name: str, prompt: str = "") -> Iterator[Branch]:
 
 @contextmanager
 def lane(name: str) -> Iterator[Branch]:
-    """Steps within it are counted apart from those beside it."""
+    """Numbers the steps inside a ``with`` block separately from those of concurrent code."""
     _, journal = workflow()
     own = journal.branch.lane(name)
     with journal.in_lane(lambda: own):
@@ -91,13 +97,14 @@ def lane(name: str) -> Iterator[Branch]:
 
 
 async def kept(label: str, identity: str, body: Body, *, keeps_errors: bool = True) -> Any:
-    """The plain value of a unit: from record, or else `body` runs and its end is kept.
+    """Returns the recorded result of a unit of work, or else runs `body` and records its outcome.
 
     Args:
-        label: what the step is called.
-        identity: tells it from units of the same label that may run beside it.
-        body: does the work.
-        keeps_errors: whether each replay raises its error again; else it runs again.
+        label: The step's name.
+        identity: Text that distinguishes the unit from concurrent units with the same label.
+        body: The async function that does the work.
+        keeps_errors: Whether an error is recorded, so that every replay raises it again. Otherwise
+            a replay runs the failed unit again.
     """
     own = workflow()[1].branch.lane(f"{label}/{identity}")
     return _value_of(*await _ended(own, label, body, keeps_errors=keeps_errors))
@@ -106,15 +113,17 @@ async def kept(label: str, identity: str, body: Body, *, keeps_errors: bool = Tr
 async def kept_request(
     label: str, identity: str, send: Body, *, details: str = "", retries: int = RETRIES
 ) -> Any:
-    """As `kept`, for a request to a model. A rejected answer is requested again.
+    """Returns the recorded answer to a model request, or else sends the request and records it.
+
+    If the recorded answer was rejected, the request is sent again.
 
     Args:
-        label: what the step is called.
-        identity: tells it from requests of the same label that may run beside it.
-        send: sends the request once.
-        details: tells it from requests of the same identity. A record that was made without
-            details is taken as well, because stored runs have such records.
-        retries: how often it is sent again after an error that may pass.
+        label: The step's name.
+        identity: Text that distinguishes the request from concurrent ones with the same label.
+        send: The async function that sends the request once.
+        details: Text that distinguishes requests with the same identity. A record without details
+            also matches, because stored runs have such records.
+        retries: How often the request is retried after a transient error.
     """
     _, journal = workflow()
     branch, answers = journal.branch, current_answers()
@@ -187,5 +196,5 @@ async def _sent(send: Body, retries: int) -> Any:
 
 
 def noted_plain(value: Any) -> Noted:
-    """A plain value as the end of a step; a failure where it is too large or holds a secret."""
+    """Encodes a value as a step's outcome: a failure if it is too large or has a secret."""
     return noted_value(value, _write_plain)

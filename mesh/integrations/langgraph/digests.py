@@ -14,7 +14,7 @@ ROLES = ("human", "user", "ai", "assistant", "AIMessageChunk", "system", "develo
 
 
 def digest_of(what: list[Any], given: list[Any]) -> str:
-    """The digest of what is started, and of the parts of its input that can be described."""
+    """Hashes a subgraph's or task's identity together with the describable parts of its input."""
     text = _text_of([*what, *given]) or fingerprint([*what, *map(_text_of, given)])
     return hashlib.blake2b(text.encode(errors="surrogatepass"), digest_size=12).hexdigest()
 

@@ -33,11 +33,11 @@ SHOWN_LIMIT = 300
 
 
 class Interrupts:
-    """The interrupts of one run, and their answers.
+    """Matches the interrupts of one durable graph run with people's answers.
 
     Attributes:
-        nodes: those of the current leg.
-        separate: the ids of the interrupts of separate graphs that its nodes have invoked.
+        nodes: The nodes of the current leg, which is the part of the run up to the next interrupts.
+        separate: The ids of the interrupts of separate graphs that the run's nodes have invoked.
     """
 
     def __init__(self, nodes: Nodes) -> None:
@@ -69,7 +69,7 @@ class Interrupts:
                 )
 
     def notes_on(self, raised: dict[str, Interrupt[Any]]) -> dict[str, Any]:
-        """What the record of a leg holds besides the interrupts that ended it."""
+        """Returns the bookkeeping that is recorded with the interrupts that ended a leg."""
         return {
             "askers": {id: self._askers[id] for id in raised if id in self._askers},
             "remarks": {id: self._remarks[id] for id in raised if id in self._remarks},
@@ -77,7 +77,7 @@ class Interrupts:
         }
 
     def take_notes(self, raised: dict[str, Interrupt[Any]], notes: dict[str, Any]) -> None:
-        """Takes what `notes_on` returned, in this attempt or an earlier one.
+        """Restores the bookkeeping that `notes_on` returned, in this attempt or an earlier one.
 
         Raises:
             Refused: a node keeps asking something else than what was answered.
@@ -102,15 +102,15 @@ class Interrupts:
                 )
 
     def add(self, interrupt: Interrupt[Any], answer: Any) -> None:
-        """Takes the answer to an interrupt."""
+        """Stores a person's answer to an interrupt."""
         self._answered[interrupt.id] = (interrupt, answer)
 
     def answer_to(self, value: Any, response_schema: Any) -> Any:
-        """Does what `interrupt` does.
+        """Implements LangGraph's `interrupt` in a durable run: returns the interrupt's answer.
 
         Raises:
-            GraphInterrupt: it has no valid answer yet.
-            Refused: too many of its answers were invalid.
+            GraphInterrupt: The interrupt has no valid answer yet.
+            Refused: Too many of its answers were invalid.
         """
         node, call = position()
         expected, answers = Expected(value, response_schema), current_answers()
@@ -153,7 +153,7 @@ class Interrupts:
 
 
 INTERRUPTS: ContextVar[Interrupts | None] = ContextVar("mesh_interrupts", default=None)
-"""Those of the graph that runs here."""
+"""The interrupts of the durable graph run that the current code belongs to."""
 
 
 def running_interrupts() -> Interrupts | None:

@@ -23,7 +23,7 @@ INSTEAD = (
 
 
 class LeftOver:
-    """What earlier legs and attempts have recorded, and the current leg has not asked for yet."""
+    """Tracks the recorded task calls and subgraphs that re-executed nodes have not repeated yet."""
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
@@ -38,20 +38,20 @@ class LeftOver:
         self._ended.clear()
 
     def expect(self, node: str, kind: Kind, number: int, started: Started) -> None:
-        """Has a node, or a tool call in it, ask for this again before it ends."""
+        """Notes that a node, or a tool call in it, must repeat this work before it ends."""
         self._expected.setdefault(node, {})[kind, number] = started
 
     def meet(self, node: str, kind: Kind, number: int) -> None:
-        """A node has asked for this."""
+        """Notes that a node has repeated a recorded task call or subgraph."""
         self._expected.get(node, {}).pop((kind, number), None)
 
     def end(self, node: str) -> None:
-        """A node has run to its end. One whose result comes from a cache has not."""
+        """Notes that a node has run to its end. This does not apply if its result was cached."""
         if self._expected.get(node):
             self._ended.append(node)
 
     def may_retry(self, node: str) -> None:
-        """A node has a retry policy. Any of its work may be that of a try which has failed."""
+        """Exempts a node with a retry policy, whose recorded work may belong to a failed try."""
         self._expected.pop(node, None)
 
     def check_writes(self, id: str) -> None:
@@ -66,7 +66,7 @@ class LeftOver:
                 self.check(node)
 
     def check(self, node: str, call: str = "") -> None:
-        """Reports what a node has left over, or only one tool call in it.
+        """Reports the recorded work that a node, or one tool call in it, has not repeated.
 
         Raises:
             WorkflowChanged: something is left over, and the workflow is strict.

@@ -1,8 +1,8 @@
-"""Requests of LangChain's chat models: within the budget in any handler, and steps in a graph.
+"""Charges LangChain chat model requests to the budget, and records them as steps in a graph.
 
-Nodes hold their models themselves, and LangChain's callbacks can neither limit an answer nor give
-one from record. So the public methods of `BaseChatModel` that requests go through are wrapped.
-Outside handlers they do what they did.
+Nodes hold their own model objects, and LangChain's callbacks can neither limit an answer nor supply
+a recorded one. The public methods of `BaseChatModel` that requests go through are therefore
+wrapped. Outside handlers, they behave as before.
 """
 
 import json
@@ -39,7 +39,7 @@ LIMITS = (
 )
 """What providers' models call the limit of an answer."""
 FINISH_REASONS = ("finish_reason", "stop_reason", "stopReason", "done_reason")
-"""What they call the reason why an answer ended."""
+"""The names that providers use for the reason why an answer ended."""
 UNSENT = ("callbacks", "config", "metadata", "run_id", "run_name", "tags")
 """Keywords that are no part of a request."""
 
@@ -51,7 +51,7 @@ _IS_METERED = ContextVar("mesh_is_metered", default=False)
 
 
 def wrap_chat_models() -> None:
-    """Wraps the methods; to be called once."""
+    """Wraps the request methods of `BaseChatModel` to meter and record them. Call this once."""
     for wrapper in (_generate, _agenerate, _stream, _astream):
         name = wrapper.__name__.removeprefix("_")
         original = getattr(BaseChatModel, name)

@@ -20,16 +20,16 @@ RUN = "__mesh_run"
 A graph that is given only a `thread_id` inherits nothing from its node, and is a separate one.
 """
 UNKEPT = "__mesh_unkept"
-"""Among the same values, within a subgraph that has no checkpoints."""
+"""The configurable key that marks the code inside a subgraph without checkpoints."""
 
 
 class Started(NamedTuple):
     """A subgraph or a call of a `@task` that a node has started.
 
     Attributes:
-        call: the tool call that started it, or "".
-        name: that of its graph or its function.
-        digest: of what was started, and of its input.
+        call: The id of the tool call that started it, or "".
+        name: The name of the subgraph or of the task's function.
+        digest: A hash of what was started and of its input.
     """
 
     call: str
@@ -38,14 +38,16 @@ class Started(NamedTuple):
 
 
 class Nodes:
-    """The nodes of one leg of a run. A node that runs again in a later leg finds its steps.
+    """Gives each graph node its own sequence of steps (a lane) during one leg of a run.
+
+    A node that runs again in a later leg finds its recorded steps in the same lane.
 
     Args:
-        run: the lane of the run.
-        thread_id: the thread of its checkpoints.
+        run: The lane of the whole run.
+        thread_id: The LangGraph thread that has the run's checkpoints.
 
     Attributes:
-        lanes: by the namespace of a node, and by its tool call if that has a lane of its own.
+        lanes: The lanes, by a node's namespace and by the tool call if that has its own lane.
     """
 
     def __init__(self, run: Branch, thread_id: str) -> None:
@@ -56,11 +58,14 @@ class Nodes:
         self._lock = Lock()
 
     def is_current(self) -> bool:
-        """Whether the current node is one of these, and not of a separate graph."""
+        """Returns whether the running node belongs to this run, and not to a separate graph."""
         return _settings().get(RUN) == self._thread_id
 
     def lasting_position(self) -> tuple[str, str]:
-        """`position`, or the outermost node if the current one may have a new id in each leg."""
+        """Returns the current `position` in a form that stays the same from one leg to the next.
+
+        If the current node may get a new id in each leg, the outermost node is used instead.
+        """
         settings, (node, call) = _settings(), position()
         if settings["thread_id"] == self._thread_id and not settings.get(UNKEPT):
             return node, call

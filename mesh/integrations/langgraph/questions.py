@@ -1,4 +1,4 @@
-"""What people are asked for an interrupt, and what its node is given for their answer."""
+"""Turns a LangGraph interrupt into a question to people, and their answer into its result."""
 
 from enum import StrEnum
 from typing import Any, Self
@@ -56,10 +56,10 @@ class InvalidAnswer(ValueError):
 
 
 class Expected:
-    """What an interrupt expects for an answer.
+    """The form of answer that a LangGraph interrupt accepts.
 
     Attributes:
-        schema: its JSON Schema, if that is known.
+        schema: The answer's JSON Schema, or None if it is not known.
     """
 
     def __init__(self, value: Any, response_schema: Any) -> None:
@@ -75,10 +75,10 @@ class Expected:
             self._allowed, self.schema = allowed, _schema_of_decisions(allowed)
 
     def read(self, answer: Any) -> Any:
-        """What `interrupt` returns for an answer.
+        """Converts a person's answer to the value that `interrupt` returns to its node.
 
         Raises:
-            InvalidAnswer: it does not fit.
+            InvalidAnswer: The answer does not have the expected form.
         """
         if self._adapter is not None:
             try:

@@ -1,4 +1,4 @@
-"""A graph's values on record, read strictly, for they come back from peers."""
+"""Serialises a graph's values for the history, and reads them strictly, as they come from peers."""
 
 import threading
 from base64 import b64decode, b64encode
@@ -16,19 +16,20 @@ Types = Iterable[type | tuple[str, ...]]
 
 
 class StrictSerializer(JsonPlusSerializer):
-    """Builds LangGraph's safe types and the given ones, whatever the environment says.
+    """A checkpoint serialiser that rebuilds only LangGraph's safe types and the given ones.
 
-    Where LangGraph would hand on the fields of another type as a dict, this refuses.
+    Environment settings do not change that. LangGraph would return the fields of any other type as
+    a dict, but this raises an error.
     """
 
     def __init__(self, types: Types = ()) -> None:
         super().__init__(allowed_msgpack_modules=list(types))
 
     def dump(self, values: list[Any]) -> str:
-        """A record of values: LangGraph's MessagePack, as base64.
+        """Encodes values for the history, as LangGraph's MessagePack in base64.
 
         Raises:
-            Refused: it holds a secret, or could not be read again.
+            Refused: A value contains a secret, or could not be decoded again.
         """
         _, packed = self.dumps_typed(values)
         if found := redactor.found_in(packed, but_inputs=True):
@@ -42,10 +43,10 @@ class StrictSerializer(JsonPlusSerializer):
         return record
 
     def load(self, record: str) -> Any:
-        """The values of a record.
+        """Decodes the values that `dump` encoded.
 
         Raises:
-            Refused: one is of a type that is not allowed.
+            Refused: A value has a type that is not allowed.
         """
         blocked: list[str] = []
         thread = threading.get_ident()

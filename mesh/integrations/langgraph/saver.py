@@ -45,7 +45,7 @@ FORMAT = 2
 
 
 class Log:
-    """The checkpoints of one run.
+    """The recorded checkpoints of one durable graph run, and the state that is derived from them.
 
     Attributes:
         memory: what the changes so far have come to.
@@ -93,12 +93,13 @@ class Log:
             self._apply(decode_value(step.value))
 
     async def append(self, *change: Any, check: Callable[[], None] | None = None) -> None:
-        """Has a change kept, and applies it.
+        """Records a change as a workflow step, and applies it to the in-memory checkpoints.
 
-        `check` may stop the run first. It is called when all earlier changes have been kept.
+        `check` is called once all earlier changes are recorded, and may raise to stop the run
+        first.
 
         Raises:
-            Refused: it is too large, or holds a secret or a type that is not allowed.
+            Refused: The change is too large, or contains a secret or a type that is not allowed.
         """
         record = self.serde.dump(list(change))
         async with self._lock:
@@ -108,11 +109,11 @@ class Log:
             await self._keep(record)
 
     def note_task(self, node: str, number: int, started: Started, id: str) -> None:
-        """Has a call of a task kept before the next change, and so before its result."""
+        """Queues a `@task` call to be recorded before the next change, and so before its result."""
         self._noted.append([node, number, *started, id])
 
     def note_error(self, id: str, error: Exception) -> None:
-        """Has the failure of a call or a caller kept, in its order among the calls."""
+        """Queues the failure of a call or its caller to be recorded, in order with the calls."""
         self.errors[id] = error
         self._noted.append(id)
 
@@ -208,7 +209,7 @@ class Log:
 
 
 LOG: ContextVar[Log | None] = ContextVar("mesh_checkpoints", default=None)
-"""Of the graph that runs here."""
+"""The checkpoint log of the durable graph run that the current code belongs to."""
 
 
 class MeshSaver(BaseCheckpointSaver[str]):
@@ -332,7 +333,7 @@ def is_on_loop() -> bool:
 
 
 def blocking() -> Refused:
-    """The error of a plain call that would wait for the loop that it holds up."""
+    """Returns the error for a synchronous call that would deadlock the event loop."""
     return Refused(
         "Blocking",
         "calling `invoke` or `stream` in a coroutine blocks the event loop that the call itself "
@@ -341,10 +342,10 @@ def blocking() -> Refused:
 
 
 def current_log() -> Log:
-    """The log of the graph that runs here.
+    """Returns the checkpoint log of the durable graph run that the current code belongs to.
 
     Raises:
-        Refused: there is none.
+        Refused: The code is not inside such a run.
     """
     log = LOG.get()
     if log is None:

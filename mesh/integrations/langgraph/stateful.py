@@ -18,7 +18,7 @@ from mesh.integrations.langgraph.nodes import id_of_node, position
 CALL = "__mesh_call"
 """Among the configurable values of a subgraph: which call this is, or "" if it is not stateful."""
 CALLER = "mesh_caller"
-"""The same in the metadata of a checkpoint."""
+"""The key under which a checkpoint's metadata names the subgraph call that made it."""
 
 
 def is_stateful(settings: dict[str, Any]) -> bool:
@@ -36,7 +36,7 @@ def with_call(config: dict[str, Any], number: int) -> dict[str, Any]:
 
 
 def without_call(config: dict[str, Any]) -> dict[str, Any]:
-    """The config of any other graph, which would inherit the `CALL` of its parent."""
+    """Returns a graph's config with `CALL` cleared, so that it does not inherit its parent's."""
     return {**config, "configurable": {**config["configurable"], CALL: ""}}
 
 
@@ -69,7 +69,7 @@ class StatefulCalls:
         """By namespace: the newest checkpoint, if it does not name its call."""
 
     def add(self, namespace: str, id: str, metadata: dict[str, Any]) -> None:
-        """Takes a checkpoint that has been kept."""
+        """Notes a recorded checkpoint, and the subgraph call that made it."""
         if call := metadata.get(CALLER):
             self._checkpoints[namespace, call] = id
             self._unnamed.pop(namespace, None)
@@ -77,7 +77,7 @@ class StatefulCalls:
             self._unnamed[namespace] = _Unnamed(metadata.get("parents", {}), set())
 
     def add_interrupt(self, task: str) -> None:
-        """Takes the id of a node or task whose interrupt has been kept."""
+        """Notes that the interrupt of the node or task with this id has been recorded."""
         for each in self._unnamed.values():
             each.interrupted.add(task)
 

@@ -88,7 +88,7 @@ _Taken = dict[int, tuple[_Start, _Choice]]
 
 
 class Subgraphs:
-    """The subgraphs of one run, in one attempt."""
+    """Matches the subgraphs that one attempt of a run starts with their recorded checkpoints."""
 
     def __init__(self, log: Log, thread_id: str) -> None:
         self._log, self._thread_id = log, thread_id
@@ -103,7 +103,7 @@ class Subgraphs:
         self._lock = Lock()
 
     def begin_leg(self) -> None:
-        """The graph is about to start or resume."""
+        """Notes which recorded subgraphs must start again, before the graph starts or resumes."""
         for node, subgraphs in self._log.subgraphs.items():
             for number, each in subgraphs.items():
                 is_exempt = f"{node}/{number}" in self._log.optional
@@ -111,7 +111,7 @@ class Subgraphs:
                     self._log.left_over.expect(node, "starting the subgraph", number, each)
 
     def prepare(self, loop: Any) -> None:
-        """Fits a new loop to this run."""
+        """Attaches this run's checkpoint log and resume settings to a new LangGraph loop."""
         # The callbacks that end nodes and calls have no context variables.
         loop.mesh_log, loop.mesh_left_over = self._log, self._log.left_over
         loop.config = self._log.stateful.resuming_or_not(loop.config)
@@ -212,11 +212,11 @@ class Subgraphs:
 
 
 SUBGRAPHS: ContextVar[Subgraphs | None] = ContextVar("mesh_subgraphs", default=None)
-"""Those of the graph that runs here."""
+"""The subgraphs of the durable graph run that the current code belongs to."""
 
 
 def wrap_loops() -> None:
-    """Wraps the constructors; to be called once."""
+    """Wraps the constructors of LangGraph's two loop classes. Call this once."""
     classes: tuple[Any, ...] = (SyncPregelLoop, AsyncPregelLoop)
     for each in classes:
         each.__init__ = _wrapped(each.__init__)

@@ -39,7 +39,7 @@ class TaskErrors:
         """By caller: when each of its calls has failed."""
 
     def called(self, caller: str, call: str) -> None:
-        """A caller has made a new call, or started a new subgraph."""
+        """Notes that a caller has made a new `@task` call, or started a new subgraph."""
         self._callers[call] = caller
         self._made.setdefault(caller, {})[call] = next(self._order)
 
@@ -48,11 +48,11 @@ class TaskErrors:
         return list(self._made.get(caller, ()))
 
     def is_call(self, id: str) -> bool:
-        """Whether this is the id of a call of a task."""
+        """Returns whether an id belongs to a `@task` call."""
         return id in self._callers
 
     def failed(self, id: str, details: Any, retried: list[str]) -> None:
-        """A node or a call has failed, and those of its calls in `retried` are to run again."""
+        """Notes that a node or call has failed, and that its calls in `retried` will run again."""
         failed = self._failed.get(id, {})
         first = min([failed.pop(call, math.inf) for call in retried], default=math.inf)
         self.after_retried |= {call for call, at in self._made.get(id, {}).items() if at > first}

@@ -49,7 +49,7 @@ class _Execution(NamedTuple):
 
 
 class TaskCalls:
-    """The calls of tasks in one run, in one attempt."""
+    """Matches the `@task` calls that one attempt of a run makes with their recorded results."""
 
     def __init__(self, log: Log, thread_id: str) -> None:
         self.log, self._thread_id = log, thread_id
@@ -61,7 +61,7 @@ class TaskCalls:
         self._lock = Lock()
 
     def begin_leg(self) -> None:
-        """The graph is about to start or resume."""
+        """Notes which recorded calls must be made again, before the graph starts or resumes."""
         self._callers.clear()
         for node, calls in self.log.tasks.items():
             for number, (started, id) in calls.items():
@@ -70,7 +70,7 @@ class TaskCalls:
                     self.log.left_over.expect(node, "calling the task", number, started)
 
     def accept(self, push: Callable[[int], Any], caller: Any, number: int, call: Any) -> Any:
-        """Has `push` accept a call under the number that belongs to it, instead of `number`.
+        """Schedules a `@task` call with `push`, under its recorded number instead of `number`.
 
         Raises:
             WorkflowChanged: the call cannot be matched with the history.
@@ -158,7 +158,7 @@ class TaskCalls:
 
 
 TASK_CALLS: ContextVar[TaskCalls | None] = ContextVar("mesh_task_calls", default=None)
-"""Those of the graph that runs here."""
+"""The `@task` calls of the durable graph run that the current code belongs to."""
 _HANDLING: ContextVar[BaseException | None] = ContextVar("mesh_handling", default=None)
 """The error that the caller of a task is handling. The call is accepted in another coroutine."""
 

@@ -27,7 +27,7 @@ Method = Callable[..., Any]
 
 
 def wrap_tool_node() -> None:
-    """Wraps the methods; to be called once.
+    """Wraps three methods of LangGraph's `ToolNode` to record each tool call. Call this once.
 
     Raises:
         ImportError: this version of LangGraph lacks one of them.

@@ -1,4 +1,4 @@
-"""A connection to one MCP server, for any thread: opened at its first use, and after each loss.
+"""A thread-safe connection to one MCP server, which opens on first use and after each loss.
 
 The SDK runs on an event loop in a thread of its own. So tools can be listed while an agent's
 file is imported, and called whatever loop the agent has.
@@ -25,18 +25,18 @@ from mesh.integrations.mcp.endpoints import BadRequest, Command, HttpFault, Turn
 from mesh.integrations.mcp.errors import ServerFault, ServerLost, ServerUnavailable, ToolFailed
 
 PAGES_LIMIT = 100
-"""Of the list of a server's tools."""
+"""The maximum number of pages that are read from a server's list of tools."""
 PING_S = 10.0
 """How long a server may take to show that it still knows a session."""
 NOT_SENT = (httpx2.ConnectError, httpx2.ConnectTimeout, TurnedAway)
 
 
 class Connection:
-    """Lists and calls a server's tools.
+    """Lists and calls the tools of one MCP server.
 
     Args:
-        endpoint: the way to the server.
-        start_s: how long it may take until it answers for the first time.
+        endpoint: The command that starts the server, or its URL.
+        start_s: The number of seconds that the server may take to answer for the first time.
     """
 
     def __init__(self, endpoint: Command | Url, start_s: float) -> None:
@@ -46,17 +46,22 @@ class Connection:
         self._loop = _loop()
 
     def tools(self) -> list[Tool]:
-        """All its tools, in a session for this alone: who only imports a file keeps no server.
+        """Lists the server's tools.
+
+        This uses a temporary session, so that importing an agent's file leaves no server running.
 
         Raises:
-            ServerUnavailable: it did not list them.
+            ServerUnavailable: The server did not list its tools.
         """
         return asyncio.run_coroutine_threadsafe(self._tools(), self._loop).result()
 
     def call(
         self, tool: str, inputs: dict[str, Any], traceparent: str, progress: ProgressFnT
     ) -> Future[CallToolResult]:
-        """Begins a call. Its future can be cancelled, and fails with what `errors` has."""
+        """Starts a tool call, and returns a future that can be cancelled.
+
+        If the call fails, the future raises one of the errors in the module `errors`.
+        """
         calling = self._call(tool, inputs, {"traceparent": traceparent}, progress)
         return asyncio.run_coroutine_threadsafe(calling, self._loop)
 

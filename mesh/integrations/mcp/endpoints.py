@@ -1,4 +1,4 @@
-"""The two ways to an MCP server: a command on stdio, and a URL of streamable HTTP."""
+"""The two transports to an MCP server: a command's stdio, and streamable HTTP at a URL."""
 
 import os
 import re
@@ -22,10 +22,10 @@ from mesh.integrations.retry_headers import seconds_to_wait
 
 GUARD = Path(__file__).with_name("guard.py")
 LINES_KEPT = 5
-"""Of a server's stderr, for errors."""
+"""The number of recent lines of a server's stderr that error messages quote."""
 LINE_LIMIT = 64 * 1024
 QUOTED_LIMIT = 300
-"""Characters of each line that is kept."""
+"""The maximum number of characters that are quoted from each line."""
 DRAIN_S = 1.0
 CONNECT_S = 10.0
 EVENT_LIMIT = 16 * 1024 * 1024
@@ -35,7 +35,7 @@ _SECRET = re.compile(r"\$\{secret:([^}]*)\}")
 
 
 class Command:
-    """A server that is a process of this one's. `name` leaves out its arguments."""
+    """An MCP server that runs as a child process. `name` is its program, without arguments."""
 
     def __init__(self, words: Sequence[str], env: Mapping[str, str], cwd: Path) -> None:
         if any(_SECRET.search(word) for word in words):
@@ -50,13 +50,13 @@ class Command:
         self._said: deque[str] = deque(maxlen=LINES_KEPT)
 
     def hint(self) -> str:
-        """What may help to find out why it does not answer."""
+        """Returns a troubleshooting hint for a server that does not answer, such as its stderr."""
         said = " | ".join(self._said.copy())
         return f"it said last: {said}" if said else "try its command in a shell"
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[tuple[Any, Any]]:
-        """Starts it; gives the streams from and to it."""
+        """Starts the server, and yields the streams for reading from it and writing to it."""
         parameters = StdioServerParameters(
             command=sys.executable,
             args=["-I", "-S", str(GUARD), str(os.getpid()), *self._words],
@@ -92,7 +92,7 @@ class HttpFault(httpx2.RequestError):
 
 
 class TurnedAway(HttpFault):
-    """A request was not acted on, for want of rights or for its rate."""
+    """The MCP server did not act on a request, because it was unauthorised or rate limited."""
 
 
 class BadRequest(TurnedAway):
@@ -100,7 +100,7 @@ class BadRequest(TurnedAway):
 
 
 class Url:
-    """A server that runs elsewhere. `name` leaves out all parts that may hold a token."""
+    """An MCP server that is reached over HTTP. `name` omits the URL parts that may hold a token."""
 
     def __init__(self, url: str, headers: Mapping[str, str]) -> None:
         self.name = urlsplit(url).netloc.rpartition("@")[2]
@@ -108,12 +108,12 @@ class Url:
         self._headers = headers
 
     def hint(self) -> str:
-        """What may help to find out why it does not answer."""
+        """Returns a troubleshooting hint for a server that does not answer."""
         return "check that it runs, its URL, and headers="
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[tuple[Any, Any]]:
-        """Gives the streams from and to it."""
+        """Connects to the server, and yields the streams for reading from it and writing to it."""
         async with (
             httpx2.AsyncClient(
                 timeout=httpx2.Timeout(None, connect=CONNECT_S),  # a skill has its own

@@ -15,11 +15,11 @@ import sys
 
 LOOK_S = 0.2
 GRACE_S = 1.0
-"""Between SIGTERM and SIGKILL."""
+"""The number of seconds between SIGTERM and SIGKILL."""
 
 
 def main() -> None:
-    """See the module."""
+    """Runs the MCP server's command, and kills its process group when it or the worker exits."""
     worker, command = int(sys.argv[1]), sys.argv[2:]
     signal.signal(signal.SIGTERM, lambda *_: None)  # SIG_IGN would be inherited
     try:

@@ -1,4 +1,4 @@
-"""An MCP server over streamable HTTP, behind a token."""
+"""Serves an MCP server over streamable HTTP, protected by a bearer token."""
 
 import socket
 from collections.abc import Callable
@@ -19,13 +19,13 @@ BODY_LIMIT = 4 * 1024 * 1024
 async def serve_http(
     server: Server[Any], listener: socket.socket, token: str, serving: Callable[[str], None]
 ) -> None:
-    """Serves until SIGINT or SIGTERM.
+    """Serves an MCP server over HTTP until the process gets SIGINT or SIGTERM.
 
     Args:
-        server: what is served.
-        listener: where.
-        token: what each request must bring; "" lets everybody in.
-        serving: is told the URL, once requests are answered.
+        server: The MCP server.
+        listener: The listening socket to accept connections on.
+        token: The token that each request must present, or "" to allow all requests.
+        serving: A function that is called with the URL once the server is ready.
     """
     # Against web pages that reach for this port. Other hosts may know this one by any name.
     names = [name + ports for name in (host_of(listener), "localhost") for ports in ("", ":*")]

@@ -13,10 +13,13 @@ from mesh.client import AsyncClient
 from mesh.limits import NotAValue, check_value
 
 BUILT_IN = "mesh."
-"""Skills of the mesh itself begin so; they are offered only by their full names."""
+"""The name prefix of the mesh's built-in skills, which are offered only if named in full."""
 RUN_TOOLS = ("status", "answer", "cancel")
 LONG_MS = 60_000
-"""A skill whose target, or else timeout, is above this is long. Clients often wait no longer."""
+"""A skill is long-running if its target, or else its timeout, is above this.
+
+MCP clients often wait no longer for a call.
+"""
 NAME_LIMIT = 64
 """Characters of a tool's name that the providers of models accept."""
 DIGEST_DIGITS = 8
@@ -34,7 +37,7 @@ class _Outline(msgspec.Struct):
 
 
 class Offered(NamedTuple):
-    """A skill, as ``name@version``, and its tool."""
+    """A skill (``name@version``), whether it is long-running, and the MCP tool that calls it."""
 
     skill: str
     is_long: bool
@@ -42,11 +45,12 @@ class Offered(NamedTuple):
 
 
 class Offer(NamedTuple):
-    """What to offer; patterns are a shell's, such as ``search_*``.
+    """Selects the skills to offer as MCP tools, by shell-style patterns such as ``search_*``.
 
     Attributes:
-        skills: patterns of the skills' names; none for all that agents host.
-        long: patterns of those that are long, whatever they declare.
+        skills: Patterns for the names of the skills to offer. If it is empty, all skills that
+            agents host are offered.
+        long: Patterns for the skills to treat as long-running, whatever they declare.
     """
 
     skills: Sequence[str] = ()
@@ -60,7 +64,7 @@ class Offer(NamedTuple):
         return not self.skills or matches(name, self.skills)
 
     async def tools(self, client: AsyncClient) -> dict[str, Offered]:
-        """The highest version of each offered skill that is hosted now, by its tool's name."""
+        """Returns the highest hosted version of each offered skill, by the name of its tool."""
         tools: dict[str, Offered] = {}
         # A skill whose name needs no change has the first claim to it.
         for name in sorted(await hosted(client), key=lambda name: _plain(name) != name):
@@ -93,7 +97,7 @@ def matches(name: str, patterns: Sequence[str]) -> bool:
 
 
 def tool_name(wanted: str, taken: Container[str]) -> str:
-    """A name that every client accepts and no other tool has."""
+    """Returns a tool name close to `wanted` that every MCP client accepts and is not `taken`."""
     name = f"call_{wanted}" if wanted in RUN_TOOLS else _plain(wanted)
     while name in taken or len(name) > NAME_LIMIT:
         digest = hashlib.sha256(f"{wanted} {name}".encode()).hexdigest()[:DIGEST_DIGITS]
@@ -102,7 +106,7 @@ def tool_name(wanted: str, taken: Container[str]) -> str:
 
 
 def with_items(schema: Any) -> Any:
-    """The same schema, where each array names its items: some clients refuse any other."""
+    """Returns a copy of a JSON Schema in which every array has ``items``, as some clients need."""
     if isinstance(schema, list):
         return [with_items(each) for each in schema]
     if not isinstance(schema, dict):

@@ -1,7 +1,7 @@
-"""Runs of offered skills, as an MCP client starts, watches, answers and cancels them.
+"""Lets an MCP client start, watch, answer and cancel runs of the offered skills.
 
-Nothing of a run is kept here. Its id is its task's, so it can be asked for at any `mesh mcp`
-of the mesh that offers its skill, also after a restart.
+This module stores no state. A run's id is its task id, so any `mesh mcp` server of the mesh that
+offers the skill can report on the run, even after a restart.
 """
 
 import contextlib
@@ -20,18 +20,18 @@ Report = Callable[[Status], Awaitable[None]]
 
 OPEN = ("accepted", "running", "waiting")
 LOOK_S = 0.25
-"""Between two looks at a run that is waited for."""
+"""The seconds between two polls of a run that a client is waiting for."""
 CANCEL_S = 5.0
 """How long it may take to stop the task of a call that was given up."""
 REASON = "cancelled by an MCP client"
 QUESTIONS_LIMIT = 20
-"""Open questions in one status, the oldest first."""
+"""The maximum number of open questions in one status. The oldest come first."""
 _OF_A_TASK = ("progress", "waits_for", "incomplete")
 _OF_A_QUESTION = ("id", "question", "options", "schema", "about", "default", "until", "who")
 
 
 class Runs:
-    """Reaches the runs of offered skills, and no others."""
+    """Gives MCP clients access to the runs of offered skills, and to no other tasks."""
 
     def __init__(self, client: AsyncClient, offer: Offer) -> None:
         self._client = client
@@ -45,7 +45,7 @@ class Runs:
     async def call(
         self, skill: str, inputs: dict[str, Any], wait_s: float, report: Report
     ) -> Status:
-        """Starts a run and waits as `status` does; being cancelled stops the run."""
+        """Starts a run and waits for it as `status` does. Cancelling this call cancels the run."""
         until = anyio.current_time() + wait_s
         handle = await self._client.submit(skill, **inputs)
         status = {"run": handle.id, "skill": skill, "state": "accepted", "questions": []}
@@ -66,10 +66,10 @@ class Runs:
             raise
 
     async def status(self, run: str, wait_s: float, report: Report) -> Status:
-        """How a run stands once it has ended or asks something, or after so many seconds.
+        """Returns a run's status once it has ended or asks a question, or after `wait_s` seconds.
 
         Raises:
-            Refused: UnknownRun.
+            Refused: No offered skill has a run with this id (``UnknownRun``).
         """
         until = anyio.current_time() + wait_s
         status = await self._look(run)
@@ -96,10 +96,10 @@ class Runs:
         return {"run": run, **await self._client.answer(question, value)}
 
     async def cancel(self, run: str) -> Status:
-        """Stops a run with all that is below it.
+        """Cancels a run and all tasks that it has started, and returns its status.
 
         Raises:
-            Refused: UnknownRun.
+            Refused: No offered skill has a run with this id (``UnknownRun``).
         """
         await self._task(run)
         await self._client.cancel(run, REASON)

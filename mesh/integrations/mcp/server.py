@@ -1,8 +1,9 @@
-"""The MCP server of a mesh: lists its tools, and turns their calls into runs.
+"""The MCP server of a mesh, which lists skills as tools and turns tool calls into runs.
 
-Whatever a model can mend or should know of (wrong inputs, a task that failed, no peer) is a
-tool's result with ``isError``. An unknown tool is a protocol error, as the specification demands.
-Tools declare no output schema, since a call that takes too long answers with its run.
+A problem that a model can fix or should know about (invalid inputs, a failed task, no reachable
+peer) is returned as a tool result with ``isError``. An unknown tool is a protocol error, as the
+specification requires. Tools declare no output schema, because a call that takes too long returns
+the status of its run instead of a result.
 """
 
 import contextlib
@@ -31,9 +32,12 @@ from mesh.local.errors import MeshError
 from mesh.local.json_values import json_bytes
 
 WATCH_S = 2.0
-"""Between two looks at which skills are hosted."""
+"""The seconds between two checks of which skills are hosted."""
 LISTENERS_LIMIT = 256
-"""Clients of protocol versions before 2026 that are told of a change: those that listed last."""
+"""How many clients with a protocol version before 2026 are notified of changes to the tools.
+
+They are the clients that listed the tools most recently.
+"""
 INSTRUCTIONS = (
     "These tools are the skills of a mesh of agents. A tool named start_… begins a run that goes "
     "on by itself, and any other tool may answer with such a run where it takes long. Call "
@@ -67,13 +71,13 @@ class _Cancel(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class MeshServer(Server[Any]):
-    """Serves the skills of a mesh.
+    """An MCP server that offers the skills of a mesh as tools.
 
     Args:
-        client: an open one, with the options that each call shall have.
-        offer: which skills.
-        wait_s: the longest that a call waits before it answers with its run.
-        answers: whether clients may answer questions.
+        client: A connected client, whose options apply to every call.
+        offer: The selection of skills to offer.
+        wait_s: The longest time that a tool call waits before it returns its run's status instead.
+        answers: Whether MCP clients may answer the questions that runs ask.
     """
 
     def __init__(self, client: AsyncClient, offer: Offer, *, wait_s: float, answers: bool) -> None:
@@ -110,7 +114,7 @@ class MeshServer(Server[Any]):
             await self.run(incoming, outgoing, self.create_initialization_options())
 
     async def watch(self) -> None:
-        """Tells clients when skills come, go or change, until it is cancelled."""
+        """Notifies clients whenever skills are added, removed or changed, until it is cancelled."""
         while True:
             with contextlib.suppress(MeshError):  # calls say that no peer answers
                 await self._refresh()

@@ -1,4 +1,4 @@
-"""A tool's schemas and results, as those of a skill."""
+"""Converts an MCP tool's schemas and results to those of a skill."""
 
 import json
 from contextlib import suppress
@@ -13,19 +13,22 @@ from mesh.limits import TooMuchWork
 INPUT_SCHEMA_LIMIT = 28 * 1024
 OUTPUT_SCHEMA_LIMIT = 11 * 1024
 DESCRIPTION_LIMIT = 8 * 1024
-"""Bytes; the three together are less than peers take of a skill."""
+"""These three limits are in bytes. Their sum is below the size that peers allow for a skill."""
 WRAPPER = "result"
 """The one key of the object into which the SDKs put a result that is no object."""
 
 
 def description_of(tool: Tool) -> str:
-    """What a tool says of itself."""
+    """Returns a tool's description, or else its title, truncated to `DESCRIPTION_LIMIT`."""
     text = (tool.description or tool.title or "").strip()
     return text.encode(errors="replace")[:DESCRIPTION_LIMIT].decode(errors="ignore")
 
 
 def schemas_of(tool: Tool) -> tuple[str, str]:
-    """Of a tool's inputs and its value, as JSON. What peers cannot check is left to the server."""
+    """Returns the JSON Schemas of a tool's inputs and of its result, as JSON text.
+
+    Constraints that peers cannot check are omitted, and left to the MCP server.
+    """
     # What kind of skill it is, is for the agent's author to say.
     inputs = {key: part for key, part in tool.input_schema.items() if key != "x-mesh"}
     output = tool.output_schema or {}
@@ -43,10 +46,13 @@ def schemas_of(tool: Tool) -> tuple[str, str]:
 
 
 def value_of(tool: Tool, result: CallToolResult) -> Any:
-    """Its structured content; else its text; else, with images and the like, its blocks.
+    """Converts an MCP tool's result to the value that its skill returns.
+
+    The value is the structured content if there is any. Otherwise it is the text or, if the result
+    has images or other media, the list of content blocks.
 
     Raises:
-        ToolFailed: the result is an error.
+        ToolFailed: The result is an error.
     """
     texts = [block.text for block in result.content if isinstance(block, TextContent)]
     if result.is_error:

@@ -1,4 +1,4 @@
-"""Requests of the SDK to its models: within the budget in any handler, and steps in a run."""
+"""Charges the Agents SDK's model requests to the budget, and records them in a durable run."""
 
 import dataclasses
 import json
@@ -33,7 +33,7 @@ _ORIGIN = ContextVar("mesh_request_origin", default=MAIN)
 
 @contextmanager
 def sent_by(origin: str) -> Iterator[None]:
-    """Requests within this block have this origin."""
+    """Labels the model requests inside a ``with`` block with their origin, such as a guardrail."""
     reset = _ORIGIN.set(origin)
     try:
         yield
@@ -42,7 +42,7 @@ def sent_by(origin: str) -> Iterator[None]:
 
 
 def naming_requests(run: Callable[..., Any]) -> Callable[..., Any]:
-    """Wraps the method that runs a guardrail, so that its requests go by its name."""
+    """Wraps a guardrail's run method, so that its model requests carry the guardrail's name."""
 
     @wraps(run)
     async def named(guardrail: Any, *given: Any, **how: Any) -> Any:
@@ -53,7 +53,7 @@ def naming_requests(run: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def find_model(agent: Agent[Any], run_config: RunConfig) -> Any:
-    """The model that the SDK finds for an agent; in a handler, a proxy of it."""
+    """Returns an agent's model. Inside a handler, it is wrapped to meter and record requests."""
     model, ctx = get_model(agent, run_config), current_context()
     return model if ctx is None else _Proxy(model, agent.name, ctx)
 

@@ -1,4 +1,4 @@
-"""Calls of the SDK's function tools as steps."""
+"""Records calls of the OpenAI Agents SDK's function tools as workflow steps."""
 
 import copy
 import typing
@@ -22,7 +22,7 @@ from mesh.integrations.openai_agents.models import IN_TOOL, USAGE, sent_by
 async def call_tool(
     *, function_tool: FunctionTool, context: ToolContext[Any], arguments: str
 ) -> Invoked:
-    """Calls a tool as the SDK does; in a run its output is kept."""
+    """Calls a function tool as the SDK does, and records its output if the run is durable."""
     call = partial(invoke, function_tool=function_tool, context=context, arguments=arguments)
     if not units.in_run():
         return await call()

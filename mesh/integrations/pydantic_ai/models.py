@@ -1,4 +1,4 @@
-"""Models of pydantic-ai whose requests draw from a task's budget."""
+"""Wraps pydantic-ai models so that their requests are charged to a task's budget."""
 
 import copy
 from collections.abc import AsyncGenerator
@@ -18,7 +18,10 @@ from mesh.models.bounds import prompt_bound
 
 
 def metered(model: Model, ctx: Context) -> Model:
-    """The same model, within the budget. Of several that fall back, each pays for itself."""
+    """Wraps a model so that its requests are charged to the task's budget.
+
+    Each model in a fallback chain is wrapped and charged separately.
+    """
     if isinstance(model, FallbackModel):
         chain = copy.copy(model)
         chain.models = [metered(each, ctx) for each in model.models]
@@ -82,7 +85,7 @@ class _Metered(WrapperModel):
 
 
 def details_of(model_id: str | None, messages: list[ModelMessage], *how: Any) -> str:
-    """What a request says, without the times and ids that differ between replays."""
+    """Returns a fingerprint of a model request, without times and ids that differ in replays."""
     said = [
         [getattr(message, "instructions", None), [_said_by(part) for part in message.parts]]
         for message in messages
@@ -95,7 +98,7 @@ def _said_by(part: Any) -> Any:
 
 
 def as_json(value: Any) -> Any:
-    """Any value as JSON data, to be measured or shown."""
+    """Converts any value to JSON data, so that it can be measured or displayed."""
     return to_jsonable_python(value, bytes_mode="base64", exclude_none=True, fallback=str)
 
 
