@@ -48,7 +48,15 @@ class InvalidInput(Exception):
 
 
 class Signature(NamedTuple):
-    """A compiled signature. Schemas are JSON text."""
+    """The schemas and converters that are compiled from a handler's type hints.
+
+    Attributes:
+        takes_context: Whether the handler's first parameter is the `Context`.
+        input_schema: The JSON Schema of the handler's inputs, as JSON text.
+        output_schema: The JSON Schema of the handler's result, as JSON text.
+        read_input: The function that converts encoded inputs to the handler's arguments.
+        write_output: The function that encodes the handler's result.
+    """
 
     takes_context: bool
     input_schema: str
@@ -56,9 +64,9 @@ class Signature(NamedTuple):
     read_input: ReadInput
     write_output: WriteOutput
     read_output: ReadOutput
-    """From a plain value to what the annotation says, for callers that have the function."""
+    """The function that converts a plain result to the handler's return type, for callers."""
     may_return_inputs: bool = False
-    """Its result is marked as sensitive, so sensitive inputs may be in it."""
+    """Whether the result is marked as sensitive, so that it may contain sensitive inputs."""
 
 
 def compile_signature(function: Callable[..., Any], context: type) -> Signature:

@@ -163,7 +163,10 @@ class Accepted(LocalMessage, frozen=True, tag="accepted"):
 
 
 class SettledTask(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The end of one task. `state`: done, failed, cancelled, expired or dead."""
+    """The final record of a task that has ended, as a peer sends it to a client.
+
+    `state` is done, failed, cancelled, expired or dead. Callers see the record as an `Outcome`.
+    """
 
     task: str
     state: str
@@ -176,7 +179,7 @@ class SettledTask(msgspec.Struct, frozen=True, omit_defaults=True):
     confidence: int = -1
     elapsed_us: int = 0
     custodian: str = ""
-    """As `Accepted` had it."""
+    """The task's leader, as the `Accepted` message named it."""
 
 
 class Settled(LocalMessage, frozen=True, tag="settled"):
@@ -258,7 +261,10 @@ class Pong(LocalMessage, frozen=True, tag="pong"):
 
 
 class SkillDeclaration(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """One skill of an agent. Schemas are JSON Schema, as JSON text; ``{}`` takes anything."""
+    """The description of one skill, which a worker sends to its peer to register the skill.
+
+    The schemas are JSON Schemas as JSON text. ``{}`` accepts any value.
+    """
 
     name: str
     version: str = "1"
@@ -269,9 +275,9 @@ class SkillDeclaration(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=
     retries: int = 2
     description: str = ""
     inline: bool = False
-    """The peer may run it in its own process."""
+    """Whether the peer may run the skill in its own process."""
     requires: list[str] = []
-    """Labels that a peer must have to run it."""
+    """The labels that a peer must have to run the skill."""
 
 
 class Register(LocalMessage, frozen=True, tag="register"):
@@ -499,7 +505,11 @@ class Keep(LocalMessage, frozen=True, tag="keep"):
 
 
 class KeptStep(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """A step on record. `state` is ``open``, ``done``, or how it failed."""
+    """A recorded workflow step, as a peer sends it to a worker.
+
+    `state` is ``open``, ``done``, or the way in which the step failed. `RecordedStep` describes the
+    other fields.
+    """
 
     place: str
     kind: str
@@ -509,9 +519,9 @@ class KeptStep(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     error_kind: str = ""
     error_message: str = ""
     task: str = ""
-    """The child, of a ``call``."""
+    """The id of the child task, if the step is a ``call``."""
     attempts: int = 0
-    """That the child had."""
+    """The number of attempts that the child task had."""
     fingerprint: str = ""
     is_withdrawn: bool = False
 

@@ -13,7 +13,7 @@ from mesh.telemetry.spans import Span
 
 SERVICE = "stigmesh"
 QUEUE_LIMIT = 8192
-"""The maximum number of queued spans. Spans are dropped if the collector stays unreachable."""
+"""The maximum number of queued spans. While the queue is full, the oldest are dropped."""
 NANOS = 1000
 KINDS = {"internal": SpanKind.INTERNAL, "client": SpanKind.CLIENT, "server": SpanKind.SERVER}
 
