@@ -147,8 +147,10 @@ class Replacement:
             voters = sorted(held[peer] for peer in voting)
             is_ready = all(self.is_caught_up(each, now) for each in voters if each in newcomers)
             if len(voters) == 1 < len(wanted):
-                # The voters that leave must not take the only other copies with them.
-                is_ready = has_successors
+                # The voters that leave must not take the only other copies with them. They stay
+                # as learners until the standby has everything that was committed with their help.
+                kept = [e for e in configuration.voters if e not in needed and e not in self._lost]
+                is_ready = has_successors and all(self.is_caught_up(e, now) for e in needed)
             is_change = voters != list(configuration.voters)
             if is_change and is_ready and self._has_majority(voters, now):
                 standby = [each for each in (*needed, *kept) if each not in voters]
@@ -219,7 +221,11 @@ class Replacement:
         chosen = voter
         for sites in (working, situation.healthy, situation.silent, situation.free, kept):
             chosen = choose(route.partition, 2, sites, chosen)
-        return [site.peer for site in choose(route.partition, 2, situation.slow, chosen)[1:]]
+        # A voter that is down may return. Until it does, or is removed, the vote stays shared.
+        down = [site for site in situation.failed if self._may_hold(site.peer)]
+        for sites in (situation.slow, down):
+            chosen = choose(route.partition, 2, sites, chosen)
+        return [site.peer for site in chosen[1:]]
 
     def _request(self, peers: list[bytes], route: Route, now: Instant) -> list[bytes]:
         """Ask these peers for replicas. Return the replicas that have been offered."""

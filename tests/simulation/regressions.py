@@ -146,6 +146,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("partitions-pair", 232173826),
     # A cancelled child gives its key up for a call whose attempt ends before it is accepted.
     ("cut-off", 236614420),
+    # A peer is drained while two others are down, and the partition shrinks to a single replica.
+    ("custody", 38464640),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.
