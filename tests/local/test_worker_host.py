@@ -189,7 +189,7 @@ def test_the_probes_worker_starts_at_its_first_use_and_again_after_a_crash(
     with running_peer(tmp_path) as peer, Client(address=peer.socket) as client:
         assert processes(peer) == ["asleep"]
         assert client.submit("hang", seconds=0.01).result(20) == 0.01
-        assert processes(peer) == ["ready"]
+        until(lambda: processes(peer) == ["ready"])  # Its inline skills may still be loading.
         with pytest.raises(TaskFailed) as caught:
             client.options(retries=0).submit("crash").result(20)
         assert caught.value.kind == "WorkerCrashed"
