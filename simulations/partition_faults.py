@@ -49,6 +49,12 @@ class PartitionInjector(Injector):
             for peer in self._lost:
                 self.evacuations.start(world, peer, lambda: None)
 
+    def unblock_drains(self, world: World) -> None:
+        """Remove the lost peers if a drain would leave one peer, because it waits for them."""
+        if self._leaving and sum(peer not in self._leaving for peer in world.members) == 1:
+            while self._lost:
+                self.evacuations.start(world, self._lost.pop(), lambda: None)
+
     def _victim(self, world: World, who: str, rng: random.Random) -> SimulatedPeer | None:
         """Choose among the members. A ``busy`` one leads, and a ``working`` one has replicas."""
         if who not in CHOSEN:
