@@ -28,26 +28,73 @@ from mesh.telemetry.measures import BOUNDS_S, Gauge, Measures
 GATHER_S = 1.0
 ASK_S = 1.0
 WORK = (
-    ("slots", "mesh_slots", "Jobs that a peer's agents may run at once."),
-    ("running", "mesh_jobs_running", "Jobs with a peer's agents."),
-    ("waiting", "mesh_jobs_waiting", "Jobs that wait at a peer for a slot."),
-    ("open", "mesh_tasks_open", "Tasks that a peer keeps and that have not ended."),
+    ("slots", "mesh_slots", "Number of task attempts that the peer's agents can run at once."),
+    ("running", "mesh_jobs_running", "Number of task attempts that are running at the peer."),
+    ("waiting", "mesh_jobs_waiting", "Number of task attempts that wait for a slot at the peer."),
+    (
+        "open",
+        "mesh_tasks_open",
+        "Number of unfinished tasks that the peer leads, including its unreplicated tasks.",
+    ),
 )
 PARTITIONS = (
-    ("healthy", "mesh_partition_healthy", "Whether a partition has a leader and all its copies."),
-    ("copies", "mesh_partition_copies", "Up-to-date replicas of a partition; 0 without a leader."),
-    ("term", "mesh_partition_term", "A partition's Raft term, which grows with each election."),
+    (
+        "healthy",
+        "mesh_partition_healthy",
+        "1 if the partition has a leader and all the up-to-date replicas that it should, else 0.",
+    ),
+    (
+        "copies",
+        "mesh_partition_copies",
+        "Number of the partition's replicas that respond and are up to date; 0 without a leader.",
+    ),
+    ("term", "mesh_partition_term", "The partition's Raft term, which grows with each election."),
 )
 COUNTERS = (
-    ("accepted", "mesh_tasks_accepted", "Tasks that a peer accepted.", ""),
-    ("settled", "mesh_tasks_settled", "Tasks of a peer that came to their end.", "state"),
-    ("ran", "mesh_attempts_ran", "Attempts that ended at a peer.", "skill"),
-    ("failed", "mesh_attempts_failed", "Attempts of a peer's tasks without result.", "status"),
-    ("retried", "mesh_attempts_retried", "Of these, tried again.", ""),
-    ("lots", "mesh_lots_cleared", "Auctions that a peer held.", ""),
-    ("lots_failed", "mesh_lots_failed", "Auctions in which nobody took anything.", ""),
-    ("limited_s", "mesh_rate_limited_seconds", "What a peer's tasks waited for rate limits.", ""),
-    ("warnings", "mesh_warnings", "Events that are warnings.", ""),
+    ("accepted", "mesh_tasks_accepted", "Number of tasks that the peer accepted as leader.", ""),
+    (
+        "settled",
+        "mesh_tasks_settled",
+        "Number of tasks that ended while the peer was their leader, by final state.",
+        "state",
+    ),
+    (
+        "ran",
+        "mesh_attempts_ran",
+        "Number of task attempts that ran at the peer and have ended, by skill.",
+        "skill",
+    ),
+    (
+        "failed",
+        "mesh_attempts_failed",
+        "Number of attempts that ended without a result, counted at the task's leader, by status.",
+        "status",
+    ),
+    (
+        "retried",
+        "mesh_attempts_retried",
+        "Number of failed attempts that were retried, counted at the task's leader.",
+        "",
+    ),
+    ("lots", "mesh_lots_cleared", "Number of auctions for slots that the peer completed.", ""),
+    (
+        "lots_failed",
+        "mesh_lots_failed",
+        "Number of times that the peer sought slots by auction and obtained none.",
+        "",
+    ),
+    (
+        "limited_s",
+        "mesh_rate_limited_seconds",
+        "Total time that tasks waited for rate limits in seconds, counted at the task's leader.",
+        "",
+    ),
+    (
+        "warnings",
+        "mesh_warnings",
+        "Number of events that the peer logged at the level warning or above.",
+        "",
+    ),
 )
 
 
@@ -127,7 +174,9 @@ def _counters(measured: dict[str, Measures]) -> Iterator[Metric]:
 
 def _latencies(measured: dict[str, Measures]) -> Metric:
     family = HistogramMetricFamily(
-        "mesh_task_seconds", "From a task's acceptance to its end, on disk both.", labels=["peer"]
+        "mesh_task_seconds",
+        "Time from a task's acceptance until its outcome is stored, in seconds.",
+        labels=["peer"],
     )
     for peer, measures in measured.items():
         total = 0
@@ -141,11 +190,17 @@ def _latencies(measured: dict[str, Measures]) -> Metric:
 
 def _targets(measured: dict[str, Measures]) -> Iterator[Metric]:
     labels = ["peer", "skill"]
-    target = GaugeMetricFamily("mesh_target_seconds", "A skill's latency target.", labels=labels)
-    ended = CounterMetricFamily(
-        "mesh_target_tasks", "Tasks with a latency target that came to their end.", labels=labels
+    target = GaugeMetricFamily(
+        "mesh_target_seconds", "The skill's latency target in seconds.", labels=labels
     )
-    missed = CounterMetricFamily("mesh_target_missed", "Of these, too late.", labels=labels)
+    ended = CounterMetricFamily(
+        "mesh_target_tasks", "Number of tasks with a latency target that have ended.", labels=labels
+    )
+    missed = CounterMetricFamily(
+        "mesh_target_missed",
+        "Number of tasks that took longer than their latency target.",
+        labels=labels,
+    )
     for peer, measures in measured.items():
         for skill, tally in measures.tallies.items():
             target.add_metric([peer, skill], tally.target_ms / 1000)
@@ -155,15 +210,23 @@ def _targets(measured: dict[str, Measures]) -> Iterator[Metric]:
 
 
 def _states(folder: Path, peers: list[PeerEntry], spent: dict[str, Spent]) -> Iterator[Metric]:
-    up = GaugeMetricFamily("mesh_peer_up", "Whether a peer answers.", labels=["peer"])
+    up = GaugeMetricFamily(
+        "mesh_peer_up", "1 if the peer answers on its local socket, else 0.", labels=["peer"]
+    )
     members = GaugeMetricFamily(
-        "mesh_members", "Members as a peer sees them, itself aside.", labels=["peer", "state"]
+        "mesh_members",
+        "Number of other members that the peer knows, by their gossip state.",
+        labels=["peer", "state"],
     )
     memory = GaugeMetricFamily(
-        "mesh_memory_bytes", "Resident memory of a peer and its workers.", labels=["peer"]
+        "mesh_memory_bytes",
+        "Resident memory of the peer and its worker processes in bytes.",
+        labels=["peer"],
     )
     cpu = CounterMetricFamily(
-        "mesh_cpu_seconds", "Processor time of a peer and its workers.", labels=["peer"]
+        "mesh_cpu_seconds",
+        "Total CPU time of the peer and its worker processes in seconds.",
+        labels=["peer"],
     )
     work = {key: GaugeMetricFamily(name, text, labels=["peer"]) for key, name, text in WORK}
     seen = processes()
@@ -199,10 +262,12 @@ def _partitions(asked: str, rows: list[dict[str, Any]]) -> Iterator[Metric]:
     labels = ["peer", "partition"]
     plain = {key: GaugeMetricFamily(name, text, labels=labels) for key, name, text in PARTITIONS}
     leader = GaugeMetricFamily(
-        "mesh_replica_leader", "Whether a replica leads its partition.", labels=labels
+        "mesh_replica_leader", "1 if the peer's replica leads the partition, else 0.", labels=labels
     )
     lag = GaugeMetricFamily(
-        "mesh_replica_lag_entries", "Committed entries that a replica lacks.", labels=labels
+        "mesh_replica_lag_entries",
+        "Number of committed log entries that the peer's replica has not yet acknowledged.",
+        labels=labels,
     )
     for row in rows:
         partition = str(row["partition"])
