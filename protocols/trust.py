@@ -40,7 +40,10 @@ from protocols.succession import SUCCESSION_DOMAIN, verify_founded
 from protocols.wire import Signed, encode, tag_of
 
 STATEMENTS_LIMIT = 1024
-"""Statements that are kept, of all authorities: a digest of them fits one message."""
+"""The most statements that are stored, from all authorities together.
+
+A gossip digest with their ids and 1,024 members has to fit into one message.
+"""
 STATEMENTS_PER_ISSUER_LIMIT = 256
 """Statements of one issuer that are kept, so that one that was stolen cannot fill the table."""
 RESERVED_FOR_ROOTS = 64
