@@ -225,6 +225,7 @@ class Blobs:
         under_way = self._parameters.window * self._parameters.sources
         for fetch in self._fetches.values():
             assert len(fetch.writing) <= under_way, "blobs-bounded-work: chunks"
+            assert len(fetch.sources) <= self._parameters.sources, "blobs-bounded-work: sources"
 
     # What others may ask.
 
@@ -305,6 +306,7 @@ class Blobs:
 
     def _ask(self, now: Instant) -> None:
         for blob, fetch in list(self._fetches.items()):
+            fetch.promote_candidates()
             first = fetch.ask_for_index(now)
             if first is not None:
                 self._outbox.send(first, WantIndex(blob))

@@ -5,7 +5,12 @@
 One source at a time is asked for the index; the chunks are asked of all of them, a
 window each. A source that says nothing in time is asked for less and less often, and
 what it owes is asked of the others; one that lacks the blob or lied is asked no more.
+
+The number of sources is limited. Further peers wait as candidates, and take the places of
+dropped sources when none of the remaining ones can be asked.
 """
+
+from itertools import islice
 
 import msgspec
 
@@ -14,6 +19,8 @@ from protocols.blobs.parameters import BlobParameters
 from protocols.machine import Instant
 
 INDEX_WANTED, PLACE_WANTED, CHUNKS_WANTED, CLOSING = "index", "place", "chunks", "closing"
+CANDIDATES_LIMIT = 1024
+"""How many peers may wait to become sources of one fetch. No mesh has more members."""
 
 
 class Source(msgspec.Struct):
@@ -39,6 +46,8 @@ class Fetch:
         self._parameters = parameters
         self.numbers: dict[int, None] = {}
         self.sources: dict[bytes, Source] = {}
+        self.candidates: dict[bytes, None] = {}
+        """The peers that wait to become sources, in order."""
         self.is_any_silent = False
         """Somebody is asked no more for having said nothing; it may have it."""
         self.index: Index | None = None
@@ -47,9 +56,27 @@ class Fetch:
         self.writing: dict[int, None] = {}
 
     def add_source(self, peer: bytes) -> None:
-        """One more peer that may have it; further ones than the limit are left out."""
+        """Add a peer that may have the blob, as a candidate if there is no room for a source."""
+        if peer in self.sources:
+            return
         if len(self.sources) < self._parameters.sources:
-            self.sources.setdefault(peer, Source())
+            self.candidates.pop(peer, None)
+            self.sources[peer] = Source()
+        elif len(self.candidates) < CANDIDATES_LIMIT:
+            self.candidates[peer] = None
+
+    def promote_candidates(self) -> None:
+        """Fill the free places of sources with candidates, if the fetch has come to a stop.
+
+        Filling each place at once would make every large fetch ask the whole mesh. Pending writes
+        finish first, because those of dropped sources count against no window.
+        """
+        if not self.candidates or self.writing or self.stage not in (INDEX_WANTED, CHUNKS_WANTED):
+            return
+        if all(source.rests_until for source in self.sources.values()):
+            room = self._parameters.sources - len(self.sources)
+            for peer in list(islice(self.candidates, room)):
+                self.add_source(peer)
 
     def begin(self, have: bytes) -> None:
         """The disk has room for the blob, and holds these chunks of it already."""
@@ -147,7 +174,8 @@ class Fetch:
         return min(self.index.size, max(0, chunks) * CHUNK_BYTES)
 
     def remove(self, peer: bytes) -> None:
-        """Asks a source no more."""
+        """Drop a source or a candidate."""
+        self.candidates.pop(peer, None)
         source = self.sources.pop(peer, None)
         if source is not None:
             self._take_back(source)

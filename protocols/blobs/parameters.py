@@ -15,7 +15,7 @@ class BlobParameters(msgspec.Struct, frozen=True, kw_only=True):
         shelved: how many blobs it keeps.
         holders: how many may need one blob.
         fetches: how many are fetched at once.
-        sources: how many peers one is fetched from.
+        sources: how many peers one is fetched from at a time.
         window: chunks asked of one peer and not yet written.
         patience_ns: how long a peer that is asked may say nothing; doubles with each time.
         strikes: how often it may do so.

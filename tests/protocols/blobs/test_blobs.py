@@ -4,11 +4,13 @@ import msgspec
 import pytest
 
 from protocols.blobs import commands, events, jobs
+from protocols.blobs.fetch import CANDIDATES_LIMIT, Fetch
 from protocols.blobs.messages import BlobChunk, BlobIndex, Lacks, WantChunks
 from protocols.blobs.naming import CHUNK_BYTES, SIZE_LIMIT, hashes_of, name_of
 from protocols.blobs.parameters import BlobParameters
 from protocols.effects import Perform
 from protocols.errors import Refused
+from protocols.gossip.parameters import MEMBERS_LIMIT
 from protocols.machine import SECOND_NS, Now
 from tests.protocols.blobs.exchange import SMALL, Exchange, Holder, content_of, fetched, named
 from tests.protocols.members import down, up
@@ -395,3 +397,78 @@ def test_who_lacks_a_blob_says_so() -> None:
     exchange.fetch(bert, b"\7" * 32, anna)
     exchange.deliver()
     assert exchange.wire[0][2] == Lacks(b"\7" * 32)
+
+
+def crowd(count: int) -> tuple[Exchange, Holder, list[Holder]]:
+    asker, *others = (Holder(number.to_bytes(32)) for number in range(count + 1))
+    return Exchange(asker, *others), asker, others
+
+
+def settle_and_list_asked(exchange: Exchange, asker: Holder) -> set[bytes]:
+    """Return the peers that were asked, and check that few were asked at any one time."""
+    asked: set[bytes] = set()
+    while exchange.wire or exchange.jobs:
+        busy = {to if sender == asker.peer else sender for sender, to, _ in exchange.wire}
+        assert len(busy) <= SMALL.sources
+        asked |= busy
+        exchange.work() if exchange.jobs else exchange.deliver()
+    return asked
+
+
+@pytest.mark.parametrize("position", [16, 39])
+def test_a_holder_beyond_the_first_sources_is_found(position: int) -> None:
+    exchange, asker, others = crowd(40)
+    content = content_of(30)
+    blob = others[position].put(content)
+    exchange.fetch(asker, blob, *others)
+    settle_and_list_asked(exchange, asker)
+    assert fetched(asker, blob, content)
+
+
+def test_every_member_is_asked_before_a_fetch_fails() -> None:
+    exchange, asker, others = crowd(40)
+    exchange.fetch(asker, b"\7" * 32, *others)
+    assert settle_and_list_asked(exchange, asker) == {each.peer for each in others}
+    assert [event.kind for event in asker.of(events.BlobNotFetched)] == ["NoHolder"]
+
+
+def test_no_further_member_is_asked_while_a_source_delivers() -> None:
+    exchange, asker, others = crowd(40)
+    content = content_of(30)
+    blob = others[0].put(content)
+    exchange.fetch(asker, blob, *others)
+    assert settle_and_list_asked(exchange, asker) == {each.peer for each in others[:16]}
+    assert fetched(asker, blob, content)
+
+
+def test_further_members_are_asked_as_soon_as_the_only_holder_among_the_sources_dies() -> None:
+    exchange, asker, others = crowd(40)
+    content = content_of(30)
+    blob = others[0].put(content)
+    others[39].put(content)
+    exchange.fetch(asker, blob, *others)
+    while len(asker.disk.parts.get(blob, ())) < 10:
+        exchange.work() if exchange.jobs else exchange.deliver()
+    exchange.kill(others[0])
+    exchange.submit(asker, down(others[0].peer))
+    exchange.settle()
+    assert fetched(asker, blob, content)
+
+
+def test_silent_sources_do_not_hide_a_holder() -> None:
+    exchange, asker, others = crowd(17)
+    content = content_of(1)
+    blob = others[16].put(content)
+    for each in others[:16]:
+        each.is_up = False
+    exchange.fetch(asker, blob, *others)
+    exchange.run()
+    assert fetched(asker, blob, content)
+
+
+def test_a_fetch_remembers_all_members_of_the_largest_mesh_and_no_more() -> None:
+    fetch = Fetch(SMALL)
+    for number in range(2 * CANDIDATES_LIMIT):
+        fetch.add_source(number.to_bytes(32))
+    assert len(fetch.sources) == SMALL.sources
+    assert len(fetch.candidates) == CANDIDATES_LIMIT >= MEMBERS_LIMIT
