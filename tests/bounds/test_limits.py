@@ -25,6 +25,23 @@ async def hold(ctx: Context, count: int = 1) -> None:
     await ctx.gather(*[one() for _ in range(count)])
 
 
+@agent.skill
+async def spend_while_holding(ctx: Context) -> None:
+    spent = []
+
+    async def reserve():
+        async with ctx.reserve(tokens=10):
+            while not spent:
+                await ctx.sleep(1)
+
+    async def spend():
+        await ctx.sleep(1)
+        await ctx.spend(tokens=1)
+        spent.append(True)
+
+    await ctx.gather(reserve(), spend())
+
+
 @agent.skill(slots=8)
 async def turn(ctx: Context, name: str = "a") -> None:
     await ctx.limit(name, "1/2s")
@@ -75,6 +92,14 @@ def test_a_handler_is_told_when_it_reserves_too_often_at_once(mesh, monkeypatch)
     monkeypatch.setattr(spending, "OPEN_LIMIT", 2)
     with pytest.raises(TaskFailed, match="has 2 reservations already"):
         mesh.client.options(budget={"tokens": 100}).call(hold, count=3)
+
+
+def test_an_attempt_that_holds_all_its_reservations_can_still_spend(mesh, monkeypatch):
+    monkeypatch.setattr(budgets, "HOLDS_LIMIT", 1)
+    monkeypatch.setattr(spending, "OPEN_LIMIT", 1)
+    handle = mesh.client.options(budget={"tokens": 100}).submit(spend_while_holding)
+    mesh.run(10)
+    assert mesh.client.task(handle.id)["state"] == "done"
 
 
 def test_skills_that_an_account_has_no_room_for_are_added_up(mesh, monkeypatch):

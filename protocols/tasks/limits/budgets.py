@@ -168,7 +168,9 @@ class Budgets:
         if report.most is None or report.number in tab.holds:
             request.answer()
         elif request.key not in self._wants:
-            if len(self._wants) >= REQUESTS_LIMIT or len(tab.holds) >= HOLDS_LIMIT:
+            # A request for nothing only asks whether anything is left, and adds no hold.
+            is_full = report.most != NOTHING and len(tab.holds) >= HOLDS_LIMIT
+            if is_full or len(self._wants) >= REQUESTS_LIMIT:
                 raise busy("too many budget reservations are open or waiting")
             want = _Want(task, request, report.number, report.most, now.monotonic_ns)
             self._wants[request.key] = want
