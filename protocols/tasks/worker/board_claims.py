@@ -29,7 +29,7 @@ from protocols.tasks.worker.jobs import Occupancy
 from protocols.tasks.worker.worker import Worker
 
 BUSIEST = 3
-"""A fully busy peer waits up to 1 + this many times as long as an idle one."""
+"""The busiest peer that still has a free place waits this many times as long as an idle one."""
 
 
 class _Offer:
@@ -189,8 +189,9 @@ class Claiming:
         return slots - busy - reserved
 
     def _busyness(self, offer: _Offer) -> int:
+        """Return a number from 0 to `BUSIEST` - 1, for an offer for which a place is free."""
         slots, busy = self._occupied(*key_of(offer.seen))
-        return min(BUSIEST, BUSIEST * busy // max(1, slots))
+        return BUSIEST * busy // slots
 
     def _occupied(self, skill: str, version: str) -> tuple[int, int]:
         for each in self._worker.occupancy:
