@@ -28,6 +28,7 @@ class Act(enum.Enum):
     COMPACT = "compacts its log"
     FAIL_SNAPSHOT = "is told that its snapshots failed"
     UNREACHABLE = "is told that its followers are unreachable"
+    RELEASE_SPARES = "finds that the delay of its spares is over"
     TRANSFER = "starts or cancels a transfer to the next term's first candidate"
 
 

@@ -59,6 +59,8 @@ class Situation(enum.Enum):
     NEWCOMER_VOTED = "a replica that started empty grants a vote"
     NEWCOMER_ELECTED = "a replica that started empty is elected"
     SNAPSHOT_INSTALLED = "a snapshot is installed"
+    SPARE_BYPASSED = "an entry is committed that a spare has not been sent"
+    SPARE_RELEASED = "a spare is sent the entries that were collected for it"
     TRANSFERRED = "a replica campaigns at its leader's request"
 
 

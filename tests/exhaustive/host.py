@@ -4,7 +4,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from protocols.raft.events import SnapshotNeeded
-from protocols.raft.messages import InstallSnapshot, TimeoutNow, VoteRequest, VoteResponse
+from protocols.raft.messages import Append, InstallSnapshot, TimeoutNow, VoteRequest, VoteResponse
 from protocols.raft.replica import Replica, Role
 from protocols.raft.storage import Entry, HardState, Snapshot
 from tests.exhaustive.bounds import Act
@@ -97,6 +97,10 @@ def is_vote(item):
     return isinstance(item, Packet) and isinstance(item.message, (VoteRequest, VoteResponse))
 
 
+def _has_entries(packet):
+    return isinstance(packet.message, Append) and bool(packet.message.entries)
+
+
 def configurations(log):
     return [entry.configuration for entry in log if entry.configuration is not None]
 
@@ -106,6 +110,7 @@ class _Step:
         self.bounds, self.host = bounds, host
         self.store, self.writes = Store(host.disk), host.writes
         self.replica = thaw(host.image, self.store, bounds.settings)
+        self.spares = {name for name, each in self.replica.followers.items() if each.is_spare}
         self.seen = []
 
     def run(self, cause):
@@ -188,6 +193,8 @@ class _Step:
             case Act.UNREACHABLE:
                 for follower in replica.followers:
                     replica.report_unreachable(follower)
+            case Act.RELEASE_SPARES:
+                replica.release_due_spares(NOW + bounds.settings.spare_delay_ns)
             case Act.TRANSFER if replica.transfer_target is not None:
                 replica.transfer_leadership(NOW, replica.id)
             case Act.TRANSFER if candidates := bounds.term(replica.term + 1).candidates:
@@ -242,6 +249,12 @@ class _Step:
         message = cause.message if isinstance(cause, Packet) else None
         is_newcomer = after.has_rejoined or after.id not in bounds.configurations[0].members
         yield Situation.TWO_WRITES, len(after.writes) == 2
+        for spare in self.spares & replica.followers.keys():
+            progress = replica.followers[spare]
+            yield Situation.SPARE_BYPASSED, progress.next_index <= after.commit_index
+            sent = [each for each in self.seen if isinstance(each, Packet)]
+            is_fed = any(each.receiver == spare and _has_entries(each) for each in sent)
+            yield Situation.SPARE_RELEASED, is_fed
         if is_newcomer:
             vote = VoteResponse(replica.term, granted=True)
             sent = [each.message for each in self.seen if isinstance(each, Packet)]

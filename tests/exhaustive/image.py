@@ -3,7 +3,8 @@
 An image holds every slot, including any that is added later, with these exceptions.
 
 - Times are left out. A thawed replica has no lease, and its timers expire when the host says
-  so. A lease only makes a replica ignore a message, which the search covers as a loss.
+  so. A lease only makes a replica ignore a message, which the search covers as a loss. The end
+  of the spares' delay is kept, but is always the same, because every commit happens at `NOW`.
 - Writes are numbered from the oldest one in flight, so that the numbers stay finite.
 - Unless `tracks_activity` is set, every follower counts as active until the leader's timer
   expires, and then as silent. The leader may therefore step down at any moment.

@@ -11,6 +11,7 @@ from tests.exhaustive.facts import Situation
 THREE = (members("abc"),)
 ANNOUNCING = RaftSettings()
 ONE_ENTRY_AT_A_TIME = RaftSettings(announce_commits=False, max_append_bytes=1)
+WITH_SPARES = RaftSettings(announce_commits=False, spare_delay_ns=1)
 
 
 def elect(replica, among, *, votes_only=False):
@@ -68,6 +69,16 @@ STRANDED_LEARNER = Bounds(
     ),
     reaches=(Situation.OUTSIDER_ELECTED, Situation.JOINT_ELECTION, Situation.LEADER_REMOVED),
 )
+SPARES = Bounds(
+    name="spares",
+    configurations=THREE,
+    # The commit of the first proposal makes a spare, and the second one is withheld from it.
+    terms=(Term("a", proposals=2), Term("b", proposals=1)),
+    opening=elect("a", "abc"),
+    extras=(Act.RELEASE_SPARES,),
+    settings=WITH_SPARES,
+    reaches=(Situation.SPARE_BYPASSED, Situation.SPARE_RELEASED, *FAILOVER.reaches),
+)
 
 QUICK = (
     ONE_ELECTION,
@@ -97,10 +108,20 @@ QUICK = (
         extras=(Act.APPLY, Act.COMPACT, Act.FAIL_SNAPSHOT),
         reaches=(Situation.SNAPSHOT_INSTALLED, Situation.DEPOSED),
     ),
+    Bounds(
+        name="spares-shrink",
+        configurations=(members("abc"), members("ac")),
+        terms=(Term("a", proposals=2, changes=1),),
+        opening=elect("a", "abc"),
+        extras=(Act.RELEASE_SPARES,),
+        settings=WITH_SPARES,
+        reaches=(Situation.SPARE_BYPASSED, Situation.SPARE_RELEASED, Situation.CHANGE_COMMITTED),
+    ),
 )
 
 DEEP = (
     STRANDED_LEARNER,
+    SPARES,
     Bounds(
         name="two-elections",
         configurations=THREE,

@@ -16,13 +16,16 @@ from tests.exhaustive.searches import (
     ONE_ELECTION,
     QUICK,
     SHRINK,
+    SPARES,
     STRANDED_LEARNER,
 )
 from tests.exhaustive.space import Space
 from tests.exhaustive.traces import single_states
 
 
-@pytest.mark.parametrize("bounds", QUICK, ids=lambda bounds: bounds.name)
+@pytest.mark.parametrize(
+    "bounds", [*QUICK, pytest.param(SPARES, marks=pytest.mark.slow)], ids=lambda bounds: bounds.name
+)
 def test_no_run_within_the_bounds_is_unsafe(bounds):
     report = check(bounds)
     assert report.has_passed, str(report)
