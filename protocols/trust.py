@@ -180,6 +180,16 @@ class Trust:
         """Whether what this issuer signed counts no more."""
         return issuer.subject in self._issuers_revoked or (b"", issuer.serial) in self._serials
 
+    def is_by_revoked_issuer(self, said: Statement) -> bool:
+        """Whether the issuer's credential that a statement carries has been revoked by a root.
+
+        `judge` must not depend on this. A peer that has acted on a revocation cannot take it back,
+        so all others have to accept it too, even if they learned of its issuer's revocation first.
+        """
+        signed = decode_authority(said.authority) if isinstance(said, Revocation) else None
+        credential = decode_credential(signed.body) if signed is not None else None
+        return credential is not None and self.is_issuer_revoked(credential)
+
     # Taking statements.
 
     def judge(self, said: Statement, author: bytes, keyring: Keyring) -> Verdict:

@@ -82,7 +82,7 @@ def revoke(
     if is_issuer or root_key is not None:
         signer = authorities.root(folder, root_key)
     else:
-        signer = authorities.issuer(folder, told["issuers"])
+        signer = authorities.issuer(folder, told)
     statement = signer.revocation(subject, serial or 0, reason)
     replaced = is_issuer and text_id(subject) in authorities.issuers_here(folder)
     if not force:

@@ -2,7 +2,6 @@
 
 import os
 import time
-from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -86,12 +85,12 @@ def key_of(text: str) -> bytes:
     return peer_of_text(text)
 
 
-def issuer(folder: MeshFolder, named: Iterable[dict[str, Any]]) -> Authority:
-    """An issuer whose key is in the folder: the founding one, or a local peer that was named.
+def issuer(folder: MeshFolder, trust: dict[str, Any]) -> Authority:
+    """Return an issuer that is not revoked: the folder's founding one, or else a local peer.
 
     Args:
         folder: the mesh's folder.
-        named: the issuers that a peer knows of, as the verb ``trust`` tells them.
+        trust: a peer's answer to the request ``trust``.
 
     Raises:
         ConfigurationError: there is none, or its files cannot be used.
@@ -99,8 +98,10 @@ def issuer(folder: MeshFolder, named: Iterable[dict[str, Any]]) -> Authority:
     mesh = load_key(folder.root_public, "root-public")
     if folder.issuer_key.exists() and folder.issuer_credential.exists():
         keyring = Ed25519Keyring(load_key(folder.issuer_key, "issuer-key"), mesh)
-        return Authority(keyring, mesh, issuer_credential(folder))
-    known = {row["id"]: row for row in named if not row["revoked"]}
+        signed = issuer_credential(folder)
+        if not _is_revoked(signed, trust):
+            return Authority(keyring, mesh, signed)
+    known = {row["id"]: row for row in trust["issuers"] if not row["revoked"]}
     for entry in folder.peers():
         row = known.get(entry.id)
         if row is not None:
@@ -108,9 +109,20 @@ def issuer(folder: MeshFolder, named: Iterable[dict[str, Any]]) -> Authority:
             signed = msgspec.msgpack.decode(row["credential"], type=SignedCredential)
             return Authority(Ed25519Keyring(keys.seed, mesh), mesh, signed)
     raise ConfigurationError(
-        f"{folder.path} has no issuer key, and none of its peers is an issuer: run this where the "
-        "mesh was created, or ask whoever has the root key to run `mesh issuer add` for a peer "
-        "of this folder"
+        f"{folder.path} has no issuer key that is valid, and none of its peers is an issuer: run "
+        "this where the mesh was created, or ask whoever has the root key to run `mesh issuer add` "
+        "for a peer of this folder"
+    )
+
+
+def _is_revoked(issuer: SignedCredential, trust: dict[str, Any]) -> bool:
+    """Return whether a root has revoked an issuer's key or the serial number of its credential."""
+    credential = decode_credential(issuer.body)
+    roots = {row["id"] for row in trust["roots"]}
+    return credential is not None and any(
+        row["id"] == text_id(credential.subject) or row["serial"] == credential.serial
+        for row in trust["revocations"]
+        if row["by"] in roots
     )
 
 

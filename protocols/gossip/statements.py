@@ -33,6 +33,10 @@ WHY_NOT = {
     Verdict.FORGED: "it contradicts itself: it was not made by a release of stigmesh",
     Verdict.NO_ROOM: "the limit on stored statements from this signer has been reached",
 }
+BY_REVOKED_ISSUER = (
+    "it is signed by an issuer that a root has revoked: sign it with another issuer's key, or with "
+    "the root key (--root-key)"
+)
 
 
 class Statements:
@@ -77,7 +81,10 @@ class Statements:
         return verdict
 
     def refuse_unfounded(self, envelope: Signed) -> None:
-        """Looks at a statement that came from this machine, without taking it.
+        """Check a statement from a local client or from a refused handshake, without taking it.
+
+        No member vouches for such a statement, so a new one from a revoked issuer is refused here.
+        Members cannot come to disagree by that: gossip accepts it if any of them has stored it.
 
         Raises:
             Refused: ``NotAuthorised``, and why.
@@ -91,6 +98,8 @@ class Statements:
         verdict = self._trust.judge(said, envelope.author, self._keyring)
         if verdict not in (Verdict.NEW, Verdict.KNOWN):
             raise Refused("NotAuthorised", WHY_NOT[verdict])
+        if verdict is Verdict.NEW and self._trust.is_by_revoked_issuer(said):
+            raise Refused("NotAuthorised", BY_REVOKED_ISSUER)
 
     def proclaim(self, envelope: Signed, at: Instant) -> None:
         """Takes a statement that was looked at."""

@@ -10,7 +10,7 @@ from mesh.storage import authorities, authority
 from mesh.storage.authority import create_mesh, enrol, load_peer, renew, renewal_due
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import load_key, public_of
-from protocols.credentials import verify_chain
+from protocols.credentials import decode_credential, verify_chain
 from protocols.errors import ConfigurationError
 from protocols.identity import Ed25519Keyring, text_id
 from protocols.statements import decode_statement
@@ -156,3 +156,22 @@ def test_an_issuers_appointment_replaces_one_of_the_same_second(monkeypatch):
         statement, ends_s = root.naming(issuer, ends_s)
         envelope = msgspec.msgpack.decode(statement, type=Signed)
         assert trust.take(decode_statement(envelope), envelope, root.keyring) is Verdict.NEW
+
+
+@pytest.mark.parametrize("field", ["id", "serial"])
+def test_a_revoked_issuer_key_is_passed_over_for_a_local_peer_that_is_an_issuer(folder, field):
+    peer = enrol(folder, "peer-1").keys.peer
+    root = authorities.root(folder)
+    founding = decode_credential(authority.issuer_credential(folder).body)
+    revoked = {"id": text_id(founding.subject), "serial": founding.serial}
+    revocation = {"id": None, "serial": None, "by": text_id(peer), field: revoked[field]}
+    trust = {"roots": [{"id": text_id(root.mesh)}], "issuers": [], "revocations": [revocation]}
+    assert authorities.issuer(folder, trust).keyring.peer == founding.subject, "only a root may"
+
+    revocation["by"] = text_id(root.mesh)
+    with pytest.raises(ConfigurationError, match="no issuer key that is valid"):
+        authorities.issuer(folder, trust)
+
+    named = msgspec.msgpack.encode(authorities.named_by(root.keyring, root.mesh, peer))
+    trust["issuers"] = [{"id": text_id(peer), "revoked": False, "credential": named}]
+    assert authorities.issuer(folder, trust).keyring.peer == peer

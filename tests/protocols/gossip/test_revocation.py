@@ -165,6 +165,37 @@ def test_a_proclamation_without_authority_is_refused_and_changes_nothing() -> No
     assert not any(isinstance(kept, StatementKept) for kept in one.gossip.snapshot())
 
 
+def issuers_revocation(number: int, by: HashKeyring = ISSUER, serial: int = 1) -> Signed:
+    named = issue(ROOT, Credential(ROOT.peer, by.peer, NO_CURVE, (ROLE_ISSUER,), (), 0, 9, serial))
+    return seal(by, Revocation(peer_id(number), 0, "a test", 1, encode_authority(named)))
+
+
+@pytest.mark.parametrize("by_root", [revocation(ISSUER.peer), revocation(serial=1)])
+def test_a_revoked_issuer_cannot_bring_a_new_revocation_into_the_mesh(by_root: Signed) -> None:
+    one = One(members=4)
+    earlier = issuers_revocation(3)
+    one.submit(Proclaim(earlier))
+    one.submit(Proclaim(by_root))
+    with pytest.raises(Refused, match="issuer that a root has revoked"):
+        one.submit(Proclaim(issuers_revocation(2)))
+    assert one.state(2) == "alive"
+    assert not events(one.submit(Proclaim(earlier)), PeerRevoked), "a repetition is no error"
+    assert one.state(3) is None
+    one.submit(Proclaim(issuers_revocation(2, by=OTHER_ISSUER, serial=5)))
+    assert one.state(2) is None
+
+
+def test_peers_agree_on_a_revocation_that_one_took_before_it_knew_its_issuer_was_revoked() -> None:
+    by_issuer, by_root = issuers_revocation(2), revocation(ISSUER.peer)
+    unaware, aware = One(members=3), One(members=3)
+    unaware.submit(Proclaim(by_issuer))
+    aware.submit(Proclaim(by_root))
+    hear_statement(unaware, by_root)
+    hear_statement(aware, by_issuer)
+    assert unaware.state(2) is aware.state(2) is None
+    assert sorted(unaware.gossip.trust.statements) == sorted(aware.gossip.trust.statements)
+
+
 def test_a_digest_names_what_is_kept_and_its_answer_brings_what_is_lacking() -> None:
     one = One(members=3)
     one.submit(Proclaim(revocation(peer_id(2))))
