@@ -281,6 +281,11 @@ class PeerCore:
         """Whether writing them takes a while, for the disk must have them."""
         return self._gate.must_sync
 
+    @property
+    def has_proposals(self) -> bool:
+        """Whether commits wait for `ProposeCommits`, or else for a wake-up that is due now."""
+        return self.partitions.has_proposals
+
     def take_records(self) -> tuple[StepRecord, ...]:
         """The records to write, in order; confirm them with `recorded`."""
         return self._gate.take_records()

@@ -264,6 +264,11 @@ class RecordedCore:
         """Whether a record waits that the disk must have."""
         return self._core.must_sync
 
+    @property
+    def has_proposals(self) -> bool:
+        """Whether commits wait for `ProposeCommits`."""
+        return self._core.has_proposals
+
     def take_records(self) -> tuple[StepRecord, ...]:
         """The records to write."""
         records = self._core.take_records()

@@ -35,6 +35,7 @@ from mesh.core.outward import Accuse, Execute, Notify, Outward, Transmit
 from mesh.core.records import StepRecord
 from protocols.errors import MeshError
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
+from protocols.partitions.commands import ProposeCommits
 
 ROUNDS_PER_FLUSH = 64
 """Rounds of records and releases before other tasks get their turn."""
@@ -85,6 +86,10 @@ class Core(Protocol):
     @property
     def must_sync(self) -> bool:
         """Whether a record waits that the disk must have: that takes a while."""
+
+    @property
+    def has_proposals(self) -> bool:
+        """Whether commits wait for `ProposeCommits`."""
 
     def take_records(self) -> tuple[StepRecord, ...]:
         """The records to write."""
@@ -270,6 +275,8 @@ class Driver:
                     if not self._dirty or self._failure:
                         break
                     self._dirty = False
+                    if self._core.has_proposals:
+                        self._core.submit(ProposeCommits(), self._clock.now())
                     if self._core.must_sync:
                         self._release()  # what waits for no record need not wait for the disk
                     self._write()

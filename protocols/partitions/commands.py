@@ -28,6 +28,13 @@ class Commit(msgspec.Struct, frozen=True, tag="partitions.commit", gc=False):
     is_throttled: bool = False
 
 
+class ProposeCommits(msgspec.Struct, frozen=True, tag="partitions.propose-commits", gc=False):
+    """Proposes the commits that are ready, which the next wake-up would otherwise do.
+
+    A driver gives it after a batch of inputs, to save the turn of its loop that a wake-up takes.
+    """
+
+
 class CompareReplicas(msgspec.Struct, frozen=True, tag="partitions.compare-replicas"):
     """Has all replicas of a partition that this peer leads compute their checksums.
 
@@ -98,6 +105,7 @@ class Recover(msgspec.Struct, frozen=True, tag="partitions.recover"):
 
 COMMANDS = (
     Commit,
+    ProposeCommits,
     CompareReplicas,
     RequestReports,
     TransferLeaderships,

@@ -1,7 +1,8 @@
 """The way of a commit at its leader: queued, proposed, committed, applied.
 
 Commits that are made while earlier ones await their majority are collected, and become one log
-entry when those are reported. That costs each replica one write for all of them.
+entry when those are reported. That costs each replica one write for all of them. Proposing is a
+step of its own, so commits that stem from one batch of inputs share an entry as well.
 
 Invariants:
     commits-in-order: commits are proposed and reported in the order in which they were made.
@@ -117,9 +118,11 @@ class Commits:
         else:
             self._queued.append(Pending(commit.number, list(commit.changes), size))
 
-    def is_collecting(self, now: Instant) -> bool:
-        """Return whether queued commits wait for the report of earlier ones."""
-        return bool(self._uncommitted) and len(self._queued) < 2 and now < self._collect_until
+    def can_propose(self, now: Instant) -> bool:
+        """Return whether commits are queued that need not wait for the report of earlier ones."""
+        if not self._queued:
+            return False
+        return not self._uncommitted or len(self._queued) > 1 or now >= self._collect_until
 
     def propose(self, now: Instant) -> None:
         """Give the queued commits to Raft. They wait while leadership is being transferred."""

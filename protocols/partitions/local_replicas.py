@@ -35,6 +35,7 @@ class LocalReplicas:
     Attributes:
         stored: All of them, by id.
         running: Those that take part, by partition.
+        propose_at: Since when commits have been ready to be proposed, or `NEVER`.
     """
 
     def __init__(self, founding: Founding, surroundings: Surroundings, now: Instant) -> None:
@@ -50,7 +51,9 @@ class LocalReplicas:
         """The partitions that may have added something to the next write."""
         self._writing: list[RunningReplica] = []
         """The replicas that may have something in the write that is under way."""
-        self._apply_at = NEVER
+        self._proposing: dict[int, None] = {}
+        """The partitions whose commits are ready to be proposed."""
+        self.propose_at = self._apply_at = NEVER
         used = {PEER_SPACE}
         for record in read_replicas(surroundings.store):
             stored = self.stored[record.replica] = StoredReplica(record, surroundings)
@@ -73,6 +76,11 @@ class LocalReplicas:
         """Return all running replicas, which are processed when this step ends."""
         self._touched = dict.fromkeys(self.running)
         return list(self.running.values())
+
+    def propose_soon(self, partition: int, now: Instant) -> None:
+        """Have a partition's commits proposed in a later step, which is due at once."""
+        self._proposing[partition] = None
+        self.propose_at = min(self.propose_at, now)
 
     def has_leader(self, partition: int, now: Instant) -> bool:
         """Return whether a replica here leads a partition, is about to, or hears its leader."""
@@ -171,7 +179,7 @@ class LocalReplicas:
     def deadline(self) -> Instant:
         """Return when `wake` is wanted."""
         apply_at = NEVER if self._surroundings.writes.is_writing else self._apply_at
-        return min([apply_at, *[replica.due for replica in self.running.values()]])
+        return min([self.propose_at, apply_at, *[replica.due for replica in self.running.values()]])
 
     def written(self, now: Instant) -> None:
         """Go on with what waited for the write that has ended."""
@@ -184,19 +192,24 @@ class LocalReplicas:
                 del self._starting[partition]
                 self._run(stored, now)
 
-    def process(self, now: Instant) -> list[Route]:
+    def process(self, now: Instant, should_propose: bool) -> list[Route]:
         """Process the replicas that took part in this step. Return the routes of those leading."""
         routes = []
         touched, self._touched = self._touched, {}
+        if should_propose:
+            touched |= self._proposing
+            self._proposing, self.propose_at = {}, NEVER
         self._processed |= touched
         for partition in touched:
             replica = self.running.get(partition)
             if replica is None:
                 continue
-            replica.process(now)
+            replica.process(now, should_propose)
             if replica.failure:
                 self.retire(replica.stored, replica.failure)
                 continue
+            if not should_propose and replica.can_propose(now):
+                self.propose_soon(partition, now)
             if replica.has_unapplied:
                 is_urgent = replica.must_apply_soon
                 self._apply_at = min(self._apply_at, now if is_urgent else now + APPLY_DELAY_NS)
@@ -209,6 +222,8 @@ class LocalReplicas:
         writes = self._surroundings.writes
         if writes.is_writing or not (writes.is_wanted or self._apply_at <= now):
             return
+        if self._proposing:
+            return  # The step that proposes starts the write, with the new entries in it.
         should_apply = self._apply_at <= now + APPLY_DELAY_NS // 2
         if should_apply:
             self._apply_at = NEVER

@@ -114,6 +114,11 @@ class Partitions:
         """The members whose partitions were founded separately, so that the mesh is split."""
         return self._separate
 
+    @property
+    def has_proposals(self) -> bool:
+        """Whether `ProposeCommits` has anything to do."""
+        return self._replicas is not None and self._replicas.propose_at != NEVER
+
     def lacks_right(self, peer: bytes) -> bool:
         """Return whether a peer's credential is known to forbid it to hold replicas."""
         return self._members.lacks_right(peer)
@@ -192,10 +197,13 @@ class Partitions:
             case commands.Commit():
                 commits = self._serving(command.partition)[1]
                 commits.add(command)
-                self._known().touch(command.partition)
-                if self._surroundings.writes.is_writing or commits.is_collecting(at):
-                    # The end of either is another step, which proposes all commits together.
-                    return ()
+                if commits.can_propose(at) and not self._surroundings.writes.is_writing:
+                    self._known().propose_soon(command.partition, at)
+                else:  # The write or the earlier commits end in another step, which looks again.
+                    self._known().touch(command.partition)
+                return ()
+            case commands.ProposeCommits():
+                return self._end_step(at, should_propose=True)
             case Written():
                 self._surroundings.writes.end()
                 self._known().written(at)
@@ -269,7 +277,7 @@ class Partitions:
                 self._announce_at = at + self._parameters.announce_ns
                 if routes := self._own_routes():
                     self._outbox.broadcast(messages.Announcement(replicas.founding, routes))
-        return self._end_step(at)
+        return self._end_step(at, should_propose=True)
 
     def deadline(self) -> Instant | None:
         """Return when `wake` is wanted."""
@@ -604,10 +612,11 @@ class Partitions:
             )
         return leadership, leadership.commits
 
-    def _end_step(self, now: Instant) -> tuple[Effect, ...]:
+    def _end_step(self, now: Instant, should_propose: bool = False) -> tuple[Effect, ...]:
         replicas = self._replicas
         if replicas is not None:
-            changed = tuple([route for route in replicas.process(now) if self._learn(route)])
+            routes = replicas.process(now, should_propose)
+            changed = tuple([route for route in routes if self._learn(route)])
             for route in changed:
                 replicas.follow(route)
             if changed:

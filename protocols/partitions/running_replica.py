@@ -99,15 +99,20 @@ class RunningReplica:
         is_new_leader = self.leadership is not None and self.leadership.commits is None
         return is_new_leader or not self.stored.log.is_cached(self.raft.applied_index + 1)
 
-    def process(self, now: Instant) -> None:
-        """Carry out what Raft asks for."""
+    def can_propose(self, now: Instant) -> bool:
+        """Return whether it leads, and has commits that are ready to be proposed."""
+        commits = None if self.leadership is None else self.leadership.commits
+        return commits is not None and commits.can_propose(now)
+
+    def process(self, now: Instant, should_propose: bool) -> None:
+        """Carry out what Raft asks for, and propose the commits that are ready if asked."""
         raft, outbox = self.raft, self._surroundings.outbox
         while True:
             self._follow_role(now)
             if self.leadership is not None:
                 self.leadership.advance(now)
                 commits = self.leadership.commits
-                if commits is not None and not commits.is_collecting(now):
+                if should_propose and commits is not None and commits.can_propose(now):
                     commits.propose(now)
                 raft.release_due_spares(now)
             if not raft.has_output:

@@ -11,6 +11,7 @@ from mesh.core.records import StepRecord
 from mesh.runtime.driver import CATCH_UP_S, LATE_NS, Driver, JournalFailed, SystemClock
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.partitions.commands import ProposeCommits
 from protocols.wire import encode_frame
 from tests.runtime.transport_rig import MemoryJournal, NotingCore, Say, pack
 
@@ -85,6 +86,20 @@ async def test_what_is_submitted_in_one_turn_shares_one_commit(
     await settle()
     assert [len(group) for group in rig.journal.groups] == [5]
     assert rig.host.events == [Fact(number) for number in range(5)]
+
+
+async def test_commits_are_proposed_once_after_a_batch_of_inputs(rig: Rig) -> None:
+    commands: list[msgspec.Struct] = []
+
+    def submit(command: msgspec.Struct, now: Now) -> None:
+        commands.append(command)
+        rig.core.has_proposals = isinstance(command, Fact)
+
+    rig.core.submit = submit  # type: ignore[method-assign]
+    rig.driver.submit(Fact(1))
+    rig.driver.submit(Fact(2))
+    rig.driver.flush()
+    assert commands == [Fact(1), Fact(2), ProposeCommits()]
 
 
 async def test_nothing_leaves_before_its_record_is_written(rig: Rig) -> None:

@@ -139,6 +139,8 @@ class NotingCore:
     def deadline(self) -> int | None:
         return self.due
 
+    has_proposals = False
+
     @property
     def must_sync(self) -> bool:
         return any(record.sync for record in self._records)

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from protocols.errors import Refused
-from protocols.partitions.commands import CompareReplicas, TransferLeaderships
+from protocols.partitions.commands import CompareReplicas, ProposeCommits, TransferLeaderships
 from protocols.partitions.events import LeadershipEnded, ReplicasCompared
 from protocols.partitions.layout import entry_decoder, read_replicas
 from protocols.partitions.messages import RaftMessages
@@ -154,20 +154,34 @@ def test_all_partitions_of_a_peer_share_one_sync():
     before = len(cluster["a"].writes)
     numbers = [cluster.propose("a", {b"key": b""}, partition) for partition in range(16)]
     cluster.until(lambda: cluster.acknowledgement("a", numbers[-1], 15))
-    assert [write.sync for write in cluster["a"].writes[before:]] == [True, True]
+    assert [write.sync for write in cluster["a"].writes[before:]] == [True]
 
 
-def test_commits_that_come_during_a_write_share_one_entry():
+def test_commits_that_come_together_or_during_a_write_share_one_entry():
     cluster = Cluster("abc")
     cluster.run(1)
     cluster.sent.clear()
     leader, follower = cluster.leader(), cluster.followers()[0]
-    numbers = [cluster.propose(leader, {b"%d" % key: b""}) for key in range(20)]
+    numbers = [cluster.propose(leader, {b"%d" % key: b""}) for key in range(3)]
+    cluster.submit(leader, ProposeCommits())
+    numbers += [cluster.propose(leader, {b"%d" % key: b""}) for key in range(3, 20)]
     cluster.until(lambda: cluster.acknowledgement(leader, numbers[-1]))
     sent = [each.envelopes[0].message for _, to, each in cluster.sent if to == follower]
     assert [len(each.entries) for each in sent if isinstance(each, Append)] == [1, 1]
     entries = [entry for each in sent if isinstance(each, Append) for entry in each.entries]
-    assert [len(entry_decoder.decode(entry.data).changes) for entry in entries] == [1, 19]
+    assert [len(entry_decoder.decode(entry.data).changes) for entry in entries] == [3, 17]
+
+
+def test_a_commit_is_due_at_once_if_no_driver_proposes_it():
+    cluster = Cluster("abc")
+    cluster.run(1)
+    machine = cluster[cluster.leader()].machine
+    number = cluster.propose(cluster.leader(), {b"key": b""})
+    assert machine.has_proposals
+    assert machine.deadline() == cluster.now
+    cluster.run(0.05)
+    assert cluster.acknowledgement(cluster.leader(), number)
+    assert not machine.has_proposals
 
 
 def test_commits_in_a_row_are_applied_together():
