@@ -66,7 +66,7 @@ class LedPartitions:
 
     def end_step(self) -> None:
         """Write the rows of the tasks that have changed, and commit."""
-        changed, store = self._outbox.changed, self._store
+        changed, stepped, store = self._outbox.changed, self._outbox.stepped, self._store
         for task_id, number in changed.items():
             if number not in self.by_number:
                 continue
@@ -76,7 +76,11 @@ class LedPartitions:
             else:
                 kept = kept_of(task, store, with_steps=False)
                 self.change(number).write_task(task, kept, self._questions.told_at(task))
+        for task_id, number in stepped.items():
+            if task_id not in changed and number in self.by_number:
+                self.change(number).write_steps(store.tasks[task_id])
         changed.clear()
+        stepped.clear()
         for number, must_confirm in self._touched.items():
             self.by_number[number].commit(must_confirm)
         self._touched.clear()
@@ -84,7 +88,7 @@ class LedPartitions:
     @property
     def has_changes(self) -> bool:
         """Whether `end_step` has anything to do."""
-        return bool(self._outbox.changed or self._touched)
+        return bool(self._outbox.changed or self._outbox.stepped or self._touched)
 
     def check(self) -> None:
         """Assert that every replicated task has current rows, and that no others have any."""

@@ -174,6 +174,10 @@ class Partition:
         if task.steps is not None or written.steps is not None:
             self._write_steps(prefix, task.steps, written)
 
+    def write_steps(self, task: Task) -> None:
+        """Bring the rows of a task up to date, of which only the steps have changed."""
+        self._write_steps(tables.prefix_of(task.id), task.steps, self._written[task.id])
+
     def _write_steps(self, prefix: bytes, steps: Steps | None, written: _Written) -> None:
         values = NO_VALUES if steps is None else (steps.state, steps.parts)
         if values != written.values:

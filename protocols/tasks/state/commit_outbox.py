@@ -61,11 +61,12 @@ class CustodianOutbox(TaskOutbox):
 
     Attributes:
         changed: The replicated tasks whose rows this step has to write, with their partitions.
+        stepped: The same for tasks of which only the steps have changed.
     """
 
     __slots__ = (
         "_commits", "_committed", "_held", "_held_bytes", "_held_count", "_leaving", "_local",
-        "_numbers", "_released", "_size", "changed",
+        "_numbers", "_released", "_size", "changed", "stepped",
     )  # fmt: skip
 
     def __init__(self, boot: int, forsaken: dict[bytes, None]) -> None:
@@ -73,6 +74,7 @@ class CustodianOutbox(TaskOutbox):
         super().__init__(boot)
         self.forsaken = forsaken
         self.changed: dict[str, int] = {}
+        self.stepped: dict[str, int] = {}
         self._numbers: dict[int, int] = {}
         """The last commit that was made in each partition. Numbers never start again."""
         self._committed: dict[int, int] = {}
@@ -100,6 +102,13 @@ class CustodianOutbox(TaskOutbox):
             self._effects.append(Persist(record, False))
         else:
             self.changed[task.id] = task.partition
+
+    def record_steps(self, task: Task, record: msgspec.Struct) -> None:
+        """As `record`, for a change to nothing but steps. That spares encoding the task's head."""
+        if task.partition == LOCAL:
+            self._effects.append(Persist(record, False))
+        else:
+            self.stepped[task.id] = task.partition
 
     def commit(self, partition: int, changes: RowChanges) -> None:
         """Change rows atomically. Without changes, confirm that this peer still leads."""

@@ -472,10 +472,11 @@ class Keeping:
         if steps.size != before:
             self._store.steps_bytes += steps.size - before
         if recorded:
-            record = StepsRecorded(wall, task.id, tuple(recorded))
-            self._outbox.record(task, record)
+            self._outbox.record_steps(task, StepsRecorded(wall, task.id, tuple(recorded)))
+        are_notes = all(isinstance(body, Noted) for _, _, body in fresh.values())
+        if task.losses or task.suspicions or not (are_notes and task.envelope.is_workflow):
+            self._outbox.touch(task)
         task.advance(fresh)
-        self._outbox.touch(task)
         if task.envelope.is_workflow:
             return
         if len(steps.ended) > self._parameters.steps or (
