@@ -20,10 +20,10 @@ from contextlib import suppress
 from datetime import date, time, timedelta
 from decimal import Decimal
 from functools import lru_cache, partial
-from itertools import islice, zip_longest
+from itertools import chain, islice, repeat, zip_longest
 from numbers import Number
 from types import CodeType, FunctionType, ModuleType
-from typing import Any, NamedTuple, get_type_hints
+from typing import Any, NamedTuple, TypeGuard, get_type_hints
 from uuid import UUID
 
 import msgspec
@@ -44,6 +44,7 @@ _IMMUTABLE = (
     str, bytes, int, float, type(None), Decimal, date, time, timedelta, UUID, enum.Enum,
     os.PathLike,
 )  # fmt: skip
+_SCALARS = frozenset((str, bytes, int, float, bool, type(None)))
 _TELLING = ("LOAD_CONST", "LOAD_SMALL_INT", "RETURN_CONST", "BINARY_OP", "COMPARE_OP")
 
 
@@ -97,6 +98,8 @@ def of_function(
     Unless `is_whole`, a large collection counts by its length and a sample. With `is_strict` all
     of it counts too, in a digest of its own, so that a record without that digest still compares.
     """
+    if not kwargs and _is_global(function) and _SCALARS.issuperset(map(type, args)):
+        return _of_scalars(function, args, handler)
     while isinstance(function, partial):
         args, kwargs = (*function.args, *args), {**function.keywords, **kwargs}
         function = function.func
@@ -141,6 +144,24 @@ def of_function(
     large = [_encoded(each) for each in sampled if is_strict and _is_large(each)]
     whole = _digest(b",".join(large), ARGUMENTS_BYTES) if large else ""
     return Fingerprint(*digests, description, whole)
+
+
+def _of_scalars(
+    function: FunctionType, args: Sequence[Any], handler: Callable[..., Any] | None
+) -> Fingerprint:
+    """The same fingerprint for the usual step, which captures nothing and needs no sampling."""
+    code = function.__code__
+    pieces = [_encoded(each) for each in args]
+    if _takes_sensitive(function):
+        description = "sensitive arguments"
+    else:
+        names = chain(code.co_varnames[: code.co_argcount], repeat(""))
+        description = _shown(b", ".join(map(without_credentials, names, pieces)))
+    identity = _encoded([_name_of(function, handler), {}, ()])
+    said = b", ".join(pieces)
+    return Fingerprint(
+        _digest(identity, FUNCTION_BYTES), _digest(said, ARGUMENTS_BYTES), description
+    )
 
 
 def of_values(essential: Any, incidental: Any = None, description: str = "") -> Fingerprint:
@@ -189,6 +210,16 @@ def _name_of(function: Any, handler: Callable[..., Any] | None = None) -> str:
     module = getattr(named, "__module__", None) or ""
     is_own = handler is None or module == getattr(handler, "__module__", None)
     return name if is_own else f"{module.rpartition('.')[2]}.{name}"
+
+
+def _is_global(function: Any) -> TypeGuard[FunctionType]:
+    """Whether it is a named function without attributes that no other function has made."""
+    return (
+        type(function) is FunctionType
+        and "<" not in function.__code__.co_qualname
+        and function.__name__ != "<lambda>"
+        and not vars(function)
+    )
 
 
 def _captured(

@@ -72,6 +72,8 @@ class Redactor:
 
     def without_secrets(self, data: bytes) -> bytes:
         """Encoded text with the names of secrets in place of their values; inputs stay."""
+        if not self._secrets:
+            return data
         for value, shown in sorted(self._secrets.items(), key=lambda pair: -len(pair[0])):
             data = data.replace(value.encode(), shown.encode())
         return data
