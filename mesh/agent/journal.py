@@ -109,8 +109,8 @@ class Journal:
         self.may_be_undone = False
         self._timeouts = LoopTimeouts(self._limit_began)
         self._outer_deadline = math.inf
-        self._making: dict[str, Event] = {}
-        """Functions under a key that run just now."""
+        self._making: dict[str, list[Event]] = {}
+        """The places of the functions that run just now, and what equal steps wait with."""
         self._unsent: list[tuple[str, str, list[str]]] = []
         """Withdrawals that wait until the handler goes on, since an error may be unwinding it."""
         self._chores: deque[Function] = deque()
@@ -253,8 +253,10 @@ class Journal:
         """
         if request.place[0] in ":=":
             self.history.label(request)
-        with self.fatal(WorkflowChanged):
+        try:
             return self.history.claim(request, self.scheduler.released)
+        except WorkflowChanged as error:
+            self.fail(error)
 
     def check_new(self, requests: Iterable[Request]) -> None:
         """Work is about to start: make sure that it was not done before, at another place.
@@ -263,10 +265,12 @@ class Journal:
             WorkflowChanged: it was.
         """
         if self.scheduler.is_all_watched:
-            with self.fatal(WorkflowChanged):
+            try:
                 for request in requests:
                     if request.place not in self.history.steps:
                         self.history.check_new(request)
+            except WorkflowChanged as error:
+                self.fail(error)
 
     def recorded(self, place: str, kind: str, label: str) -> KeptStep | None:
         """As `claim`, for a step that has no fingerprint."""
@@ -307,10 +311,12 @@ class Journal:
 
         async def work(wait: Wait) -> None:
             while place in self._making:  # An equal step under the same key is running.
-                await self._making[place].wait()
+                made = self.host.parking.make_event()
+                self._making[place].append(made)
+                await made.wait()
             if self.has_ended(place):
                 return
-            made = self._making[place] = self.host.parking.make_event()
+            self._making[place] = []
             try:
                 if is_repeatable:
                     noted = await make(wait)
@@ -324,8 +330,8 @@ class Journal:
                     await confirmed.wait()
                 await self.record(wait, request, noted.body())
             finally:
-                del self._making[place]
-                made.set()
+                for made in self._making.pop(place):
+                    made.set()
 
         return await self._step(request, step, work)
 

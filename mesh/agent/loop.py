@@ -5,9 +5,12 @@ import traceback
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from mesh.agent.agent import Loop
+
+if TYPE_CHECKING:
+    from mesh.agent.children import Event
 
 T = TypeVar("T")
 
@@ -20,7 +23,12 @@ executor, as LangGraph's entrypoints do for their tasks, take every thread and w
 
 
 class LoopHost:
-    """Runs the loop, and takes calls for it from other threads."""
+    """Runs the loop, and takes calls for it from other threads.
+
+    Attributes:
+        make_event: makes an event of this loop, once it runs. `anyio.Event` would find out each
+            time which loop that is, and a step of a workflow needs several events.
+    """
 
     def __init__(self, backend: Loop) -> None:
         self._backend = backend
@@ -32,6 +40,7 @@ class LoopHost:
         self._poked = False
         self._arrived: Any = None
         self._thread = 0
+        self.make_event: Callable[[], Event] = _not_running
 
     @property
     def runs_here(self) -> bool:
@@ -137,12 +146,13 @@ class LoopHost:
         import anyio
 
         self._arrived = anyio.Event()
+        self.make_event = type(self._arrived)
         self._arrived.set()  # there may be calls from before
         self._ready.set()
         # Calls run in a task, for anyio does not work in a bare callback.
         while True:
             await self._arrived.wait()
-            self._arrived = anyio.Event()
+            self._arrived = self.make_event()
             self._poked = False
             while self._calls:
                 function, arguments = self._calls.popleft()

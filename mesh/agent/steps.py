@@ -123,10 +123,11 @@ class Steps(Shared):
         write, read = returned_by(function)
         name = name_of_function(function)
         options = self._options
-        journal.ignores(
-            "ctx.step", "use `ctx.sleep` before it, and `timeout` for each try",
-            delay=options.delay, at=options.at, deadline=options.deadline,
-        )  # fmt: skip
+        if options.delay or options.at or options.deadline:
+            journal.ignores(
+                "ctx.step", "use `ctx.sleep` before it, and `timeout` for each try",
+                delay=options.delay, at=options.at, deadline=options.deadline,
+            )  # fmt: skip
 
         def start(wait: Wait) -> bool:
             if journal.scheduler.starts_work and not wait.is_gone and not journal.scheduler.error:

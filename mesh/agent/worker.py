@@ -157,7 +157,7 @@ class Worker:
     def children(self) -> Children:
         """The children of this process; on the loop only."""
         if self._children is None:
-            self._children = Children(self._outbox.send)
+            self._children = Children(self._outbox.send, self._loop.make_event)
         return self._children
 
     @property
@@ -169,7 +169,9 @@ class Worker:
         """Where a job stands with its slot; on the loop only."""
         if job not in self._parkings:
             runner = self._runner_of[job]
-            self._parkings[job] = Parking(job, self._outbox.send, runner.slot_changed)
+            self._parkings[job] = Parking(
+                job, self._outbox.send, runner.slot_changed, self._loop.make_event
+            )
         return self._parkings[job]
 
     def run_on_loop(self, job: int, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -263,7 +265,7 @@ class Worker:
             case Refused() if message.request == 0:
                 print(f"the peer refused: {message.kind}: {message.message}", file=sys.stderr)
                 process.leave(EXIT_REFUSED)
-            case Accepted() | Settled() | Refused() | Answer() | Kept():
+            case Kept() | Accepted() | Settled() | Refused() | Answer():
                 self._loop.want()
                 self._loop.post(self._tell_children, message)
             case Welcome():
