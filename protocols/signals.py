@@ -190,6 +190,9 @@ class SlotsWanted(msgspec.Struct, frozen=True, tag="tasks.slots-wanted"):
     long as others host the skill."""
     requires: tuple[str, ...] = ()
     """Labels without which no peer is invited. Each set of them is a demand of its own."""
+    requests: int = 0
+    """How often a task is expected to ask this peer to record steps. At any other peer, each of
+    these requests costs a round trip."""
 
 
 class SlotsReturned(msgspec.Struct, frozen=True, tag="tasks.slots-returned"):

@@ -113,6 +113,7 @@ class Issuer:
             demand = self._demands[key] = Demand(key)
         demand.units = command.units
         demand.estimate_us = command.estimate_us
+        demand.requests = command.requests
         demand.trace = command.trace
         demand.avoid = command.avoid
         demand.avoid_until = now.monotonic_ns + AVOID_NS
@@ -218,7 +219,7 @@ class Issuer:
             self._parameters.window_ns // MICROSECOND_NS,
             self._parameters.lease_ns // MICROSECOND_NS,
             self._entropy(SEED_BYTES),
-            tuple(self._candidate(peer, demand.skill) for peer in invited),
+            tuple(self._candidate(peer, demand) for peer in invited),
             self.holdings.sum(demand.key),
         )
         return Lot(self._me, invite, demand.key, demand.trace, now)
@@ -247,9 +248,10 @@ class Issuer:
         is_choosy = demand.avoid and now < demand.avoid_until
         return (demand.avoid, ()) if is_choosy else ((),)
 
-    def _candidate(self, peer: bytes, skill: tuple[str, str]) -> messages.Candidate:
-        delay_us = 0 if peer == self._me else self._parameters.link_us
-        return messages.Candidate(peer, self.reputations.of(peer).multiplier(skill), delay_us)
+    def _candidate(self, peer: bytes, demand: Demand) -> messages.Candidate:
+        round_trips = 0 if peer == self._me else 1 + demand.requests
+        multiplier = self.reputations.of(peer).multiplier(demand.skill)
+        return messages.Candidate(peer, multiplier, round_trips * self._parameters.link_us)
 
     def _ask_others(self, lot: Lot, seal: bytes) -> None:
         """The issuer's own half of a pair is settled: now the other one is asked."""
@@ -267,7 +269,7 @@ class Issuer:
         for avoid in self._avoided(demand, now):
             others = self._choose(demand, room, now, avoid)
             if others:
-                invited = tuple(self._candidate(peer, demand.skill) for peer in (self._me, *others))
+                invited = tuple(self._candidate(peer, demand) for peer in (self._me, *others))
                 lot.put(self._me, msgspec.structs.replace(lot.invite, candidates=invited))
                 return
 

@@ -31,6 +31,7 @@ class Demand:
 
     Attributes:
         key: (skill, version, required labels); version "" for any.
+        requests: how often a task is expected to ask the issuer to record steps.
         failures: lots in a row that fell short.
         retry_at: no lot is opened before this instant; None if one may be.
         last_attempt: when the last lot ended.
@@ -47,6 +48,7 @@ class Demand:
         "key",
         "last_attempt",
         "lot",
+        "requests",
         "retry_at",
         "trace",
         "units",
@@ -56,6 +58,7 @@ class Demand:
         self.key = key
         self.units = 0
         self.estimate_us = 0
+        self.requests = 0
         self.trace = ""
         self.lot: Lot | None = None
         self.failures = 0

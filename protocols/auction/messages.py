@@ -41,7 +41,7 @@ class Candidate(msgspec.Struct, frozen=True, array_like=True):
     peer: PeerIdField
     multiplier: CountField
     delay_us: CountField = 0
-    """The way to this peer and back, as the issuer has it; 0 for itself."""
+    """The round trips that a task at this peer would take, as the issuer has it; 0 for itself."""
 
 
 class Invite(Message, frozen=True, array_like=True, tag="auction.invite"):

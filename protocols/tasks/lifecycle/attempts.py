@@ -478,6 +478,8 @@ class Attempts:
             entry[1] += outcome.elapsed_us
         if task.weight_us:
             slots.pace.observe_weight(task.weight_us, outcome.elapsed_us)
+        if attempt.requests or slots.pool.requests:
+            slots.pool.observe_requests(attempt.requests)
 
     def _learn(self, slots: Slots, count: int, elapsed_us: int, now: Now) -> None:
         pace = slots.pace

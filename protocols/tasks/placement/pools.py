@@ -277,8 +277,9 @@ class Pools:
             first = pool.queue.first()
             trace = first.envelope.traceparent if first is not None else ""
         wanted = SlotsWanted(
-            pool.skill, pool.version, units, pool.estimate_us(), trace[3:35], avoid, pool.requires
-        )
+            pool.skill, pool.version, units, pool.estimate_us(), trace[3:35], avoid, pool.requires,
+            round(pool.requests),
+        )  # fmt: skip
         self._outbox.emit(wanted)
 
     def _give_back(self, pool: Pool, slots: Slots, count: int) -> None:

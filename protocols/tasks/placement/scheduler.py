@@ -221,6 +221,8 @@ class Pool:
         self.avoiding = 0
         """Idle slots that the queued tasks avoid. Other slots are requested in addition."""
         self.asked = 0
+        self.requests = 0.0
+        """A moving average of how often an attempt has had new steps recorded."""
         self.known: KnownSkill | None = None
         """The skill as it was when a task was last accepted, or None after a restart."""
         self.check_at = NEVER
@@ -340,6 +342,10 @@ class Pool:
         """Return the expected duration of a task, averaged over peers, or 0 if it is not known."""
         known = [pace.mean_us for pace in self.paces.values() if pace.samples]
         return int(sum(known) / len(known)) if known else 0
+
+    def observe_requests(self, count: int) -> None:
+        """Record how often an attempt that has ended had new steps recorded."""
+        self.requests += (count - self.requests) / 8 if self.requests else count
 
     # Binding.
 

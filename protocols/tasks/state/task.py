@@ -101,6 +101,7 @@ class Attempt:
         "patience",
         "peer",
         "reclaimed_at",
+        "requests",
         "seen",
         "slots",
         "spent",
@@ -127,6 +128,8 @@ class Attempt:
         self.patience = 1
         self.has_advanced = False
         """Its workflow has recorded a new step while it was out, as far as this leader has seen."""
+        self.requests = 0
+        """How often it has had new steps recorded."""
         self.ticket = 0
         """The outbox's ticket for the step that sent it, if that waited for a commit."""
         self.is_heard = False

@@ -300,6 +300,8 @@ class Keeping:
                 return None
             task.steps = steps
             self._begin(task, fresh, children, now)
+            if task.current is not None:
+                task.current.requests += 1
         if steps.asked is None:
             steps.asked = set()
         places = [step.place for step in message.steps]

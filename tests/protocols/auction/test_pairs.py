@@ -48,6 +48,17 @@ def crowd(slots: int = 2) -> Mesh:
     return mesh
 
 
+@pytest.mark.parametrize(("requests", "winner"), [(0, "b"), (200, "a")])
+def test_a_faster_peer_loses_what_would_ask_the_issuer_often(requests: int, winner: str) -> None:
+    mesh = Mesh("a", "b")
+    mesh.host(2, "a", "b")
+    mesh.submit("a", WorkObserved(*SKILL, 0, 400_000))
+    mesh.submit("b", WorkObserved(*SKILL, 0, 350_000))
+    mesh.submit("a", SlotsWanted(*SKILL, 1, 400_000, requests=requests))
+    mesh.settle()
+    assert sum(mesh[winner].granted.values()) == 1
+
+
 def test_a_pair_takes_one_trip_and_back_and_the_award() -> None:
     mesh = Mesh("a", "b")
     mesh.host(2, "a", "b")

@@ -4,6 +4,7 @@ import pytest
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.signals import SlotsWanted
 from protocols.tasks import commands, events
 from protocols.tasks.messages import (
     BEGIN,
@@ -46,6 +47,16 @@ def test_a_call_makes_a_child_of_the_same_custodian_and_its_end_is_told() -> Non
     (end,) = [m.ends[0] for _, _, m in made.sent if isinstance(m, TasksEnded)]
     assert (end.task, end.state, end.value) == (step.task, "done", raw(7))
     assert handler.keep(call("~x.1")).steps[0].value == raw(7)
+
+
+def test_a_demand_for_slots_says_how_often_attempts_had_steps_recorded() -> None:
+    made, handler = begin(workflow())
+    for place in "1223":
+        handler.keep(note(place))
+    handler.end()
+    made.run(10 * SECOND_NS)
+    made["a"].submit(spec("flow"))
+    assert made["a"].seen(SlotsWanted)[-1].requests == 3
 
 
 def test_asking_again_for_a_place_is_the_same_step() -> None:
