@@ -5,7 +5,7 @@ lapse back, and a new boot starts clean.
 """
 
 from protocols.auction.clearing import MILLION
-from protocols.auction.parameters import REPUTATIONS_LIMIT
+from protocols.auction.parameters import ESTIMATE_UNKNOWN_US, REPUTATIONS_LIMIT
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 
 Skill = tuple[str, str]
@@ -94,6 +94,8 @@ class Reputations:
             return
         reputation = self._own(peer)
         seen = min(max(actual_us * MILLION // claimed_us, RATIO_LEAST), RATIO_MOST)
+        if claimed_us == ESTIMATE_UNKNOWN_US and skill not in reputation.ratios:
+            seen = MILLION  # Nobody knew the duration yet, so this bid was no claim.
         ratio = reputation.ratios.pop(skill, MILLION)
         ratio += (seen - ratio) // RATIO_WEIGHT
         assert RATIO_LEAST <= ratio <= RATIO_MOST, "a mean stays among its terms"

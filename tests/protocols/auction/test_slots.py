@@ -14,6 +14,7 @@ from protocols.auction.messages import (
     Reveal,
 )
 from protocols.auction.parameters import (
+    ESTIMATE_UNKNOWN_US,
     GRANTS_LIMIT,
 )
 from protocols.auction.reputation import RATIOS_LIMIT
@@ -329,6 +330,16 @@ def test_tasks_that_take_longer_than_claimed_make_the_next_bid_dearer() -> None:
     mesh.seek("a", 2)
     mesh.settle()
     assert sum(mesh["c"].granted.values()) == 2
+
+
+def test_the_bid_for_an_unknown_duration_is_excused_once() -> None:
+    mesh = Mesh("a", "b")
+    mesh.host(2, "b")
+    multipliers = []
+    for _ in range(2):
+        mesh.submit("a", CompletionObserved(mesh["b"].id, ESTIMATE_UNKNOWN_US, 500_000, *SKILL))
+        multipliers.append(mesh["a"].auction.reputation(mesh["b"].id).multiplier(SKILL))
+    assert multipliers == [1_000_000, 1_375_000]
 
 
 def test_what_a_peer_claims_of_one_skill_says_nothing_of_its_others() -> None:
