@@ -283,6 +283,8 @@ class Driver:
                     self._release()
             finally:
                 self._flushing = False
+            # Even inside a caller's batch: nobody has to wait while the next deadline is found.
+            self._batch.send()
         self._set_alarm()
 
     async def run(self) -> None:
