@@ -353,7 +353,9 @@ class Worker:
 
     def _coroutine_ended(self, end: JobEnd) -> None:
         self._outbox.add(end)
-        if not self._flush_posted:
+        if len(self._runner_of) == 1:
+            self._outbox.flush()  # There is no other job whose end could join it.
+        elif not self._flush_posted:
             self._flush_posted = True
             self._loop.post(self._flush)
         self._forget(end.job)
