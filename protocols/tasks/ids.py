@@ -18,9 +18,12 @@ for an unknown task while that peer is away.
 
 import hashlib
 import re
+from functools import lru_cache
 
 from mesh.limits import DRAWN_MARK
 
+HINTS_REMEMBERED = 256
+"""Each call needs the same few hints and tags several times."""
 LOCAL = -1
 """The partition of a task that is only in its peer's local store."""
 UNKEYED_ID_LENGTH, KEYED_ID_LENGTH = 16, 20
@@ -82,11 +85,13 @@ def with_hint(task: str, hint: str) -> str:
     return task[: len(task) - len(hint)] + hint
 
 
+@lru_cache(HINTS_REMEMBERED)
 def hint_for(partition: int) -> str:
     """Return the hint that puts an id into a partition."""
     return "".join([_ALPHABET[partition >> shift & 31] for shift in (10, 5, 0)])
 
 
+@lru_cache(HINTS_REMEMBERED)
 def peer_tag(peer: bytes) -> str:
     """Return the characters that name a peer in a hint. They are never `LOCAL_MARK`."""
     number = int.from_bytes(peer[:2], "big") % (len(_ALPHABET) ** TAG_LENGTH - 1)
