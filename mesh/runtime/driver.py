@@ -220,6 +220,8 @@ class Driver:
         self._flushing = False
         self._failure: MeshError | None = None
         self._alarm = Alarm(clock)
+        self._timer_at: Instant | None = None
+        """The core's last deadline other than 0, which means "at once" and so cannot be late."""
 
     def attach(self, host: Host) -> None:
         """From now on `host` hears events, jobs and accusations, after those attached before."""
@@ -310,14 +312,18 @@ class Driver:
 
     def _set_alarm(self) -> None:
         is_due = self._dirty or self._deferred or self._failure
-        self._alarm.set(0 if is_due else self._core.deadline())
+        due = 0 if is_due else self._core.deadline()
+        if due != 0:
+            self._timer_at = due
+        self._alarm.set(due)
 
     async def _wake(self) -> None:
         self._refuse_after_failure()
         due, now = self._core.deadline(), self._clock.now()
         if due is None or due > now.monotonic_ns:
             return
-        if now.monotonic_ns - due > LATE_NS:
+        timer_at, self._timer_at = due or self._timer_at, None
+        if timer_at is not None and now.monotonic_ns - timer_at > LATE_NS:
             # Answers that came in time lie in the sockets: a timer that went off
             # before they were heard would accuse those who gave them.
             await trio.sleep(CATCH_UP_S)

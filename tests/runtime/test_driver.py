@@ -206,8 +206,18 @@ async def test_a_deadline_that_moves_forward_is_noticed(rig: Rig, nursery: trio.
     await rig.core.until(lambda: bool(rig.core.wakes))
 
 
+async def test_work_that_is_due_at_once_does_not_count_as_a_late_timer(
+    rig: Rig, nursery: trio.Nursery, mock_clock: trio.testing.MockClock
+) -> None:
+    rig.core.due = 0
+    nursery.start_soon(rig.driver.run)
+    await settle()  # The clock stands still, so a driver that sleeps first never wakes the core.
+    assert len(rig.core.wakes) == 1
+
+
+@pytest.mark.parametrize("has_other_work", [False, True])
 async def test_after_a_pause_what_came_in_meanwhile_is_heard_before_timers_go_off(
-    rig: Rig, nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+    rig: Rig, nursery: trio.Nursery, autojump_clock: trio.testing.MockClock, has_other_work: bool
 ) -> None:
     frame = encode_frame(1, 1, (pack("I am here"),))
 
@@ -216,6 +226,9 @@ async def test_after_a_pause_what_came_in_meanwhile_is_heard_before_timers_go_of
         rig.driver.receive(PEER, frame)
 
     rig.core.due = SystemClock().now().monotonic_ns - 2 * LATE_NS
+    if has_other_work:
+        rig.driver.flush()
+        rig.core.due = 0
     nursery.start_soon(sockets_hand_over)
     nursery.start_soon(rig.driver.run)
     await rig.core.until(lambda: bool(rig.core.wakes))
