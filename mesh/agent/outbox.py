@@ -28,6 +28,7 @@ class Sender:
         self._sock = sock
         self._lock = threading.Lock()
         self._ends: list[JobEnd] = []
+        self._held = bytearray()
         self._backlog = bytearray()
         self._wanted = threading.Event()
         threading.Thread(target=self._write, name="mesh-writer", daemon=True).start()
@@ -40,6 +41,13 @@ class Sender:
                 return
             self._send(data)
 
+    def hold(self, message: LocalMessage) -> None:
+        """Send a message with the next one or with `flush`, or else after `LINGER_SECONDS`."""
+        data = pack(message)
+        with self._lock:
+            self._held += data
+        self.linger()  # The caller's thread may be blocked before it can flush.
+
     def add(self, end: JobEnd) -> None:
         """Takes the end of a job; the caller sees to it that `flush` or `linger` follows."""
         with self._lock:
@@ -48,14 +56,16 @@ class Sender:
                 self._send_ends()
 
     def linger(self) -> None:
-        """Has the ends sent soon, in case no other thread does."""
+        """Have `flush` called soon, in case no other thread calls it."""
         if not self._wanted.is_set():
             self._wanted.set()
 
     def flush(self) -> None:
-        """Sends the ends that wait for others."""
+        """Send the messages and the ends that wait for others."""
         with self._lock:
             self._send_ends()
+            if self._held:
+                self._send(b"")
 
     def drain(self) -> None:
         """Sends what is left, and waits until the socket has it, within `DRAIN_SECONDS`."""
@@ -77,6 +87,9 @@ class Sender:
 
     def _send(self, data: bytes) -> None:
         """Hands bytes to the socket, or to the writer thread. The lock is held."""
+        if self._held:
+            data = bytes(self._held) + data
+            self._held.clear()
         if not self._backlog:
             try:
                 sent = self._sock.send(data, socket.MSG_DONTWAIT)

@@ -43,6 +43,7 @@ from mesh.local.messages import (
     Goodbye,
     Hello,
     JobEnd,
+    Keep,
     Kept,
     LocalJob,
     LocalMessage,
@@ -157,7 +158,7 @@ class Worker:
     def children(self) -> Children:
         """The children of this process; on the loop only."""
         if self._children is None:
-            self._children = Children(self._outbox.send, self._loop.make_event)
+            self._children = Children(self._send_request, self._loop.make_event)
         return self._children
 
     @property
@@ -355,10 +356,22 @@ class Worker:
         self._outbox.add(end)
         if len(self._runner_of) == 1:
             self._outbox.flush()  # There is no other job whose end could join it.
-        elif not self._flush_posted:
+        else:
+            self._flush_soon()
+        self._forget(end.job)
+
+    def _send_request(self, message: LocalMessage) -> None:
+        """Send a handler's request. Steps that end together leave together, to share a commit."""
+        if type(message) is Keep and len(self._on_loop) > 1:
+            self._outbox.hold(message)
+            self._flush_soon()
+        else:
+            self._outbox.send(message)
+
+    def _flush_soon(self) -> None:
+        if not self._flush_posted:
             self._flush_posted = True
             self._loop.post(self._flush)
-        self._forget(end.job)
 
     def _flush(self) -> None:
         self._flush_posted = False

@@ -1,0 +1,44 @@
+"""A worker's messages that are held for others to join them keep their order, and are not stuck."""
+
+import select
+import socket
+
+import pytest
+
+from mesh.agent import outbox
+from mesh.local.codec import for_peer
+from mesh.local.messages import Cancel, Ended, JobEnd
+
+FIRST, SECOND, THIRD = (Cancel(request=number, task="t") for number in (1, 2, 3))
+
+
+@pytest.fixture
+def sockets():
+    ours, peers = socket.socketpair()
+    peers.settimeout(30)
+    with ours, peers:
+        yield ours, peers
+
+
+def read_once(sock):
+    return list(for_peer().feed(sock.recv(1 << 16)))
+
+
+def test_held_messages_leave_in_one_write_before_whatever_follows(sockets, monkeypatch):
+    monkeypatch.setattr(outbox.Sender, "linger", lambda self: None)
+    sender, end = outbox.Sender(sockets[0]), JobEnd(job=1, status="cancelled")
+    sender.hold(FIRST)
+    sender.hold(SECOND)
+    assert select.select([sockets[1]], [], [], 0)[0] == []
+    sender.send(THIRD)
+    assert read_once(sockets[1]) == [FIRST, SECOND, THIRD]
+
+    sender.hold(FIRST)
+    sender.add(end)
+    sender.flush()
+    assert read_once(sockets[1]) == [FIRST, Ended(ends=[end])]
+
+
+def test_a_held_message_leaves_although_its_thread_never_flushes(sockets):
+    outbox.Sender(sockets[0]).hold(FIRST)
+    assert read_once(sockets[1]) == [FIRST]
