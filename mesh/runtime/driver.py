@@ -34,7 +34,7 @@ import trio
 from mesh.core.outward import Accuse, Execute, Notify, Outward, Transmit
 from mesh.core.records import StepRecord
 from protocols.errors import MeshError
-from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
+from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Instant, Now
 from protocols.partitions.commands import ProposeCommits
 
 ROUNDS_PER_FLUSH = 64
@@ -220,8 +220,8 @@ class Driver:
         self._flushing = False
         self._failure: MeshError | None = None
         self._alarm = Alarm(clock)
-        self._timer_at: Instant | None = None
-        """The core's last deadline other than 0, which means "at once" and so cannot be late."""
+        self._timers_from = NEVER
+        """No timer of the core is due earlier. The deadline 0, "at once", hides when they are."""
 
     def attach(self, host: Host) -> None:
         """From now on `host` hears events, jobs and accusations, after those attached before."""
@@ -243,13 +243,13 @@ class Driver:
             JournalFailed: the peer is stopping.
         """
         self._refuse_after_failure()
-        self._core.submit(command, self._clock.now())
+        self._core.submit(command, self._begin_step())
         self._mark()
 
     def receive(self, peer: bytes, frame: bytes) -> None:
         """Takes a frame from an authenticated peer; call `flush` after a batch of them."""
         self._refuse_after_failure()
-        self._core.receive(peer, frame, self._clock.now())
+        self._core.receive(peer, frame, self._begin_step())
         self._dirty = True
 
     def defer(self, work: Callable[[], None]) -> None:
@@ -278,7 +278,7 @@ class Driver:
                         break
                     self._dirty = False
                     if self._core.has_proposals:
-                        self._core.submit(ProposeCommits(), self._clock.now())
+                        self._core.submit(ProposeCommits(), self._begin_step())
                     if self._core.must_sync:
                         self._release()  # what waits for no record need not wait for the disk
                     self._write()
@@ -305,6 +305,12 @@ class Driver:
         self._failure = self._failure or error
         self._alarm.set(0)
 
+    def _begin_step(self) -> Now:
+        """Return the time of a step, which may set timers for any instant from then on."""
+        now = self._clock.now()
+        self._timers_from = min(self._timers_from, now.monotonic_ns)
+        return now
+
     def _mark(self) -> None:
         self._dirty = True
         if not self._flushing and not self._batch.depth:
@@ -314,7 +320,7 @@ class Driver:
         is_due = self._dirty or self._deferred or self._failure
         due = 0 if is_due else self._core.deadline()
         if due != 0:
-            self._timer_at = due
+            self._timers_from = NEVER if due is None else due
         self._alarm.set(due)
 
     async def _wake(self) -> None:
@@ -322,12 +328,12 @@ class Driver:
         due, now = self._core.deadline(), self._clock.now()
         if due is None or due > now.monotonic_ns:
             return
-        timer_at, self._timer_at = due or self._timer_at, None
-        if timer_at is not None and now.monotonic_ns - timer_at > LATE_NS:
+        if now.monotonic_ns - (due or self._timers_from) > LATE_NS:
             # Answers that came in time lie in the sockets: a timer that went off
             # before they were heard would accuse those who gave them.
             await trio.sleep(CATCH_UP_S)
             now = self._clock.now()
+        self._timers_from = now.monotonic_ns
         self._core.wake(now)
         self._dirty = True
 

@@ -10,7 +10,7 @@ from mesh.core.outward import Accuse, Outward, Transmit
 from mesh.core.records import StepRecord
 from mesh.runtime.driver import CATCH_UP_S, LATE_NS, Driver, JournalFailed, SystemClock
 from protocols.errors import Refused
-from protocols.machine import MILLISECOND_NS, Now
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.partitions.commands import ProposeCommits
 from protocols.wire import encode_frame
 from tests.runtime.transport_rig import MemoryJournal, NotingCore, Say, pack
@@ -233,6 +233,57 @@ async def test_after_a_pause_what_came_in_meanwhile_is_heard_before_timers_go_of
     nursery.start_soon(rig.driver.run)
     await rig.core.until(lambda: bool(rig.core.wakes))
     assert rig.core.heard == [(PEER, pack("I am here"))]
+
+
+class TrioClock:
+    def now(self) -> Now:
+        return Now(int(trio.current_time() * SECOND_NS) + SECOND_NS, 0)
+
+
+@pytest.mark.parametrize("step", ["wake", "submit", "receive"])
+async def test_work_that_is_due_at_once_does_not_hide_a_pause_after_the_step_that_caused_it(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock, step: str
+) -> None:
+    core, clock = NotingCore(), TrioClock()
+    driver = Driver(core, MemoryJournal(), clock)
+    usual = getattr(core, step)
+
+    async def sockets_hand_over() -> None:
+        await trio.sleep(CATCH_UP_S / 2)
+        driver.receive(PEER, encode_frame(1, 1, (pack("I am here"),)))
+
+    def step_and_pause(*arguments: object) -> None:
+        setattr(core, step, usual)
+        core.due = 0  # It hides the timers that this step has set.
+        autojump_clock.jump(2 * LATE_NS / SECOND_NS)
+        nursery.start_soon(sockets_hand_over)
+
+    setattr(core, step, step_and_pause)
+    core.due = clock.now().monotonic_ns + 60 * SECOND_NS
+    nursery.start_soon(driver.run)
+    await settle()
+    if step == "submit":
+        driver.submit(Fact(1))
+    elif step == "receive":
+        driver.receive(PEER, b"")
+        driver.flush()
+    await core.until(lambda: bool(core.wakes), within_s=120)
+    assert core.heard == [(PEER, pack("I am here"))]
+
+
+async def test_a_long_rest_before_work_that_is_due_at_once_is_no_pause(
+    nursery: trio.Nursery, mock_clock: trio.testing.MockClock
+) -> None:
+    core = NotingCore()
+    driver = Driver(core, MemoryJournal(), TrioClock())
+    nursery.start_soon(driver.run)
+    for count in (1, 2):
+        await settle()
+        mock_clock.jump(60)
+        core.due = 0
+        driver.submit(Fact(count))
+        await settle()
+        assert len(core.wakes) == count
 
 
 async def test_accusations_reach_every_host(rig: Rig) -> None:
