@@ -23,12 +23,7 @@ executor, as LangGraph's entrypoints do for their tasks, take every thread and w
 
 
 class LoopHost:
-    """Runs the loop, and takes calls for it from other threads.
-
-    Attributes:
-        make_event: makes an event of this loop, once it runs. `anyio.Event` would find out each
-            time which loop that is, and a step of a workflow needs several events.
-    """
+    """Runs the loop, and takes calls for it from other threads."""
 
     def __init__(self, backend: Loop) -> None:
         self._backend = backend
@@ -40,12 +35,21 @@ class LoopHost:
         self._poked = False
         self._arrived: Any = None
         self._thread = 0
-        self.make_event: Callable[[], Event] = _not_running
+        self._event_type: Callable[[], Event] = _not_running
 
     @property
     def runs_here(self) -> bool:
         """Whether this is the loop's thread."""
         return threading.get_ident() == self._thread
+
+    def make_event(self) -> "Event":
+        """Make an event of the caller's loop, which may be one that a plain handler runs itself."""
+        if self.runs_here:
+            # `anyio.Event` finds out each time which loop runs, and a step needs several events.
+            return self._event_type()
+        import anyio
+
+        return anyio.Event()
 
     def run(self) -> None:
         """Blocks for ever: waits until the loop is wanted, then runs it."""
@@ -146,13 +150,13 @@ class LoopHost:
         import anyio
 
         self._arrived = anyio.Event()
-        self.make_event = type(self._arrived)
+        self._event_type = type(self._arrived)
         self._arrived.set()  # there may be calls from before
         self._ready.set()
         # Calls run in a task, for anyio does not work in a bare callback.
         while True:
             await self._arrived.wait()
-            self._arrived = self.make_event()
+            self._arrived = self._event_type()
             self._poked = False
             while self._calls:
                 function, arguments = self._calls.popleft()

@@ -1,6 +1,7 @@
 """Skills that workers of the tests run."""
 
 import asyncio
+import contextlib
 import dataclasses
 import os
 import threading
@@ -202,6 +203,17 @@ def own_loop(address: str, levels: int) -> int:
             return 1 + int(await client.call("own_loop", **inputs))
 
     return asyncio.run(descend()) if levels else 0
+
+
+@agent.skill(retries=0)
+def gathers_on_own_loop(ctx: Context) -> list[int]:
+    return list(asyncio.run(ctx.gather(asyncio.sleep(0, 1), asyncio.sleep(0, 2))))
+
+
+@agent.skill(retries=0)
+def calls_on_own_loop(ctx: Context) -> None:
+    with contextlib.suppress(Exception):  # The answer does not wake this loop.
+        asyncio.run(asyncio.wait_for(ctx.call("plain", n=1), 0.1))
 
 
 @agent.skill(slots=1, retries=0)

@@ -80,6 +80,18 @@ def test_a_client_that_a_handler_opens_does_not_deadlock_with_one_slot(
     assert handle.result(20) == 5
 
 
+@pytest.mark.parametrize("skill", ["gathers_on_own_loop", "calls_on_own_loop"])
+def test_a_handler_may_use_its_own_loop_before_the_worker_has_started_one(
+    tmp_path_factory: pytest.TempPathFactory, skill: str
+) -> None:
+    with (
+        running_peer(tmp_path_factory.mktemp("w"), files=[AGENTS]) as fresh,
+        Client(address=fresh.socket) as client,
+    ):
+        client.submit(skill).result(20)
+        assert client.submit("depth", levels=1).result(20) == 1
+
+
 def test_a_coroutine_that_stops_the_loop_it_waits_for_is_told(
     peer: FakePeer, client: Client
 ) -> None:
