@@ -24,7 +24,7 @@ from protocols.errors import Refused, StorageCorrupt
 from protocols.gossip.commands import Contact, Join
 from protocols.identity import Keyring
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Instant, Now
-from protocols.partitions.commands import RetireReplicas
+from protocols.partitions.commands import ProposeCommits, RetireReplicas
 from protocols.partitions.store import Write
 from protocols.tasks.commands import HostSkills
 from protocols.voting.commands import AskVoter
@@ -284,6 +284,10 @@ class SimulatedPeer:
             self._world.at(until, self._wake, core, until)
             return
         self._wake_at = None
+        if core.has_proposals:
+            # The inputs of one instant are a batch, at whose end a real driver gives this command.
+            self.submit(ProposeCommits())
+            return
         deadline = core.deadline()
         if deadline is None or self.clocks.when(deadline) > self._world.now:
             # What was due is not any more; a real driver would not have woken the core.
