@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import msgspec
+import trio
 import zmq
 
 from mesh.runtime.transport.handshake import Accepted, TurnedAway
@@ -28,6 +29,7 @@ from tests.runtime.strangers import Stranger, hello
 
 SEED = bytes([13]) * 32
 DAY_S = 24 * 3600
+CONNECTION_TRIES = 100
 
 
 class Issuer:
@@ -92,14 +94,23 @@ async def shake_hands(mesh: LocalMesh, name: str, credential: bytes, keys: Curve
 
 
 @asynccontextmanager
-async def admitted(mesh: LocalMesh, name: str) -> AsyncIterator[Stranger]:
+async def admitted(
+    mesh: LocalMesh, name: str, keys: CurveKeys | None = None
+) -> AsyncIterator[Stranger]:
     """A connection to a peer's data port, come by honestly."""
-    keys = new_curve_keys()
+    keys = keys or new_curve_keys()
     async with connected(mesh, name, keys) as stranger:
         assert await stranger.handshake() is LinkEvent.READY
         stranger.send(hello(Issuer(mesh.folder).chain(keys.public)))
         answer = await stranger.answer()
         assert isinstance(answer, Accepted)
-    async with connected(mesh, name, keys, answer.data_address) as inside:
-        assert await inside.handshake() is LinkEvent.READY
-        yield inside
+    # A peer ends a connection by its descriptor, which a newcomer may have been given meanwhile.
+    # The newcomer then connects again, as a real peer does.
+    for _ in range(CONNECTION_TRIES):
+        async with connected(mesh, name, keys, answer.data_address) as inside:
+            if (event := await inside.handshake()) is LinkEvent.READY:
+                yield inside
+                return
+        assert event is LinkEvent.LOST
+        await trio.sleep(0.1)
+    raise AssertionError("the peer ended every connection during its handshake")

@@ -213,8 +213,10 @@ async def test_floods_that_break_off_end_nobody(
 ) -> None:
     """libzmq would end the peer, where a queue could be full: see `sockets.RECEIVE_HIGH_WATER`."""
     monkeypatch.setattr(sockets, "OUTGOING_HEARTBEAT_MS", 1)
+    # With a new key each time, the peer would end new connections for the old key's backlog.
+    keys = new_curve_keys()
     for _ in range(30):
-        async with admitted(probes, TARGET) as mallory:
+        async with admitted(probes, TARGET, keys) as mallory:
             with trio.move_on_after(0.15):
                 for sequence in range(1, MILLION):
                     if mallory.has_room():
