@@ -21,6 +21,7 @@ from mesh.runtime.local_server.tasks import TaskService
 from mesh.runtime.workers.attempts import RunningJob, outcome_of
 from protocols.identity import text_id
 from protocols.machine import Now
+from protocols.partitions.commands import ProposeCommits
 from protocols.partitions.founding import found
 from protocols.partitions.placement import Site
 from protocols.partitions.store import Write, Written
@@ -64,6 +65,8 @@ class Peer:
         self._carry_out()
 
     def _carry_out(self):
+        if self.core.has_proposals:
+            self.core.submit(ProposeCommits(), self.now)
         for record in self.core.take_records():
             self.disk.append(record.data)
             self.core.recorded(record.number)

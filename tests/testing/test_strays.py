@@ -142,8 +142,9 @@ def test_a_peer_that_was_frozen_does_not_start_a_run_that_has_ended_elsewhere(ag
     with local_mesh({"peer-2": agent, "peer-3": agent}, peers=3) as mesh:
         client = mesh.connect("peer-1")
         list(client.map("charge", [{"number": number} for number in range(16)]))
-        mesh.pause("peer-2", 20)
-        runs = [client.submit("charge", number=number) for number in range(16, 24)]
+        (preferred,) = ended(mesh, client.submit("charge", number=16))["history"]
+        mesh.pause(preferred["peer"], 20)
+        runs = [client.submit("charge", number=number) for number in range(17, 24)]
         lost = [each["status"] for run in runs for each in ended(mesh, run)["history"]]
         assert "lost" in lost, "no job was on its way to the frozen peer"
         mesh.run(25)
