@@ -114,14 +114,16 @@ _LEVELS = 0 if msgpack is None else _levels_followed()
 def _check_depth(data: bytes, around: int) -> None:
     if msgpack is None:
         if not is_whole(data, DEPTH_LIMIT + around):
-            raise NotAValue(f"a value nested deeper than {DEPTH_LIMIT}, or not valid MessagePack")
+            raise NotAValue(
+                f"a value nested deeper than {DEPTH_LIMIT} levels, or not valid MessagePack"
+            )
         return
     # The library keeps a stack of fixed size and nothing else. With all but as many of its
     # levels taken as a value may have, it fails where the value has one more.
     try:
         end = _follow(data, _LEVELS - DEPTH_LIMIT - around)
     except msgpack.StackError:
-        raise NotAValue(f"a value nested deeper than {DEPTH_LIMIT}") from None
+        raise NotAValue(f"a value nested deeper than {DEPTH_LIMIT} levels") from None
     except (msgpack.UnpackException, ValueError):
         end = -1
     if end != len(data):
@@ -175,7 +177,8 @@ def _check_items(data: bytes) -> None:
                 place = numbers.end()
             if items > ITEMS_LIMIT:
                 raise NotAValue(
-                    f"a value of more than {ITEMS_LIMIT:,} items: pass a blob, or several tasks"
+                    f"a value of more than {ITEMS_LIMIT:,} items: pass it as a blob, or split it "
+                    "over several tasks"
                 )
 
 

@@ -185,7 +185,8 @@ def _callable_of(thing: Any, loop: str, method: str) -> tuple[Callable[..., Any]
     if callable(thing):
         return thing, False
     raise TypeError(
-        f"{thing!r} cannot be called: it has none of {', '.join((*PLAIN, *COROUTINES))}"
+        f"{thing!r} is not callable, and has none of the methods "
+        f"{', '.join((*PLAIN, *COROUTINES))}: wrap it in a function of your own"
     )
 
 

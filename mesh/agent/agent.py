@@ -190,7 +190,7 @@ class Agent:
         if not name:
             raise ValueError("an agent needs a name")
         if loop not in ("asyncio", "trio"):
-            raise ValueError(f"loop is 'asyncio' or 'trio', not {loop!r}")
+            raise ValueError(f"loop must be 'asyncio' or 'trio', not {loop!r}")
         self.name = name
         self.loop: Loop = loop
         self.python = python

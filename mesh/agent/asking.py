@@ -52,7 +52,7 @@ class Bounded:
             NoAnswer: there is none.
         """
         if self._call is not None and not self._call.ended.is_set():
-            raise NoAnswer("an earlier call of its handler has not ended")
+            raise NoAnswer("an earlier call of the agent's handler is still running")
         call = self._call = _Call()
         if self._is_async:
             self._loop.want()

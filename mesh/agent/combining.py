@@ -164,7 +164,7 @@ async def _best(ctx: "Context", answers: list[Answer], how: Best) -> Any:
 
 async def _vote(ctx: "Context", answers: list[Answer], how: Vote) -> Any:
     if how.weigh not in WEIGHTS:
-        raise ValueError(f"votes are weighed by {CONFIDENCE} or {RECORD}, not {how.weigh!r}")
+        raise ValueError(f"weigh= must be {CONFIDENCE} or {RECORD}, not {how.weigh!r}")
     weights = [each.confidence if how.weigh == CONFIDENCE else 1.0 for each in answers]
     if how.weigh == RECORD:
         weights = [await _worth(ctx, how.of, each.by) for each in answers]

@@ -611,7 +611,7 @@ class Context(Spending):
         name = skill if isinstance(skill, str) else getattr(skill, "__name__", "a skill")
         options = self._options
         self._workflow("call").ignores(
-            "a call", "the skill has to be a workflow that marks its own step so",
+            "a call", "make the called skill a workflow, and set the option on its step",
             repeatable=not options.repeatable,
         )  # fmt: skip
         return self._workflow("call").step(f"the call of {name}", options.key, options.name)

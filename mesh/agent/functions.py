@@ -77,6 +77,8 @@ def noted_value(value: Any, write: WriteOutput) -> Noted:
         return Noted(FAILED, error_kind="InvalidOutput", error_message=str(error))
     found = redactor.found_in(raw, but_inputs=True)
     if found:
-        text = f"its value holds {found}, and values of steps are written down"
+        text = (
+            f"its value holds {found}, which is not allowed because the values of steps are stored"
+        )
         return Noted(FAILED, error_kind="SecretInResult", error_message=text)
     return Noted(DONE, raw)

@@ -59,8 +59,8 @@ class OutcomeUnknown(MeshError):
 
     def __init__(self, step: str, key: str = "") -> None:
         super().__init__(
-            f"{step} was begun, nobody knows how it ended, and it is marked as not repeatable: "
-            f"see by its idempotency key {key} whether it was done"
+            f"{step} was started, but its outcome is unknown, and it is marked as not repeatable: "
+            f"use its idempotency key {key} to check whether it took effect"
         )
         self.step = step
         self.key = key

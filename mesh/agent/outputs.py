@@ -150,7 +150,10 @@ def _writer(encode: WriteOutput) -> WriteOutput:
             raw = encode(value)
             size = len(raw)
             if size > INPUT_LIMIT:
-                raise NotAValue(f"a result of {size} bytes is over the limit of {INPUT_LIMIT}")
+                raise NotAValue(
+                    f"a result of {size} bytes is over the limit of {INPUT_LIMIT} bytes: store it "
+                    "as a blob, and return the reference"
+                )
             check_value(raw)
         except Changed as changed:
             raise InvalidOutput(changed.told()) from None

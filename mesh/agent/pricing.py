@@ -90,7 +90,7 @@ def price_of(offer: Offer, bid: object) -> SkillPrice:
     if bid is None:
         return SkillPrice(name=offer.skill, version=offer.version)
     if not isinstance(bid, Bid):
-        raise TypeError(f"a bid handler returns a Bid or None, not {type(bid).__name__}")
+        raise TypeError(f"a bid handler must return a Bid or None, not {type(bid).__name__}")
     return SkillPrice(
         name=offer.skill,
         version=offer.version,
@@ -109,9 +109,9 @@ def sickness_of(answer: object) -> str:
     if answer is None or answer is True or answer == "":
         return ""
     if answer is False:
-        return "its health handler says so"
+        return "its health handler returned False"
     if isinstance(answer, str):
         return answer[:REASON_LIMIT]
     raise TypeError(
-        f"a health handler returns None, True, False or a reason, not {type(answer).__name__}"
+        f"a health handler must return None, True, False or a reason, not {type(answer).__name__}"
     )

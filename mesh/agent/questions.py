@@ -55,9 +55,9 @@ def question_of(
     asked = redactor.clean(typed("text", text, str))
     choices = tuple(typed("option", each, str) for each in options)
     if not 0 < len(asked) <= TEXT_LIMIT or any(len(each) > TEXT_LIMIT for each in choices):
-        raise ValueError(f"a question and its options have 1 to {TEXT_LIMIT} characters each")
+        raise ValueError(f"a question and its options must have 1 to {TEXT_LIMIT} characters each")
     if len(choices) > OPTIONS_LIMIT:
-        raise ValueError(f"a question has at most {OPTIONS_LIMIT} options, not {len(choices)}")
+        raise ValueError(f"a question can have at most {OPTIONS_LIMIT} options, not {len(choices)}")
     if type is not None and schema is not None:
         raise TypeError("give type= or schema=, not both")
     described: Mapping[str, Any] = schema or {}

@@ -92,7 +92,9 @@ class _Records(Children):
 
 
 def _not_in_replay(what: str) -> Refused:
-    return Refused("Replaying", f"{what} is not on record, and a replay starts nothing")
+    return Refused(
+        "Replaying", f"{what} is not in the recorded history, and a replay cannot start new work"
+    )
 
 
 def saved_blobs(blobs: Mapping[str, bytes]) -> Ask:
@@ -103,8 +105,8 @@ def saved_blobs(blobs: Mapping[str, bytes]) -> Ask:
         if name not in blobs:
             raise Refused(
                 "NoHolder",
-                f"the history does not have the blob {name}: it was gone, too large or at a "
-                "peer that was away when the run was exported, or no value on record names it",
+                f"the history does not have the blob {name}: it was gone, too large or at a peer "
+                "that was away when the run was exported, or no recorded value refers to it",
             )
         content, at = blobs[name], asked.arguments.get("offset", 0)
         data = content[at : at + asked.arguments.get("bytes", 0)]

@@ -179,7 +179,10 @@ def _compile_input(
             extra = with_choices(hints.get(parameter.name, Any))
             continue
         if parameter.kind in (parameter.VAR_POSITIONAL, parameter.POSITIONAL_ONLY):
-            raise TypeError(f"parameter {parameter.name!r} cannot be given by keyword")
+            raise TypeError(
+                f"parameter {parameter.name!r} cannot be given by keyword, but a skill gets all "
+                "its inputs by name: do not use *args or positional-only parameters"
+            )
         _, hint, *default = _field(parameter, hints.get(parameter.name, Any))
         fields.append((parameter.name, with_choices(hint), *default))
         names.append(parameter.name)
@@ -251,7 +254,7 @@ def _decoded(raw: msgspec.Raw, hint: Any = Any) -> dict[str, Any]:
     if value is None:
         return {}
     if not isinstance(value, dict):
-        raise InvalidInput(f"the inputs of a skill are an object, not {type(value).__name__}")
+        raise InvalidInput(f"the inputs of a skill must be an object, not {type(value).__name__}")
     inputs: dict[str, Any] = without_zones(value, hint) if holds_zones(raw) else value
     return inputs
 
@@ -261,7 +264,7 @@ def _read_object(raw: msgspec.Raw, hint: Any = Any) -> dict[str, Any]:
     value = _decoded(raw, hint)
     for key in value:
         if not isinstance(key, str):
-            raise InvalidInput(f"the names of inputs are text, not {key!r}")
+            raise InvalidInput(f"the names of inputs must be strings, not {key!r}")
     return value
 
 

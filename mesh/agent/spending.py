@@ -277,7 +277,9 @@ class Spending(Steps):
     async def _reserve(self, reservation: Reservation) -> None:
         if any(reservation.most) and len(self.meter.open) >= OPEN_LIMIT:
             text = f"this attempt has {OPEN_LIMIT} reservations already"
-            raise Refused("TooLarge", f"{text}: make fewer at once, or in tasks of their own")
+            raise Refused(
+                "TooLarge", f"{text}: make fewer at once, or split the work into several tasks"
+            )
         try:
             await self._granted(SPEND, SPEND, self.meter.report(wanted=reservation))
         except BaseException:
@@ -303,7 +305,7 @@ class Spending(Steps):
     def _limiting(self, name: str, text: str, tokens: int | None) -> Waiting:
         rate, within = rate_of(text), _RESERVED.get()
         if not 0 < len(typed("name", name, str)) <= LABEL_LIMIT:
-            raise ValueError(f"the name of a rate limit has 1 to {LABEL_LIMIT} characters")
+            raise ValueError(f"the name of a rate limit must have 1 to {LABEL_LIMIT} characters")
         if rate.unit == REQUESTS:
             amount = 1
         elif tokens is not None:

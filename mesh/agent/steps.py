@@ -260,7 +260,7 @@ class Steps(Shared):
         if version := typed("version", version, str):
             journal.needs_withdrawal("go_on(version=…)")
         if len(version) > VERSION_LIMIT:
-            raise ValueError(f"a version has at most {VERSION_LIMIT} characters")
+            raise ValueError(f"a version can have at most {VERSION_LIMIT} characters")
         return GoOn(state, version)
 
     @property
@@ -496,7 +496,8 @@ class Steps(Shared):
         if not self._job.steps:
             raise Refused(
                 "NoSteps",
-                "the peer that leads this task runs an older release, which cannot record steps",
+                "the peer that leads this task runs an older release, which cannot record steps: "
+                "upgrade that peer",
             )
         host = Host(
             self._port.parking(self._job.job), self._clock, self._spawn, self._checkpoint,
@@ -525,14 +526,18 @@ class Steps(Shared):
         raw = encode_plain([_gone_on(self._job)[0] + 1, state], KEPT)
         size = memoryview(raw).nbytes
         if size > INPUT_LIMIT:
-            raise Refused("TooLarge", f"a state of {size} bytes is over the limit of {INPUT_LIMIT}")
+            raise Refused(
+                "TooLarge",
+                f"a state of {size} bytes is over the limit of {INPUT_LIMIT} bytes: store large "
+                "values as blobs, and keep only their references in the state",
+            )
         return raw
 
     def _workflow(self, member: str) -> Journal:
         if self._journal is None:
             raise TypeError(
-                f"ctx.{member} is for workflows, whose steps are kept: write @agent.workflow in "
-                "place of @agent.skill"
+                f"ctx.{member} is for workflows, whose steps are recorded: write @agent.workflow "
+                "in place of @agent.skill"
             )
         return self._journal
 
@@ -752,7 +757,7 @@ def report_of(context: Steps, end: JobEnd) -> WorkflowReport | None:
 
 def _message_name(name: str) -> str:
     if not 0 < len(name := typed("name", name, str)) <= LABEL_LIMIT:
-        raise ValueError(f"the name of a message has 1 to {LABEL_LIMIT} characters")
+        raise ValueError(f"the name of a message must have 1 to {LABEL_LIMIT} characters")
     return name
 
 

@@ -406,13 +406,19 @@ def _load(targets: list[str], chosen: str) -> tuple[list[Agent], Loop]:
     for agent in agents:
         for name, version in agent.skills:
             if (name, version) in taken:
-                raise BadAgentFile(f"two agents have a skill {name}@{version}")
+                raise BadAgentFile(
+                    f"two agents have a skill {name}@{version}: rename one of the two, or give it "
+                    "another version"
+                )
             taken.add((name, version))
         for skill in agent.skills.values():
             skill.declaration()
     loops = sorted({agent.loop for agent in agents})
     if len(loops) > 1:
-        raise BadAgentFile("agents for asyncio and for trio need workers of their own")
+        raise BadAgentFile(
+            "agents for asyncio and for trio cannot share a worker process: define them in "
+            "separate files"
+        )
     if loops == ["trio"] and importlib.util.find_spec("trio") is None:
         raise BadAgentFile(f'{sys.executable} has no trio, which loop="trio" needs')
     return agents, agents[0].loop

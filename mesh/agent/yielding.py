@@ -72,6 +72,9 @@ class _Parts:
             )
         self._size += len(raw)
         if self._size > INPUT_LIMIT:
-            raise NoRetry(f"its parts are over {INPUT_LIMIT} bytes together: yield ids of blobs")
+            raise NoRetry(
+                f"the yielded parts are over the limit of {INPUT_LIMIT} bytes in total: store "
+                "large parts as blobs, and yield their references"
+            )
         self.values += decode_value(raw)
         self.context.send_part(number, encode_value(self.values[-1]))

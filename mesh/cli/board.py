@@ -132,7 +132,7 @@ def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> 
         print_value(entry.value)
         if entry.conflicts:
             others = "another value was" if entry.conflicts == 1 else "others were"
-            say(f"{others} put at the same time; the next put settles it")
+            say(f"{others} written concurrently; the next put resolves the conflict")
     if entry is None:
         if not as_json:
             meant = "/".join(part.strip() for part in key.split("/") if part.strip())
@@ -473,7 +473,7 @@ def sql(
     if answer.is_cut:
         say(f"cut at {limit} rows; --limit allows more")
     for name in unheard({"silent": answer.silent, "unavailable": answer.unavailable}):
-        say(f"mesh: {name} did not answer: tasks that are kept there are left out")
+        say(f"mesh: {name} did not answer: tasks that are stored there are left out")
     if answer.left:
         say(f"mesh: {answer.left} older tasks are left out")
 

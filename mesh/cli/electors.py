@@ -237,7 +237,8 @@ def recover_electorate(folder: Any, root_key: Path | None, peers: list[str]) -> 
     _check_list(electors)
     if entry.id not in electors:
         raise ConfigurationError(
-            f"name {entry.name} too: the other new electors must copy the log from it"
+            f"include {entry.name} in the new list of electors, because the other new electors "
+            "must copy the log from it"
         )
     epoch = last["epoch"] + EPOCHS_LEFT
     named = tuple(map(peer_of_text, electors))
@@ -331,7 +332,7 @@ def _check_list(electors: list[str]) -> None:
     if len(set(electors)) != len(electors):
         raise ConfigurationError("each elector can be named once only")
     if len(electors) > ELECTORS_LIMIT:
-        raise ConfigurationError(f"there are at most {ELECTORS_LIMIT} electors")
+        raise ConfigurationError(f"a mesh can have at most {ELECTORS_LIMIT} electors")
 
 
 def _elector_of(entry: Any, today: list[str], text: str) -> str:

@@ -354,8 +354,8 @@ def _inviting_peer(folder: Any, name: str | None) -> Any:
             return entry
     place = shlex.quote(str(folder.path))
     fail(
-        f"the peer that invites must run, and none of {folder.path} does: start it by "
-        f"`mesh serve --dir {place}`, or `mesh up --dir {place}`",
+        f"an invitation needs a running peer, and no peer of {folder.path} is running: start one "
+        f"with `mesh serve --dir {place}`, or `mesh up --dir {place}`",
         NO_PEER,
     )
 
@@ -367,8 +367,8 @@ def _ask_to_invite(folder: Any, entry: Any, wanted: dict[str, Any]) -> dict[str,
         told: dict[str, Any] = ask(Path(entry.socket), "invite", wanted, timeout_s=10.0)
     except NoAnswer as error:
         fail(
-            f"the peer that invites must run, and {entry.name} does not answer ({error}): start it "
-            f"by `mesh serve --dir {shlex.quote(str(folder.path))}`",
+            f"an invitation needs a running peer, and {entry.name} does not answer ({error}): "
+            f"start it with `mesh serve --dir {shlex.quote(str(folder.path))}`",
             NO_PEER,
         )
     except QuestionRefused as error:

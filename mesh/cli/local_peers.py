@@ -107,7 +107,7 @@ def tasks_of_all(folder: Path | None, arguments: dict[str, Any]) -> list[dict[st
     for answer in told:
         for row in answer["tasks"] if isinstance(answer, dict) else answer:
             rows.setdefault(row["task"], row)
-    say_silent(told, "tasks that are kept there are not listed")
+    say_silent(told, "tasks that are stored there are not listed")
     return sorted(rows.values(), key=lambda row: row["accepted"] or 0, reverse=True)
 
 

@@ -111,7 +111,7 @@ def _check_kind(kind: str) -> None:
         check_kind(kind)
     except Refused as error:
         raise typer.BadParameter(
-            f"{error.message}; and there are peer.log and worker.output", param_hint="--kind"
+            f"{error.message}; you can also choose peer.log or worker.output", param_hint="--kind"
         ) from None
 
 

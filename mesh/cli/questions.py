@@ -83,13 +83,17 @@ def _show(row: dict[str, Any]) -> None:
     if row["who"]:
         say(f"only peers with the role {row['who']} may answer")
     if row["state"] == "done":
-        by = row["by"] or "nobody, so its default counts"
+        by = row["by"] or "nobody, so its default was used"
         say(f"answered by {by}: {json_text(row['answer'])}")
     elif row["state"] != "open":
         say(f"it has ended without an answer: {row['state']}")
     elif row["until"]:
         left = max(0, row["until"] - time.time())
-        default = "" if row["default"] is None else f", then it is {json_text(row['default'])}"
+        default = (
+            ""
+            if row["default"] is None
+            else (f", then the answer defaults to {json_text(row['default'])}")
+        )
         say(f"open for another {left:.0f} s{default}")
 
 

@@ -91,7 +91,11 @@ def remove(
                     FAILED,
                 )
         elif not evacuated(asked, entry.id, timeout):
-            fail(f"the replicas of {entry.name} were not replaced within {timeout:g} s", TIMED_OUT)
+            fail(
+                f"the replicas of {entry.name} were not replaced within {timeout:g} s: `mesh "
+                "partitions` shows the replicas; try again, or raise --timeout",
+                TIMED_OUT,
+            )
         if entry.name in runs:
             launcher.stop(folder, [entry.name])
         folder.remove_peer(entry.name)

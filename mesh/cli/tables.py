@@ -78,8 +78,10 @@ class Columns:
         takes = f"the skill takes {', '.join(self.known) or 'nothing'}"
         missing = [name for name in self._required if name not in names]
         if missing or not names:
-            lacks = f"no column {missing[0]!r}" if missing else "no column that is an input"
-            raise ValueError(f"there is {lacks}: the first line of a table names them, and {takes}")
+            lacks = f"no column {missing[0]!r}" if missing else "no column that matches an input"
+            raise ValueError(
+                f"there is {lacks}: the first line of a table must name the inputs, and {takes}"
+            )
         absent = [name for name in self.known if name not in names]
         for other in others:
             if near := difflib.get_close_matches(_plain(other), absent, 1, ALIKE):
@@ -151,7 +153,7 @@ class Columns:
         elif not decimal and _GROUPED.fullmatch(text) and (marks[0], separator) != (".", ","):
             whole, part = text.split(marks[0])
             raise ValueError(
-                f"{cell!r} may be {whole}{part} or {whole}.{part}: say which by --decimal . or "
+                f"{cell!r} may be {whole}{part} or {whole}.{part}: say which with --decimal . or "
                 "--decimal ,"
             )
         else:
@@ -269,7 +271,8 @@ def _separator(first: str, number: int, columns: Columns) -> str:
             ways = " or ".join(SEPARATORS[each] for each in used)
             raise BadRow(
                 number,
-                f"its cells may be separated by {ways}: say so in a line before it, as `sep=;`",
+                f"the separator is ambiguous, and could be {ways}: name it in a line before the "
+                "header, such as `sep=;`",
             )
         return fit[0]
     return used[0] if used else ","

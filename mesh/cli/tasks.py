@@ -377,7 +377,7 @@ def redrive(
     for task, refusal in refused.items():
         verdict = "" if refusal.get("outcome_unknown") else " is not redriven"
         say(f"mesh: task {task}{verdict}: {refusal['reason']}")
-    say_silent(answers, "its dead letters may have been redriven or not")
+    say_silent(answers, "its dead letters may or may not have been redriven")
     if refused:
         raise SystemExit(FAILED)
 

@@ -75,7 +75,7 @@ def ui(
 def need_ui() -> None:
     """Ends the verb where the page cannot be served."""
     if find_spec("nicegui") is None:
-        fail("the page needs the extra `ui`: pip install 'stigmesh[ui]'", USAGE)
+        fail("the web UI needs the extra `ui`: pip install 'stigmesh[ui]'", USAGE)
 
 
 @contextmanager
@@ -88,7 +88,7 @@ def page_beside(folder: Path) -> Iterator[str]:
             assert server.stdout is not None, "it is a pipe"
             line = server.stdout.readline()
             if not line:
-                fail("the page could not be served, for the reason above")
+                fail("the web UI could not be served, for the reason above")
             url: str = json.loads(line)["url"]
             _open(url)
             yield url

@@ -300,7 +300,9 @@ def map_inputs(
     from mesh.local.errors import counted
 
     if decimal not in ("", ".", ","):
-        raise typer.BadParameter("write . or ,", param_hint="--decimal")
+        raise typer.BadParameter(
+            "the decimal separator must be a point (.) or a comma (,)", param_hint="--decimal"
+        )
     alone = exclusive_of(exclusive)
     failed = done = 0
     with Client(dir=folder) as client, Progress("tasks") as progress:

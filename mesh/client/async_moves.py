@@ -99,7 +99,11 @@ class AsyncMove:
         if replayed["version"] == self._version:
             return
         if source not in ("", replayed["version"]):
-            raise Refused("OtherVersion", f"it is on version {replayed['version']}, not {source}")
+            raise Refused(
+                "OtherVersion",
+                f"the run is on version {replayed['version']} of its workflow, and only runs on "
+                f"version {source} were to be moved",
+            )
         # Of a run that has ended, or is being undone, its leader says that, and moves nothing.
         if replayed["differences"] and replayed["state"] in UNSETTLED:
             raise Refused("ReplayMismatch", "; ".join(replayed["differences"]))

@@ -443,7 +443,11 @@ class ClientCore:
         """Nobody waits for these any more; they run on."""
         for entry in entries:
             if entry.outcome is None:
-                entry.outcome = Refused("Forgotten", "nobody waits for this task any more")
+                entry.outcome = Refused(
+                    "Forgotten",
+                    "this client has stopped waiting for the task: use `client.handle(id)` to "
+                    "wait for it again",
+                )
                 self._live.pop(entry.number, None)
                 others = [e for e in self._by_id.pop(entry.id, ()) if e is not entry]
                 if others:
@@ -498,11 +502,11 @@ class ClientCore:
             self._fail(entry, Refused(busy.kind, text, busy.index, busy.retry_after))
         else:
             if entry.id:
-                what = "its peer has not said how it ended"
+                what = "the peer has not reported its outcome"
             elif entry.is_sent or entry.is_elsewhere:
                 what = f"no peer has confirmed it: {advice_for(entry)}"
             else:
-                what = "no peer has taken it"
+                what = "no peer has accepted it"
             text = f"its deadline passed, and {what}"
             end = SettledTask(entry.id, "expired", error_kind="Expired", error_message=text)
             self._by_id.pop(entry.id, None)

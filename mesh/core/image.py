@@ -142,9 +142,9 @@ def thaw(image: bytes, injected: Mapping[str, object]) -> PeerCore:
     finally:
         changed = [kind.__name__ for kind, contents in before.items() if _put_back(kind, contents)]
     if changed:
-        raise NotAnImage(f"an image that changes {changed[0]}")
+        raise NotAnImage(f"the recorded state is not valid: it changes the class {changed[0]}")
     if not isinstance(core, PeerCore):
-        raise NotAnImage(f"an image of {type(core).__name__}, which is no core")
+        raise NotAnImage(f"the recorded state is a {type(core).__name__}, not the state of a peer")
     return core
 
 

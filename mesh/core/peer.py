@@ -85,7 +85,7 @@ class NotRestored(StorageCorrupt):
     """
 
     def __init__(self, machine: str, restored: tuple[str, ...], error: Exception) -> None:
-        super().__init__(f"{machine} cannot take back what the journal holds: {described(error)}")
+        super().__init__(f"{machine} cannot restore its state from the journal: {described(error)}")
         self.machine = machine
         self.restored = restored
 

@@ -196,7 +196,7 @@ def read_blocks(data: memoryview) -> Iterator[Block]:
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise RecordingDamaged(f"{where} does not decode: {error}") from None
         if index == 0 and not isinstance(block, Opening):
-            raise RecordingDamaged(f"{where} is no opening")
+            raise RecordingDamaged(f"{where} is not the header with which a recording must begin")
         if isinstance(block, Opening) and block.format != FORMAT:
             raise RecordingDamaged(
                 f"it has format {block.format}, and this release reads {FORMAT}: use the release "

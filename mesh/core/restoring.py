@@ -42,7 +42,7 @@ def restored_core(
     while True:
         if len(aside) > ASIDE_LIMIT:
             raise StorageCorrupt(
-                f"more than {ASIDE_LIMIT} records of the journal cannot be taken back, the first "
+                f"more than {ASIDE_LIMIT} records of the journal cannot be restored, the first "
                 f"for this reason: {aside[0].why}"
             )
         core = make()

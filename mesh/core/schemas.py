@@ -59,8 +59,8 @@ def compile_schema(schema: bytes, formats: Formats | None = None) -> Check:
     steps = steps_of(parsed)
     if steps[0] > SCHEMA_STEPS_LIMIT:
         raise TooMuchWork(
-            f"a schema that makes more than {SCHEMA_STEPS_LIMIT:,} steps of the smallest value: "
-            "its references multiply"
+            "a schema whose references multiply, so that checking even the smallest value takes "
+            f"more than {SCHEMA_STEPS_LIMIT:,} steps"
         )
     # What is wrong with a value that people shall not read is told without it.
     mask = MASK if SENSITIVE in schema.replace(b" ", b"") else None
@@ -103,7 +103,10 @@ class _Compiled:
 
     def __call__(self, value: object) -> str | None:
         if not self._is_quick and self._work(value) > CHECK_STEPS_LIMIT:
-            raise TooMuchWork("checking it against its schema may take too long")
+            raise TooMuchWork(
+                "checking it against its schema may take too long: use a smaller value, or a "
+                "simpler schema"
+            )
         if self._validator.is_valid(value):
             return None
         if _is_finite(value):
@@ -130,7 +133,7 @@ class _Compiled:
         if self._work(small) > EXPLAINED_STEPS:
             if self._validator.is_valid(value):
                 return None
-            return "it is not what its schema asks for, and too large for saying where"
+            return "the value does not match its schema, and is too large to show where"
         faults = islice(self._validator.iter_errors(small), FAULTS_SHOWN)
         return "; ".join(_fault(error, path, begin) for error in faults) or None
 

@@ -30,10 +30,10 @@ def amounts_of(given: Mapping[str, Any], absent: int = 0) -> tuple[int, ...]:
         if unit not in UNITS:
             raise ValueError(f"{unit!r} is not a budget unit: the units are {', '.join(UNITS)}")
         if isinstance(value, bool) or not hasattr(value, "__float__"):
-            raise TypeError(f"{unit}={value!r}: a number is wanted, not {type(value).__name__}")
+            raise TypeError(f"{unit}={value!r}: expected a number, not {type(value).__name__}")
         most = AMOUNT_LIMIT // UNITS[unit] - 1
         if not 0 <= value <= most:
-            raise ValueError(f"{unit}={value!r}: a number from 0 to {most:,} is wanted")
+            raise ValueError(f"{unit}={value!r}: expected a number from 0 to {most:,}")
         # 0.1 + 0.2 dollars are not a billionth more than 0.3.
         found[unit] = math.ceil(round(float(value) * UNITS[unit], 3))
     return tuple(found.values())
@@ -65,13 +65,13 @@ def budget_of(given: Mapping[str, Any]) -> tuple[tuple[int, ...], bool]:
     """
     example = 'such as {"tokens": 20_000, "usd": 1.5}'
     if not isinstance(given, Mapping):
-        raise TypeError(f"budget={given!r}: a dict is wanted, {example}")
+        raise TypeError(f"budget={given!r}: expected a dict, {example}")
     limits = dict(given)
     asks = limits.pop("ask", False)
     if not isinstance(asks, bool):
-        raise TypeError(f"budget: ask is True or False, not {asks!r}")
+        raise TypeError(f"budget: ask must be True or False, not {asks!r}")
     if not limits:
-        raise ValueError(f"a budget limits at least one of {', '.join(UNITS)}, {example}")
+        raise ValueError(f"a budget must limit at least one of {', '.join(UNITS)}, {example}")
     return amounts_of(limits, AMOUNT_LIMIT), asks
 
 

@@ -32,7 +32,10 @@ async def read_history(ask: Ask, task: str, *, sensitive: bool) -> RunHistory:
     for _ in range(READS):
         if (history := await _read_pages(ask, task, sensitive=sensitive)) is not None:
             return history
-    raise Refused("HistoryChanged", "its history keeps growing: try again when it waits")
+    raise Refused(
+        "HistoryChanged",
+        "its history keeps growing: try again when the workflow is suspended or has ended",
+    )
 
 
 async def _read_pages(ask: Ask, task: str, *, sensitive: bool) -> RunHistory | None:

@@ -233,7 +233,8 @@ def mark_asked(key: str) -> BoardAsked:
         entry = entry_of(answer)
         if entry.type != "pheromone":
             raise Refused(
-                "WrongType", f"{entry.key} is a {entry.type}, and sense reads a pheromone: use get"
+                "WrongType",
+                f"{entry.key} is a {entry.type}, but `sense` only reads pheromones: use `get`",
             )
         return float(entry.value)
 
@@ -289,7 +290,7 @@ def sql_asked(
         TypeError: the parameters are neither a list nor named.
     """
     if isinstance(params, str | bytes):
-        raise TypeError(f"parameters are a list, as in board.sql(sql, [{params!r}])")
+        raise TypeError(f"parameters must be a list, as in board.sql(sql, [{params!r}])")
     given = dict(params) if isinstance(params, Mapping) else list(params)
 
     def read(answer: Any) -> Answer:
@@ -395,7 +396,7 @@ class Edits:
         A pheromone is a number that decays over time: it halves every `half_life` seconds.
         """
         if not 0.5 < amount * MICRO <= DEPOSIT_MOST * MICRO:
-            raise ValueError(f"a deposit is from 0.000001 to {DEPOSIT_MOST}, not {amount:g}")
+            raise ValueError(f"a deposit must be from 0.000001 to {DEPOSIT_MOST}, not {amount:g}")
         edit = _edit(key, "deposit", round(amount * MICRO), half_life_ms=_ms(half_life))
         return self._add(edit, is_repeatable=False)
 

@@ -16,7 +16,7 @@ RECEIVE_BYTES = 96 * 1024
 takes three system calls more than the read itself."""
 ARGUMENTS_DEPTH = 8
 """Levels of the arguments of a question, beside those of a value in them."""
-TOO_DEEP = f"a value nested deeper than {DEPTH_LIMIT}"
+TOO_DEEP = f"a value nested deeper than {DEPTH_LIMIT} levels"
 WITHDRAW = "withdraw"
 FIELDS_LIMIT = 64
 """Fields of a message among which its request is looked for."""
@@ -43,7 +43,7 @@ def encode_value(value: Any) -> msgspec.Raw:
     except OverflowError:
         why = "a whole number is beyond 64 bits: give it as text"
     except RecursionError:
-        why = "it is nested too deep, or holds itself"
+        why = "the value is nested too deep, or contains itself"
     except UnicodeEncodeError:
         why = "a text in it cannot be written as UTF-8"
     raise Refused("InvalidInput", why)

@@ -63,7 +63,7 @@ def escalation_of(given: "bool | Escalate | None") -> Escalate | None:
     if not isinstance(found, Escalate):
         raise TypeError(f"escalate= takes True or an Escalate, not {type(found).__name__}")
     if not 0 <= found.below <= 1:
-        raise ValueError(f"a confidence is from 0 to 1, not {found.below}")
+        raise ValueError(f"a confidence must be from 0 to 1, not {found.below}")
     return found
 
 

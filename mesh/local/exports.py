@@ -33,7 +33,10 @@ def read_history(ask: Ask, task: str, *, sensitive: bool) -> RunHistory:
     for _ in range(READS):
         if (history := _read_pages(ask, task, sensitive=sensitive)) is not None:
             return history
-    raise Refused("HistoryChanged", "its history keeps growing: try again when it waits")
+    raise Refused(
+        "HistoryChanged",
+        "its history keeps growing: try again when the workflow is suspended or has ended",
+    )
 
 
 def _read_pages(ask: Ask, task: str, *, sensitive: bool) -> RunHistory | None:

@@ -41,7 +41,10 @@ def model_schema(kind: Any) -> dict[str, Any]:
     for model in _models(kind, {}):
         for name, field in model.model_fields.items():
             if Sensitive in field.metadata:
-                raise TypeError(f"{model.__name__}.{name}: in a pydantic model write {MARKED}")
+                raise TypeError(
+                    f"{model.__name__}.{name}: to mark a field of a pydantic model as sensitive, "
+                    f"write {MARKED}"
+                )
     described: dict[str, Any] = describe(ref_template="#/$defs/{model}")
     return described
 

@@ -192,7 +192,9 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             checked_seconds(name, given.get(name, 0.0))
         for name in ("retries", "priority"):
             if abs(given.get(name, 0)) > NUMBER_LIMIT:
-                raise ValueError(f"{name} is beyond {NUMBER_LIMIT}")
+                raise ValueError(
+                    f"{name} is out of range: its absolute value must be at most {NUMBER_LIMIT}"
+                )
         for name in ("repeats", "depth"):
             checked_count(name, given.get(name, 1))
         changed = msgspec.structs.replace(self, **given)
@@ -219,7 +221,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         name, version = skill_named(skill)
         if version and self.version and version != self.version:
             raise ValueError(
-                f"{name}@{version} is called with version={self.version!r}: name one of them"
+                f"{name}@{version} is called with version={self.version!r}: give the version only "
+                "once"
             )
         return name, version or self.version
 
@@ -284,7 +287,7 @@ def checked_count(name: str, count: int) -> int:
         TypeError, ValueError: it is no whole number from 1 on.
     """
     if not 0 < typed(name, count, int) <= NUMBER_LIMIT:
-        raise ValueError(f"{name}={count}: a number from 1 to {NUMBER_LIMIT} is wanted")
+        raise ValueError(f"{name}={count}: expected a number from 1 to {NUMBER_LIMIT}")
     return count
 
 
@@ -303,7 +306,7 @@ def typed(name: str, value: Any, kind: type[T]) -> T:
             plain = msgspec.convert(plain, kind)
         except (msgspec.ValidationError, TypeError):
             raise TypeError(
-                f"{name}={value!r}: {kind.__name__} is wanted, not {type(value).__name__}"
+                f"{name}={value!r}: expected {kind.__name__}, not {type(value).__name__}"
             ) from None
     if isinstance(plain, str):
         try:
@@ -335,12 +338,12 @@ def backoff_of(given: Backoff | float) -> Backoff:
     for name in ("first", "most"):
         checked_seconds(f"backoff: {name}", typed(name, getattr(given, name), float))
     if not 1 <= typed("growth", given.growth, float) <= GROWTH_MOST:
-        raise ValueError(f"backoff: growth is from 1 to {GROWTH_MOST}, not {given.growth:g}")
+        raise ValueError(f"backoff: growth must be from 1 to {GROWTH_MOST}, not {given.growth:g}")
     errors: Any = given.errors
     errors = (errors,) if isinstance(errors, type) else tuple(errors)
     for error in errors:
         if not isinstance(error, type) or not issubclass(error, BaseException):
-            raise TypeError(f"backoff: errors are classes of exceptions, not {error!r}")
+            raise TypeError(f"backoff: errors must be exception classes, not {error!r}")
     return msgspec.structs.replace(given, most=max(given.first, given.most), errors=errors)
 
 

@@ -86,7 +86,7 @@ def plain_of(value: Any, style: Style) -> Any:
     except _Unfit as unfit:
         raise unfit.told() from None
     except RecursionError:
-        raise Refused("InvalidInput", "it is nested too deep, or holds itself") from None
+        raise Refused("InvalidInput", "the value is nested too deep, or contains itself") from None
 
 
 class _Unfit(Exception):

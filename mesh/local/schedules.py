@@ -32,9 +32,9 @@ def schedule_input(
         TypeError, ValueError: something of it makes no sense.
     """
     if len(typed("name", name, str)) > NAME_LIMIT:
-        raise ValueError(f"the name of a schedule has at most {NAME_LIMIT} characters")
+        raise ValueError(f"the name of a schedule can have at most {NAME_LIMIT} characters")
     if options.key:
-        raise ValueError("the tasks of a schedule take no key=")
+        raise ValueError("a schedule does not support the option key=: leave it out")
     timing = _checked(cron=cron, zone=zone, missed=missed, overlap=overlap)
     if overlap == "allow":
         del timing["overlap"]  # peers of earlier releases refuse the field
@@ -92,7 +92,7 @@ def _skill_fields(skill: SkillLike, options: Options) -> dict[str, Any]:
 def _option_fields(options: Options) -> dict[str, Any]:
     for option in ("to", "strategy", "at"):
         if getattr(options, option):
-            raise ValueError(f"the tasks of a schedule take no {option}=")
+            raise ValueError(f"a schedule does not support the option {option}=: leave it out")
     fields = msgspec.to_builtins(options.fields())
     del fields["to"], fields["strategy"], fields["retries"]
     retries = None if options.retries < 0 else options.retries

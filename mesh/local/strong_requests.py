@@ -177,11 +177,11 @@ def _grant(name: str, told: Mapping[str, Any], ends: float) -> Grant | None:
 def _has_room(told: Mapping[str, Any]) -> Mapping[str, Any]:
     """What was told; refused where it would be taken for another's lease or value."""
     if told["reason"] == "full":
-        raise Refused("Full", "the strong board has no room for it: delete what is not needed")
+        raise Refused("Full", "the strong board is full: delete what is not needed")
     return told
 
 
 def _ttl(seconds: float) -> int:
     if not 0 < seconds <= TTL_MOST_S:
-        raise ValueError(f"a lease's time to live is above zero, and {TTL_MOST_S} s at most")
+        raise ValueError(f"a lease's time to live must be above zero, and at most {TTL_MOST_S} s")
     return max(1, milliseconds(seconds))

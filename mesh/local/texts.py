@@ -43,7 +43,7 @@ def read_at_most(file: BinaryIO, limit: int = TEXT_LIMIT) -> bytes:
     """
     data = file.read(limit + 1)
     if len(data) > limit:
-        raise ValueError(f"more than {limit} bytes")
+        raise ValueError(f"it is larger than the limit of {limit} bytes")
     return data
 
 

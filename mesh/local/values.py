@@ -67,7 +67,11 @@ def encode_inputs(inputs: Mapping[str, Any]) -> msgspec.Raw:
     raw = encode_made(plain_of(inputs, GIVEN))
     size = memoryview(raw).nbytes
     if size > INPUT_LIMIT:
-        raise Refused("TooLarge", f"an input of {size} bytes is over the limit of {INPUT_LIMIT}")
+        raise Refused(
+            "TooLarge",
+            f"an input of {size} bytes is over the limit of {INPUT_LIMIT} bytes: store it as a "
+            "blob, and pass the reference",
+        )
     try:
         check_value(raw)
     except NotAValue as error:

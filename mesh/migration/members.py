@@ -99,7 +99,9 @@ class Members:
         for word in without:
             if not any(member.is_named_by([word]) for member in absent):
                 raise ConfigurationError(
-                    f"--without {word}: no member whose state is missing has this host, name or id"
+                    f"--without {word} matches no missing peer: give the host, name or id of a "
+                    "peer for which there is neither a journal in this folder nor an exported "
+                    "file, or leave this option out"
                 )
         return absent
 

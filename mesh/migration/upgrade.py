@@ -97,7 +97,10 @@ def export(folder: MeshFolder, file: Path, progress: Progress = lambda text: Non
     with _one_at_a_time(folder):
         peers = local_peers(folder)
         if not folder.backup.exists() and not any(is_old(peer.place) for peer in peers):
-            raise ConfigurationError(f"no earlier release wrote {folder.path}: nothing to export")
+            raise ConfigurationError(
+                f"there is nothing to export, because {folder.path} does not need a migration: "
+                "check --dir"
+            )
         with _stopped(peers):
             progress("migrating: reading the journals")
             write_state(file, HostState(_mesh_of(folder), [peer.read() for peer in peers]))

@@ -89,9 +89,11 @@ class Model:
         if not self.name:
             raise ValueError("a model's name cannot be empty")
         if secret and url is None:
-            raise ValueError("a secret is for an endpoint: give its url= as well")
+            raise ValueError("secret= names the API key of an endpoint, so it needs url= as well")
         if prices is not None and not _are_prices(prices):
-            raise ValueError(f"prices are dollars for a million tokens, (IN, OUT), not {prices!r}")
+            raise ValueError(
+                f"prices must be dollars per million tokens, (IN, OUT), not {prices!r}"
+            )
         self._url, self._secret = url, secret
         self._host = "local" if url is None else _host_of(url)
         self._prices = prices or ((0, 0) if url is None else None)
@@ -341,7 +343,7 @@ def _messages_of(prompt: object) -> list[dict[str, Any]]:
         return [{"role": "user", "content": prompt}]
     messages = prompt if isinstance(prompt, Sequence) else ()
     if not messages or not all(isinstance(each, Mapping) and "role" in each for each in messages):
-        raise TypeError('a prompt is a text, or a list of {"role": …, "content": …}')
+        raise TypeError('a prompt must be a string, or a list of {"role": …, "content": …}')
     return [dict(each) for each in messages]
 
 

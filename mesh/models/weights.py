@@ -66,7 +66,8 @@ def choose(names: Sequence[str], source: str, wanted: str = "") -> list[str]:
     if len(models) == 1 and not wanted:
         return models.popitem()[1]
     raise NoModel(
-        f"which file of {source}? Name one, as FOLDER/FILE or OWNER/NAME:FILE: {', '.join(models)}"
+        f"{source} does not identify one model file. Name one of these, as FOLDER/FILE or "
+        f"OWNER/NAME:FILE: {', '.join(models)}"
     )
 
 

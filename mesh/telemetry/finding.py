@@ -142,8 +142,8 @@ def _reason(text: str, found: list[str]) -> str:
     if found:
         shown = "".join(f"\n  {each}" for each in found[:CANDIDATES_SHOWN])
         more = f"\n  and {len(found) - CANDIDATES_SHOWN} more" if found[CANDIDATES_SHOWN:] else ""
-        return f"{text!r} may mean any of these, give more of it:{shown}{more}"
+        return f"{text!r} matches several ids, so give more characters:{shown}{more}"
     return (
-        f"the events of this folder's peers name no task and no trace {text!r}: they may have "
-        "rotated away, or its peer has another folder; `mesh tasks` lists the tasks there are"
+        f"no task or trace {text!r} is in the event logs of this folder's peers: its events may "
+        "have been rotated out, or its peer may use another folder; `mesh tasks` lists the tasks"
     )

@@ -107,7 +107,7 @@ class VirtualBlobs:
         blob = bytes.fromhex(arguments["blob"])
         index: Index | None = self._core.blobs.index(blob)
         if index is None:
-            raise Refused("UnknownBlob", "this peer does not hold it: fetch it first")
+            raise Refused("UnknownBlob", "this peer does not hold the blob: fetch it first")
         offset = arguments["offset"]
         return {"data": self._files.whole[blob][offset : offset + PIECE], "size": index.size}
 

@@ -4,12 +4,11 @@ from mesh.local.errors import MeshError
 from simulations.world import Violation as Violation
 
 WAYS_OUT = (
-    "Under LocalMesh a handler may wait for its context only (ctx.call, ctx.submit, ctx.map, "
-    "ctx.gather, ctx.sleep): then the seed decides what comes next, and time is virtual. "
-    "To wait for time, `await ctx.sleep(seconds)`; to wait for several calls, `ctx.gather`. "
-    "What talks to the outside belongs into a skill of its own, or a step of a workflow, whose "
-    "answers a test replays: "
-    "run the test once with LocalMesh(record=FILE), then with LocalMesh(replay=FILE)"
+    "Under LocalMesh a handler may only await its context (ctx.call, ctx.submit, ctx.map, "
+    "ctx.gather, ctx.sleep), so that time is virtual and the seed decides the order of events. "
+    "To wait for time, use `await ctx.sleep(seconds)`; to wait for several calls, use "
+    "`ctx.gather`. Put real I/O into a skill of its own or a step of a workflow, and record its "
+    "results: run the test once with LocalMesh(record=FILE), then with LocalMesh(replay=FILE)"
 )
 
 

@@ -137,7 +137,10 @@ class Invariants:
             stuck = _stuck(world, self.open_tasks(world))
             runs = any(peer.workers is not None and peer.workers.handlings for peer in world.peers)
             if stuck and not runs:
-                raise Violation(f"no-accepted-task-lost: nothing runs, and there are {stuck[:5]}")
+                raise Violation(
+                    "no-accepted-task-lost: no handler is running, but these tasks have not "
+                    f"ended: {stuck[:5]}"
+                )
             # Undo steps have their time first, and those that still run then are skipped.
             for force in (False, True):
                 self._cancel_all(world, force)

@@ -75,7 +75,7 @@ class LocalMesh(Faults):
         settings: CoreSettings | None = None,
     ) -> None:
         if peers < 1:
-            raise ValueError("a mesh has at least one peer")
+            raise ValueError("a mesh needs at least one peer")
         if record is not None and replay is not None:
             raise ValueError("pass record= or replay=, not both")
         self.seed = _seed() if seed is None else seed

@@ -126,7 +126,10 @@ class Recording:
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             raise BadRecording(f"{path} is not a recording: {error}") from None
         if file.mesh_recording != FORMAT:
-            raise BadRecording(f"{path} has format {file.mesh_recording}, not {FORMAT}")
+            raise BadRecording(
+                f"{path} has format {file.mesh_recording}, and this release reads {FORMAT}: "
+                "record the test again with LocalMesh(record=…)"
+            )
         return cls(path, file.entries)
 
     def save(self) -> None:

@@ -201,7 +201,7 @@ class OpBuilder:
     def _put(self, edit: Edit, key: str, type_: str, field: bytes) -> None:
         if len(field) > FIELD_BYTES_LIMIT:
             raise Refused(
-                "TooLarge", f"a field or an element has at most {FIELD_BYTES_LIMIT} bytes"
+                "TooLarge", f"a field or an element can have at most {FIELD_BYTES_LIMIT} bytes"
             )
         if edit.action in ("remove", "unset"):
             self._add(key, type_, field, DELETE, b"")
@@ -253,13 +253,20 @@ class OpBuilder:
         before = self._own_sum(key, COUNTER, field)
         total = amount + ((count_in(before) if before is not None else 0) or 0)
         if not -COUNT_LIMIT <= total <= COUNT_LIMIT:
-            raise Refused("BadValue", f"{key} would count beyond {COUNT_LIMIT}")
+            raise Refused(
+                "BadValue",
+                f"the counter {key} would leave its range, which is -{COUNT_LIMIT} to "
+                f"{COUNT_LIMIT}",
+            )
         self._add(key, COUNTER, field, PUT, encode(total), edit)
 
     def _deposit(self, edit: Edit, key: str) -> None:
         amount = _whole(edit.value, 1, AMOUNT_LIMIT, "a deposit in micro-units")
         if not 0 <= edit.half_life_ms <= HALF_LIFE_LIMIT_MS:
-            raise Refused("BadValue", f"a half-life of {edit.half_life_ms} ms is out of bounds")
+            raise Refused(
+                "BadValue",
+                f"a half-life must be from 0 to {HALF_LIFE_LIMIT_MS} ms, not {edit.half_life_ms}",
+            )
         half_life_ms = edit.half_life_ms or self._half_life_of(key)
         field = self._writer_field()
         before = self._own_sum(key, PHEROMONE, field)

@@ -293,7 +293,10 @@ class Blobs:
         fetch = self._fetches.get(command.blob)
         if fetch is None:
             if len(self._fetches) >= self._parameters.fetches:
-                text = f"{len(self._fetches)} blobs are being fetched already"
+                text = (
+                    f"this peer is already fetching {len(self._fetches)} blobs, which is the "
+                    "limit: try again shortly"
+                )
                 raise Refused("Busy", text, BUSY_RETRY_NS)
             fetch = self._fetches[command.blob] = Fetch(self._parameters)
         fetch.numbers[command.number] = None
@@ -428,7 +431,9 @@ class Blobs:
 
     def _remove(self, command: commands.RemoveBlob, now: Instant) -> None:
         if not self.has(command.blob):
-            raise Refused("UnknownBlob", "this peer does not hold it; `mesh blob ls` lists blobs")
+            raise Refused(
+                "UnknownBlob", "this peer does not hold the blob; `mesh blob ls` lists blobs"
+            )
         self._release(command.blob, command.holder, now)
         if command.blob in self._inventory.unneeded:
             self._collect(command.blob)

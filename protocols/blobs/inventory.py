@@ -77,7 +77,7 @@ class Inventory:
         """
         kept = self.blobs.get(blob)
         if kept is None:
-            raise Refused("UnknownBlob", "this peer does not hold it: fetch it first")
+            raise Refused("UnknownBlob", "this peer does not hold the blob: fetch it first")
         if holder in kept.holders:
             return False
         if len(kept.holders) >= self._parameters.holders:

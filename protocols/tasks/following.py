@@ -147,7 +147,12 @@ class Following:
             Refused: Too many tasks are followed already.
         """
         if len(self._tasks) + len(command.tasks) > AWAITED_LIMIT:
-            raise Refused("Busy", "too many tasks are awaited at this peer", BUSY_RETRY_NS)
+            raise Refused(
+                "Busy",
+                f"this peer can wait for at most {AWAITED_LIMIT} tasks at once: try again when "
+                "some have ended",
+                BUSY_RETRY_NS,
+            )
         due = now + self._parameters.unavailable_ns
         self._attaching.append(_Attaching(command.request, dict.fromkeys(command.tasks), due))
         self.add(CLIENTS, command.tasks, b"", now)

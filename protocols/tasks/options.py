@@ -178,11 +178,23 @@ def fault_of_options(spec: TaskSpec) -> tuple[str, str] | None:
         or max(len(spec.parent), len(spec.traceparent)) > TRACE_LIMIT
         or len(spec.tracestate) > TRACESTATE_LIMIT
     ):
-        return "TooLarge", "a name or trace id is too long"
+        return (
+            "TooLarge",
+            "a name or trace id is too long: a space, principal or submitter can have "
+            f"{NAME_LIMIT} characters, a parent or traceparent {TRACE_LIMIT}, and a tracestate "
+            f"{TRACESTATE_LIMIT}",
+        )
     if min(numbers) < 0 or max(numbers) > NUMBER_LIMIT:
-        return "InvalidInput", "a duration or number is out of range"
+        return (
+            "InvalidInput",
+            f"a duration or number is out of range: it must be from 0 to {NUMBER_LIMIT}, with "
+            "durations in milliseconds",
+        )
     if spec.exclusive is not None and len(spec.exclusive.encode()) > EXCLUSIVE_LIMIT:
-        return "TooLarge", f"the key of an exclusive task is over {EXCLUSIVE_LIMIT} bytes"
+        return (
+            "TooLarge",
+            f"the key of an exclusive task is over the limit of {EXCLUSIVE_LIMIT} bytes",
+        )
     if spec.backoff and (fault := fault_of_backoff(spec.backoff)):
         return "InvalidInput", fault
     if spec.requires and (

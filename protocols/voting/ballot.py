@@ -645,7 +645,11 @@ def question_of(
         )
         raise Refused("InvalidBallot", text)
     if len(command.question) > requests.QUESTION_LIMIT:
-        raise Refused("TooLarge", f"an input is over {requests.QUESTION_LIMIT} bytes")
+        raise Refused(
+            "TooLarge",
+            f"the input of a decision is over the limit of {requests.QUESTION_LIMIT} bytes: store "
+            "it as a blob, and pass the reference",
+        )
     panel = command.voters if command.voters < count else 0
     folding = normalising.newest(command.folding)
     try:
@@ -713,7 +717,9 @@ def _choice_of_value(request: Request, asked: Question, value: bytes) -> tuple[b
         ValueError: it is no answer to this request; the voter abstains.
     """
     if len(value) > normalising.SAID_LIMIT:
-        why = f"an answer of {len(value)} bytes is over {normalising.ANSWER_LIMIT}"
+        why = (
+            f"an answer of {len(value)} bytes is over the limit of {normalising.ANSWER_LIMIT} bytes"
+        )
         raise normalising.NoAnswer(why)
     try:
         answer = msgspec.msgpack.decode(value)

@@ -320,7 +320,12 @@ class Ballots:
         refuse_without_quorum(self._roll, self._is_down)
         asked, request = question_of(command, self._roll, self._number + 1, self._keyring)
         if not self._has_room(self._me):
-            raise Refused("Busy", f"{len(self._open)} ballots are open already", BUSY_RETRY_NS)
+            raise Refused(
+                "Busy",
+                f"this peer already has {len(self._open)} decisions in progress, and no room for "
+                "another: try again shortly",
+                BUSY_RETRY_NS,
+            )
         ballot = self._open_ballot(asked, request, self._roll, now)
         ballot.callers.append(command.request)
         self._out.emit(events.BallotOpened(command.request, ballot.id, command.skill, command.rule))

@@ -148,7 +148,9 @@ def verify(data: bytes, mesh: bytes, keyring: Keyring) -> Decision:
         CertificateRefused: it proves nothing, and the message says why.
     """
     if len(data) > FILE_LIMIT:
-        raise CertificateRefused(f"a file of {len(data)} bytes is over {FILE_LIMIT}")
+        raise CertificateRefused(
+            f"a file of {len(data)} bytes is over the limit of {FILE_LIMIT} bytes"
+        )
     file = _decode(_file_decoder, data, "the file")
     found = _decode(_certificate_decoder, file.certificate, "the certificate")
     request = requests.decode_request(found.request)

@@ -110,7 +110,9 @@ def normalised(answer: object, folding: str = TEXT) -> bytes:
         raise NoAnswer("the answer is empty")
     encoded = encode(_plain(answer, folding, 0))
     if len(encoded) > ANSWER_LIMIT:
-        raise NoAnswer(f"an answer of {len(encoded)} bytes is over {ANSWER_LIMIT}")
+        raise NoAnswer(
+            f"an answer of {len(encoded)} bytes is over the limit of {ANSWER_LIMIT} bytes"
+        )
     return encoded
 
 
@@ -141,9 +143,9 @@ def number(answer: object, folding: str = NUMBER) -> bytes:
         NoAnswer: it is none, or too great.
     """
     if isinstance(answer, bool) or not isinstance(answer, int | float):
-        raise NoAnswer("the answer is no number")
+        raise NoAnswer("the answer is not a number")
     if isinstance(answer, float) and not math.isfinite(answer):
-        raise NoAnswer(f"the answer is no finite number, but {answer}")
+        raise NoAnswer(f"the answer {answer} is not a finite number")
     if folding == NUMBER:
         return number_choice(_number(answer, folding))
     try:
@@ -197,12 +199,15 @@ def _plain(value: object, folding: str, depth: int) -> object:
         return _map(value, folding, depth)
     if isinstance(value, list | tuple):
         return [_plain(part, folding, depth + 1) for part in value]
-    raise NoAnswer(f"a {type(value).__name__} is no plain value")
+    raise NoAnswer(f"a {type(value).__name__} is not a plain value")
 
 
 def _text(value: str, folding: str) -> str:
     if len(value) > SAID_LIMIT:
-        raise NoAnswer(f"an answer with a text of {len(value)} characters is over {ANSWER_LIMIT}")
+        raise NoAnswer(
+            f"an answer with a text of {len(value)} characters is over the limit of "
+            f"{ANSWER_LIMIT} bytes"
+        )
     if folding == EXACT:
         return value
     return same_text(value) if folding == TEXT else _folded(value)
@@ -228,7 +233,7 @@ def _fits(value: int) -> bool:
 
 def _map(value: Mapping[object, object], folding: str, depth: int) -> dict[str, object]:
     if not all(isinstance(key, str) for key in value):
-        raise NoAnswer("the answer holds a map with keys that are no text")
+        raise NoAnswer("the answer holds a map with keys that are not strings")
     # Keys name fields and are never folded.
     return {str(key): _plain(value[key], folding, depth + 1) for key in sorted(value, key=str)}
 

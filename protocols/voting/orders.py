@@ -143,7 +143,12 @@ class Orders:
                 "NoElectorate", "this peer knows no electors (voting peers) yet: try again"
             )
         if not self._is_outsider and roll.epoch != self._chain.epoch:
-            raise Refused("Busy", "this peer has not caught up with the log", RETRY_NS)
+            raise Refused(
+                "Busy",
+                "this peer has not caught up with the other electors (voting peers) yet: try "
+                "again shortly",
+                RETRY_NS,
+            )
         require_quorum(roll, self._is_down)
         encoded = encode(command.actions)
         size = len(encoded)
@@ -154,7 +159,10 @@ class Orders:
             )
             raise Refused("TooLarge", text)
         if not are_readable(encoded):
-            text = f"a transaction has {PARTS_LIMIT} checks, writes, reads or leases at most"
+            text = (
+                f"a transaction can have at most {PARTS_LIMIT} checks, writes, reads or leases: "
+                "split it"
+            )
             raise Refused("TooLarge", text)
         if command.request >= 0 and any(map(is_reserved, command.actions)):
             text = (
@@ -169,7 +177,10 @@ class Orders:
             raise Refused("TooLarge", text)
         if len(self._waiting) >= WAITING_LIMIT:
             raise Refused(
-                "Busy", f"{WAITING_LIMIT} requests are already waiting for the log", BUSY_RETRY_NS
+                "Busy",
+                f"this peer already has {WAITING_LIMIT} requests waiting for the electors "
+                "(voting peers) to commit them, which is the limit: try again shortly",
+                BUSY_RETRY_NS,
             )
         self._waiting.append(command)
 

@@ -261,7 +261,7 @@ def test_a_confidence_is_kept() -> None:
     [
         (Crew, {"name": "crew"}, "is a class: add an instance of it"),
         (Pipeline(), {}, "cannot derive a skill name from .*: pass name="),
-        (object(), {"name": "x"}, "cannot be called"),
+        (object(), {"name": "x"}, "is not callable"),
         (Crew(), {"method": "launch"}, "has no method launch"),
         (len, {}, "cannot be given by keyword"),
         ("a {b}".format_map, {}, "signature of .*: wrap it in a function"),

@@ -42,7 +42,7 @@ def test_limits_that_make_no_sense_are_refused(limits: dict[str, int]) -> None:
         ({"rate": "often"}, "is not a valid rate"),
         ({"rate": "5 tokens/s"}, "for tokens write ctx.limit"),
         ({"cache": 0}, "above zero"),
-        ({"cache": True}, "float is wanted"),
+        ({"cache": True}, "expected float"),
         ({"reserve": {"euro": 1}}, "not a budget unit"),
         ({"repeats": 0}, "from 1 to"),
     ],
@@ -129,12 +129,12 @@ def test_two_functions_of_one_name_are_a_mistake_in_a_cell_and_in_a_file() -> No
 @pytest.mark.parametrize(
     ("given", "said"),
     [
-        ({"retries": 1.5}, "retries=1.5: int is wanted, not float"),
-        ({"slots": "2"}, "slots='2': int is wanted, not str"),
-        ({"timeout": "5"}, "timeout='5': float is wanted, not str"),
-        ({"description": 5}, "description=5: str is wanted, not int"),
+        ({"retries": 1.5}, "retries=1.5: expected int, not float"),
+        ({"slots": "2"}, "slots='2': expected int, not str"),
+        ({"timeout": "5"}, "timeout='5': expected float, not str"),
+        ({"description": 5}, "description=5: expected str, not int"),
         ({"description": "cut \ud83d"}, "cannot be written as UTF-8"),
-        ({"requires": [5]}, "label=5: str is wanted, not int"),
+        ({"requires": [5]}, "label=5: expected str, not int"),
     ],
 )
 def test_what_a_peer_would_hang_up_on_is_refused_where_it_is_written(given: Any, said: str) -> None:

@@ -96,7 +96,7 @@ def test_a_handler_that_hangs_is_not_asked_again_before_it_ends(agent: Agent) ->
     heard = Heard(agent)
     heard.asking.start()
     assert "did not answer in 0.05 s" in heard.next_price().fault
-    assert "an earlier call of its handler has not ended" in heard.next_price().fault
+    assert "an earlier call of the agent's handler is still running" in heard.next_price().fault
     assert began.wait(PATIENCE_S)
     assert len(calls) == 1
     let_go.set()
@@ -117,7 +117,7 @@ def test_health_is_told_where_it_changes(agent: Agent) -> None:
     for _ in answers:
         heard.asking.look()
     reasons = [m.sick for m in heard.messages if isinstance(m, Health)]
-    assert reasons == ["", "down", "its health handler says so", "up to a point"]
+    assert reasons == ["", "down", "its health handler returned False", "up to a point"]
 
 
 def test_a_coroutine_that_does_not_answer_in_time_is_cancelled_and_its_agent_sick(
@@ -153,7 +153,7 @@ def test_what_is_no_answer_is_a_sickness(agent: Agent, answer: object) -> None:
     agent.health(timeout=PATIENCE_S)(lambda: answer)
     heard = Heard(agent)
     heard.asking.look()
-    assert "a health handler returns None, True, False or a reason" in str(heard.messages[0])
+    assert "a health handler must return None, True, False or a reason" in str(heard.messages[0])
 
 
 @pytest.mark.parametrize(

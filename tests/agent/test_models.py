@@ -85,7 +85,7 @@ def test_a_field_is_marked_as_sensitive_by_pydantics_own_means() -> None:
     def leave(outer: Outer) -> None: ...
 
     leave.__annotations__["outer"] = Outer
-    with pytest.raises(TypeError, match=r"Marked.password: in a pydantic model write Field\("):
+    with pytest.raises(TypeError, match=r"Marked.password: .* as sensitive, write Field\("):
         signature_of(leave)
 
 

@@ -71,9 +71,9 @@ def test_seconds_alone_are_waits_that_stay_the_same() -> None:
     ("backoff", "said"),
     [
         (-1, "backoff: first must not be below zero"),
-        (Backoff(growth=0.5), "growth is from 1"),
-        (Backoff(errors=("OSError",)), "errors are classes"),
-        ("soon", "float is wanted"),
+        (Backoff(growth=0.5), "growth must be from 1"),
+        (Backoff(errors=("OSError",)), "errors must be exception classes"),
+        ("soon", "expected float"),
     ],
 )
 def test_a_backoff_that_makes_no_sense_is_refused(backoff: object, said: str) -> None:

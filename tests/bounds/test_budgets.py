@@ -238,12 +238,12 @@ def test_a_principals_runs_share_one_budget_at_all_peers_until_it_is_reset(mesh)
 @pytest.mark.parametrize(
     ("budget", "said"),
     [
-        (20, "a dict is wanted"),
+        (20, "expected a dict"),
         ({}, "at least one of tokens"),
         ({"token": 5}, "not a budget unit"),
         ({"usd": -1}, "from 0 to"),
         ({"usd": float("nan")}, "from 0 to"),
-        ({"tokens": "5"}, "a number is wanted"),
+        ({"tokens": "5"}, "expected a number"),
         ({"tokens": 5, "ask": "yes"}, "True or False"),
     ],
 )

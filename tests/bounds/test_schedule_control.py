@@ -153,7 +153,7 @@ def test_an_edit_that_could_never_fire_changes_nothing(mesh):
         ("edit", {"colour": 1}, "unknown field"),
         ("edit", {"name": "other"}, "cannot be renamed"),
         ("edit", {"zone": "Mars"}, "not a known time zone"),
-        ("edit", {"skill": "mesh.schedule"}, "submits no schedules"),
+        ("edit", {"skill": "mesh.schedule"}, "cannot submit another schedule"),
     ):
         with pytest.raises(Refused, match=said):
             mesh.client.send(added["task"], action, value)

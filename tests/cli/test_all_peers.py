@@ -50,7 +50,7 @@ def test_one_peer_is_asked_and_those_that_did_not_answer_it(
     assert folder.tasks() == ["y", "z", "x"]
     assert folder.asked == [("a", True), ("c", False)]
     assert capsys.readouterr().err == (
-        "mesh: elsewhere did not answer: tasks that are kept there are not listed\n"
+        "mesh: elsewhere did not answer: tasks that are stored there are not listed\n"
     )
 
 

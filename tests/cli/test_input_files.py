@@ -141,7 +141,10 @@ def test_cells_are_what_the_skill_takes(tmp_path, table, rows):
     ("table", "word"),
     [
         ("Orders of May,,\nname,quantity,price\nA,1,1\n", "line 1: there is no column 'name'"),
-        ("name,quantity\nA,1\n", "'price': the first line of a table names them, and the skill t"),
+        (
+            "name,quantity\nA,1\n",
+            "'price': the first line of a table must name the inputs, and the skill t",
+        ),
         ("name,quantity,price,gfit\nA,1,1,1\n", "is the column 'gfit' meant to be 'gift'"),
         ("name,quantity,price\n,1,1\n", "column name: the cell is empty, and the skill has no def"),
         ("name,Name,quantity,price\n", "line 1: there are two columns 'name'"),
@@ -155,7 +158,7 @@ def test_cells_are_what_the_skill_takes(tmp_path, table, rows):
         ("name,quantity,price\nA,1,12 €\n", "line 2: column price: '12 €' is not a number"),
         ("name,quantity,price\nA,1.5,1\n", "line 2: column quantity: '1.5' is not a whole number"),
         ('name,quantity,price\n"A,1,1\nB,1,1\n', "line 2: a quotation mark is not closed"),
-        ("name;quantity;price\nA;1;1.234\n", r"'1.234' may be 1234 or 1.234: say which by --dec"),
+        ("name;quantity;price\nA;1;1.234\n", r"'1.234' may be 1234 or 1.234: say which with --dec"),
         ('name,quantity,price\nA,1,"1,234"\n', r"'1,234' may be 1234 or 1.234"),
         ("name,quantity,price,due\nA,1,1,31.12.2024\n", "is not a valid date: write 2024-12-31"),
         ("name,quantity,price,gift\nA,1,1,maybe\n", "'maybe' is neither true nor false"),
@@ -174,7 +177,9 @@ def test_the_mark_before_a_fraction_can_be_said(tmp_path):
 
 def test_a_skill_that_takes_anything_takes_the_cells_as_text(tmp_path):
     assert read(tmp_path, "a,b\n1,\n", "x.csv") == [{"a": "1", "b": ""}]
-    with pytest.raises(BadInput, match="a comma or a semicolon: say so in a line before it"):
+    with pytest.raises(
+        BadInput, match="a comma or a semicolon: name it in a line before the header"
+    ):
         read(tmp_path, "a,b;c\n1,2\n", "x.csv")
 
 

@@ -168,4 +168,4 @@ def test_a_list_without_one_right_element_is_told_by_few():
 def test_what_is_wrong_only_as_a_whole_is_told_as_far_as_it_can_be():
     check = compile_schema(b'{"items": {"type": "integer"}, "maxItems": 150000}')
     assert check([1] * 150_000) is None
-    assert "too large for saying where" in check([1] * 150_001)
+    assert "too large to show where" in check([1] * 150_001)

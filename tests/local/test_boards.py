@@ -90,7 +90,7 @@ def test_marks_are_sensed_and_nothing_is_zero() -> None:
 
 def test_what_is_no_mark_is_not_sensed() -> None:
     told = {"key": "default/m", "type": "register", "value": "text"}
-    with pytest.raises(Refused, match=r"is a register, .* use get"):
+    with pytest.raises(Refused, match=r"is a register, .* use `get`"):
         answered(told).sense("m")
 
 
@@ -115,16 +115,16 @@ def test_a_lease_that_no_peer_would_grant_is_not_asked_for(ttl: float) -> None:
     def ask(asked: BoardAsked) -> None:
         raise AssertionError("asked")
 
-    with pytest.raises(ValueError, match="86400 s at most"):
+    with pytest.raises(ValueError, match="at most 86400 s"):
         StrongBoard(ask).lease("printer", ttl=ttl)
 
 
 def test_a_full_board_is_not_told_as_another_holder_or_value() -> None:
     told = {"done": False, "reason": "full", "version": 0, "values": []}
     board = StrongBoard(lambda asked: asked.read([told]))
-    with pytest.raises(Refused, match="no room"):
+    with pytest.raises(Refused, match="is full"):
         board.lease("printer")
-    with pytest.raises(Refused, match="no room"):
+    with pytest.raises(Refused, match="is full"):
         board.compare_and_set("leader", None, "anna")
     assert board.transaction(writes={"leader": "anna"}).reason == "full"
 

@@ -43,7 +43,7 @@ def test_a_version_is_pinned_by_the_name_the_function_or_the_options(
 
 @pytest.mark.parametrize("skill", ["search@2", search])
 def test_two_versions_at_once_are_refused(skill: str) -> None:
-    with pytest.raises(ValueError, match="is called with version='1': name one of them"):
+    with pytest.raises(ValueError, match="is called with version='1': give the version only once"):
         Options(version="1").meant(skill)
 
 
@@ -136,12 +136,12 @@ def test_a_value_that_cannot_travel_is_refused_and_why(value: Any, why: str) -> 
     ids=str,
 )  # fmt: skip
 def test_a_value_of_another_type_is_refused_by_name(wrong: Any) -> None:
-    with pytest.raises(TypeError, match=f"^{next(iter(wrong))}=.* is wanted, not "):
+    with pytest.raises(TypeError, match=f"^{next(iter(wrong))}=.*: expected .*, not "):
         Options().changed(wrong)
 
 
 def test_labels_are_texts() -> None:
-    with pytest.raises(TypeError, match="label=5: str is wanted, not int"):
+    with pytest.raises(TypeError, match="label=5: expected str, not int"):
         Options().changed({"requires": ["gpu", 5]})  # type: ignore[list-item]
 
 

@@ -36,7 +36,7 @@ def test_a_text_that_does_not_end_is_refused_at_the_limit():
             return b"y" * size
 
     assert read_at_most(io.BytesIO(b"1234"), 4) == b"1234"
-    with pytest.raises(ValueError, match="more than 4 bytes"):
+    with pytest.raises(ValueError, match="larger than the limit of 4 bytes"):
         read_at_most(Endless(), 4)
 
 

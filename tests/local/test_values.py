@@ -183,7 +183,7 @@ def test_what_cannot_be_written_is_refused_by_its_place(value: Any, said: str) -
 def test_what_holds_itself_is_refused() -> None:
     endless: list[Any] = [np.int8(1)]
     endless.append(endless)
-    with pytest.raises(Refused, match="holds itself"):
+    with pytest.raises(Refused, match="contains itself"):
         encode_plain(endless)
 
 

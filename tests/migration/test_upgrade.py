@@ -183,7 +183,7 @@ def test_a_member_on_another_host_has_to_be_there_or_be_named(old):
     old.folder.keep_seeds([seed])
     with pytest.raises(ConfigurationError, match=r"carl at paris.*--export.*--without carl"):
         migrate_if_needed(old.folder, lambda text: None)
-    with pytest.raises(ConfigurationError, match="--without rome: no member"):
+    with pytest.raises(ConfigurationError, match="--without rome matches no missing peer"):
         migrate(old.folder, without=["paris", "rome"])
     assert not old.folder.backup.exists()
     assert migrate(old.folder, without=["paris"]).without == ["carl"]

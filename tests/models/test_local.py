@@ -192,7 +192,7 @@ def test_one_quantisation_is_chosen_with_all_its_shards():
     names = ["m-BF16.gguf", *shards, "m-Q8_0.gguf", "m-Q4_K_M.gguf", "a-mmproj-F16.gguf"]
     assert choose(names, "m") == ["m-Q4_K_M.gguf"]
     assert choose(names, "m", "f16") == choose(shards, "m") == shards
-    with pytest.raises(NoModel, match=r"which file.*m-Q8_0"):
+    with pytest.raises(NoModel, match=r"does not identify one model file.*m-Q8_0"):
         choose(names, "m", "Q2_K")
     with pytest.raises(NoModel, match="no GGUF file and no safetensors"):
         choose(["README.md"], "m")

@@ -317,7 +317,7 @@ def test_usage_that_is_not_told_is_counted_at_its_most():
         ({"url": "localhost:8080"}, "not an endpoint URL"),
         ({"url": ""}, "not an endpoint URL"),
         ({"url": "http://me:word@localhost"}, "use secret= instead"),
-        ({"secret": "openai"}, "give its url"),
+        ({"secret": "openai"}, "needs url="),
         ({"api_key": "sk"}, "name a secret"),
         ({"prices": 3}, "million tokens"),
         ({"prices": (1, -1)}, "million tokens"),

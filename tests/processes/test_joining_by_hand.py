@@ -218,7 +218,7 @@ def test_a_peer_that_joined_does_not_invite_and_says_who_does(
 def test_an_invitation_needs_a_peer_that_runs(tmp_path: Path) -> None:
     mesh("init", "--dir", str(tmp_path / "alone"), "--name", "alone")
     ran = mesh("invite", "--dir", str(tmp_path / "alone"), expect=NO_PEER)
-    assert "the peer that invites must run" in ran.err
+    assert "an invitation needs a running peer" in ran.err
 
 
 @pytest.mark.slow

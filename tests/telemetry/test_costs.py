@@ -180,7 +180,7 @@ def test_a_trace_is_found_by_its_beginning_a_task_and_a_traceparent(tmp_path: Pa
     assert (alone.roots, list(alone.tasks)) == ([recorded.LAST_CHILD], [recorded.LAST_CHILD])
 
 
-@pytest.mark.parametrize(("text", "why"), [("a4", "too short"), ("nowhere", "rotated away")])
+@pytest.mark.parametrize(("text", "why"), [("a4", "too short"), ("nowhere", "rotated out")])
 def test_an_id_that_is_none_is_refused_with_a_reason(tmp_path: Path, text: str, why: str) -> None:
     with pytest.raises(finding.NotFound, match=why):
         finding.find(recorded.folder(tmp_path), text)

@@ -289,7 +289,7 @@ def test_undoing_goes_on_where_it_was_after_a_crash(agent, is_repeatable, peers)
         told = ended(mesh, run)
         assert told["state"] == "cancelled"
         assert effects() == ["first", *["refund"] * (1 + is_repeatable), "last"]
-        assert ("nobody knows" in told["error"]["message"]) != is_repeatable
+        assert ("outcome is unknown" in told["error"]["message"]) != is_repeatable
 
 
 @pytest.mark.parametrize("delay_s", [0, 0.001, 0.003, 0.01, 1])

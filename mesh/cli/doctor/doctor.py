@@ -114,7 +114,7 @@ def summed(counts: dict[str, int]) -> str:
     """The last line."""
     problems, warnings = counts["problem"], counts["warning"]
     if not problems and not warnings:
-        return f"all {counts['ok']} findings are as they should be"
+        return f"all {counts['ok']} checks passed"
     return (
         f"{problems} problem{'s'[: problems != 1]}, {warnings} warning{'s'[: warnings != 1]}, "
         f"{counts['ok']} ok"

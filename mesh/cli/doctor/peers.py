@@ -478,5 +478,5 @@ def _lately(folder: Any) -> Iterator[Finding]:
             f"`mesh logs --kind {kind} --peer {writer} --since 1h`",
         )  # fmt: skip
     if not counts:
-        found = "nobody was blamed, and the event logs have no gaps in the last hour"
+        found = "no peer violated a protocol, and the event logs have no gaps in the last hour"
         yield Finding("events", "mesh", "ok", found)

@@ -218,7 +218,8 @@ class BallotService:
         end = waiting.end
         if isinstance(end, BallotEnded):
             raise Refused(
-                "NoDecision", f"{end.reason}: no certificate; `mesh peers` shows who is alive"
+                "NoDecision",
+                f"{end.reason}, so there is no decision; `mesh peers` shows who is alive",
             )
         assert end is not None, "done"
         told = described(self._read(end.certificate), self._views.name_of)
@@ -308,10 +309,16 @@ class BallotService:
         hosts = self._core.tasks.hosts_of_known(name, version)
         if hosts == []:
             self._hostless_at[name] = now
-            raise Refused("NoHost", f"no live peer hosts {name} just now")
+            raise Refused(
+                "NoHost", f"no live peer hosts {name} just now: try again, or check `mesh peers`"
+            )
         are_all_back = hosts is None or roll is None or set(roll.electors) <= set(hosts)
         if not are_all_back and now < self._hostless_at.get(name, -math.inf) + RETURN_S:
-            raise Refused("NoHost", f"not all electors host {name} again yet")
+            raise Refused(
+                "NoHost",
+                f"the skill {name} was unavailable, and is not back at all electors (voting "
+                "peers) yet: try again shortly",
+            )
         self._hostless_at.pop(name, None)
 
     def _command(self, arguments: Any) -> OpenBallot:

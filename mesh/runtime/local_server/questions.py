@@ -109,7 +109,10 @@ class QuestionService:
                 names = " or ".join(silent)
                 why = f"it may be in the local store of {names}, which does not answer"
                 raise unavailable(f"question {asked.id}", why)
-            raise Refused("UnknownQuestion", f"no peer knows a question {asked.id!r}")
+            raise Refused(
+                "UnknownQuestion",
+                f"no peer knows a question {asked.id!r}: `mesh questions` lists the open ones",
+            )
         rows = [self.shown(view) for view in found.questions]
         missing = {"silent": silent, "unavailable": list(found.unavailable)}
         return {"questions": rows, "left": found.left, **missing}

@@ -87,7 +87,12 @@ class ReplayService:
         if not asked.task:
             return {}
         if len(self._pending) >= REPLAYS_LIMIT:
-            raise Refused("Busy", f"{REPLAYS_LIMIT} replays are under way here", SECOND_NS)
+            raise Refused(
+                "Busy",
+                f"this peer is already running {REPLAYS_LIMIT} replays, which is the limit: try "
+                "again shortly",
+                SECOND_NS,
+            )
         self._number += 1
         number = self._number
         pending = self._pending[number] = _Pending(workers[0])

@@ -173,7 +173,11 @@ def _encoded(value: Any) -> bytes | None:
         return None
     encoded = _encoder.encode(value)
     if len(encoded) > VALUE_LIMIT:
-        raise Refused("TooLarge", f"a value of {len(encoded)} bytes is over {VALUE_LIMIT}")
+        raise Refused(
+            "TooLarge",
+            f"a value of {len(encoded)} bytes is over the strong board's limit of {VALUE_LIMIT} "
+            "bytes: store it as a blob, and write the reference",
+        )
     return encoded
 
 

@@ -91,7 +91,9 @@ def listen(path: Path) -> socket.socket:
         except OSError as error:
             raise ConfigurationError(f"cannot listen at {path}: {error}") from error
         else:
-            raise ConfigurationError(f"another process listens at {path}")
+            raise ConfigurationError(
+                f"another process listens at {path}: check whether this peer is already running"
+            )
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     with contextlib.suppress(OSError):
         # Before binding, so that nobody else can connect in between (Linux).

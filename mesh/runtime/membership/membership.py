@@ -263,6 +263,6 @@ class Membership:
         try:
             envelope = _signed_decoder.decode(statement)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-            raise Refused("InvalidInput", f"this is no signed statement: {error}") from None
+            raise Refused("InvalidInput", f"this is not a signed statement: {error}") from None
         self._steps.submit(Proclaim(envelope))
         self._steps.flush()

@@ -55,7 +55,7 @@ class Failure(enum.Enum):
     UNKNOWN = "no address of it is known"
     REFUSED = "nobody listens there"
     UNREACHABLE = "it did not answer"
-    DATA_PORT_SHUT = "its door answers, and its data port does not"
+    DATA_PORT_SHUT = "its handshake port answers, and its data port does not"
     TURNED_AWAY = "it turned this peer away"
     IMPOSTOR = "another peer answered"
 

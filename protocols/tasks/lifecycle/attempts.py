@@ -350,7 +350,7 @@ class Attempts:
             if attempt.number == key.attempt and attempt.peer == link:
                 self._dirty[task.pool] = None
                 if message.reason == NOT_HELD:
-                    self._outcomes.lost(task, "its peer does not have it", now)
+                    self._outcomes.lost(task, "its peer does not have the attempt", now)
                     continue
                 if message.lot and not message.keeps_slot:
                     self._pools.give_up(task.pool, message.lot, link)
@@ -380,7 +380,7 @@ class Attempts:
         )
         self._outcomes.warn(task, (text,), now)
         if self._catalogue.is_strict(envelope.skill, envelope.version):
-            advice = "submit it anew, or redrive it if those steps still hold"
+            advice = "submit it as a new task, or redrive it if those steps still hold"
             self.stop(task, FAILED, "ExclusiveKeyLost", f"{text}; {advice}", now)
 
     def wake_leases(self, now: Now) -> None:
@@ -638,7 +638,10 @@ class Attempts:
                 if now.monotonic_ns - attempt.started >= patience + self._parameters.grace_ns:
                     self._dirty[task.pool] = None
                     self._outbox.send(peer, CancelJobs((JobKey(task.id, attempt.number),)))
-                    message = f"no answer in {task.envelope.timeout_ms} ms and the time to stop it"
+                    message = (
+                        "the attempt did not answer within its timeout of "
+                        f"{task.envelope.timeout_ms} ms, or in the grace period after it"
+                    )
                     self._outcomes.failed(task, "timeout", "Timeout", message, now)
         for (pool, lot), jobs in again.items():
             shown = "" if pool.has_no_lots else lot

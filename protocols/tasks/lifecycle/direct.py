@@ -65,7 +65,15 @@ class DirectTasks:
         for task in list(pool.queue.upcoming()):
             caller = self._store.tasks.get(task.envelope.parent)
             if not waits_for_peer(self._catalogue, caller, pool.to):
-                self._outcomes.end(task, DEAD, "PeerGone", "the peer it is for is gone", now, None)
+                self._outcomes.end(
+                    task,
+                    DEAD,
+                    "PeerGone",
+                    "the peer that `to` names is gone: submit the task again for another peer, "
+                    "or without `to`",
+                    now,
+                    None,
+                )
 
     def deadline(self) -> int:
         """Return when to call `wake`."""

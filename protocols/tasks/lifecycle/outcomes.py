@@ -454,7 +454,7 @@ class Outcomes:
         assert attempt is not None, "one-attempt-out: nothing is out"
         pause = self._parameters.beat_ns << min(task.losses, SILENCES_MOST)
         self._avoid(task, attempt.peer, now.monotonic_ns + pause)
-        self.lost(task, "its peer no longer speaks of it", now)
+        self.lost(task, "its peer no longer reports the attempt as running", now)
 
     def _lose(self, task: Task, attempt: Attempt, why: str, now: Now) -> None:
         attempt.status = LOST
@@ -642,7 +642,7 @@ class Outcomes:
             if peer != attempt.peer:
                 self._breakers.excused(task.pool.breaker_of(peer), now.monotonic_ns)
         where = " and ".join(map(self._catalogue.name_of, task.suspicions))
-        text = f"whoever ran it ended: at {where}; the last: {message}"
+        text = f"the process that ran the task died each time, at {where}; the last time: {message}"
         self.end(task, DEAD, POISON, text, now, attempt)
 
     # Steps, and restarts.

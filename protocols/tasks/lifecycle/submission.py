@@ -190,7 +190,9 @@ class Submissions:
         store, outbox = self._store, self._outbox
         if partition != LOCAL and outbox.is_full:
             raise Refused(
-                "Busy", "too many writes are waiting for the disks of the replicas", BUSY_RETRY_NS
+                "Busy",
+                "too many writes are waiting for the disks of the replicas: try again shortly",
+                BUSY_RETRY_NS,
             )
         mark, is_local = outbox.mark(), partition == LOCAL
         for group in groups:
@@ -346,12 +348,16 @@ class Checks:
             group = groups[-1]
             assert group.known is not None, "a task that is checked follows one that is not"
             if not 0 <= spec.weight_us <= NUMBER_LIMIT:
-                raise _refused(index, "InvalidInput", "its weight is out of range")
+                raise _refused(
+                    index,
+                    "InvalidInput",
+                    f"the task's weight must be from 0 to {NUMBER_LIMIT} microseconds",
+                )
             if len(spec.input) > INPUT_LIMIT:
                 raise _refused(
                     index, "TooLarge",
-                    f"an input of {len(spec.input)} bytes is over {INPUT_LIMIT}; "
-                    "pass a reference to it instead",
+                    f"an input of {len(spec.input)} bytes is over the limit of {INPUT_LIMIT} "
+                    "bytes; store it as a blob, and pass the reference",
                 )  # fmt: skip
             fault = fault_of(group.known.check_input, spec.input)
             if fault is None and group.known is KNOWN:
@@ -390,7 +396,7 @@ class Checks:
         raise Refused(
             "Busy",
             f"the queue is full: {self._store.open_tasks} tasks ({self._store.open_bytes} bytes) "
-            "are already waiting here",
+            "are already waiting here; try again when some have ended",
             BUSY_RETRY_NS,
         )
 

@@ -89,9 +89,13 @@ class WorkflowOutcomes:
             Refused: it cannot; the message continues a sentence that begins with its name.
         """
         if not task.envelope.is_workflow:
-            raise Refused("InvalidOutput", f"ended as {outcome.status!r}, and is no workflow")
+            raise Refused(
+                "InvalidOutput", f"ended as {outcome.status!r}, which only a workflow may do"
+            )
         if (fault := fault_of(None, outcome.value)) is not None:
-            raise Refused("InvalidOutput", f"left {fault}")
+            raise Refused(
+                "InvalidOutput", f"was suspended or continued as new with an invalid value: {fault}"
+            )
         report = outcome.workflow or WorkflowReport()
         if outcome.status == AWAY:
             self._suspend(task, outcome.value, report, now)
@@ -107,7 +111,7 @@ class WorkflowOutcomes:
         except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
             awaited = ()
         if not awaited:
-            raise Refused("InvalidOutput", "was put away, and waits for no step")
+            raise Refused("InvalidOutput", "was suspended, but is not waiting for any step")
         # The request to record its first step may have been lost. It then resumes at once.
         steps = task.steps = steps_of(task)
         if report.parts != NIL:

@@ -57,7 +57,7 @@ from protocols.tasks.state.task import DONE, FAILED, LEFT, REFUSED, UNDECIDED, T
 from protocols.wire import encode
 
 EXCEEDED = "BudgetExceeded"
-ADVICE = "give it a larger one"
+ADVICE = "set a larger budget"
 SKILLS_LIMIT = 64
 """How many skills an account lists separately. Further ones are counted as `OTHERS`."""
 OTHERS = "…"
@@ -171,7 +171,7 @@ class Budgets:
             # A request for nothing only asks whether anything is left, and adds no hold.
             is_full = report.most != NOTHING and len(tab.holds) >= HOLDS_LIMIT
             if is_full or len(self._wants) >= REQUESTS_LIMIT:
-                raise busy("too many budget reservations are open or waiting")
+                raise busy("too many budget reservations are open or waiting: try again shortly")
             want = _Want(task, request, report.number, report.most, now.monotonic_ns)
             self._wants[request.key] = want
             self._try(want, now)
@@ -239,7 +239,10 @@ class Budgets:
         """Return None if a task's budget has room, and otherwise what `_obstacle` returns."""
         payer = self._store.tasks.get(budget.payer or want.task.id)
         if payer is None:
-            text = f"the budget of task {budget.payer} is gone: that ended long ago; submit it anew"
+            text = (
+                f"the budget of task {budget.payer} is no longer stored, because that task ended "
+                "long ago; submit the work as a new task"
+            )
             self._refuse(want, text, now)
             return ""
         while True:
@@ -296,10 +299,10 @@ class Budgets:
                 return asking
             if question.value == YES:
                 return None
-            advice = "whoever was asked allowed no more"
+            advice = "an increase was asked for, and not approved"
         parts = ((short.spent, "spent"), (short.held, "reserved"), (need[unit], "wanted"))
         told = ", ".join(f"{in_words(unit, amount)} {what}" for amount, what in parts if amount)
-        self._refuse(want, f"{name} is at its end ({told}): {advice}", now)
+        self._refuse(want, f"{name} is used up ({told}): {advice}", now)
         return ""
 
     def _shared_question(self, principal: str, key: str, own: str) -> str:
@@ -509,7 +512,7 @@ class Budgets:
 
     def _stop(self, task: Task, budget: Budget, short: Shortage, now: Now) -> None:
         spent = in_words(short.unit, short.spent)
-        text = f"{self._name(budget, task, short)} is at its end ({spent} spent): {ADVICE}"
+        text = f"{self._name(budget, task, short)} is used up ({spent} spent): {ADVICE}"
         self._attempts.stop(task, FAILED, EXCEEDED, text, now)
 
     # Steps.

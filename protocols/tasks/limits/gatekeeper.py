@@ -172,7 +172,8 @@ class Gatekeeper:
             return True
         text = (
             f"{task.envelope.skill} was called with the same inputs more than {bounds.repeats} "
-            f"times below task {bounds.run}: if that is no loop, allow more with repeats="
+            f"times below task {bounds.run}: if that is not an endless loop, allow more with "
+            "repeats="
         )
         self._outcomes.end(task, FAILED, LOOP, text, now, None)
         self._pools.touch(task.pool)

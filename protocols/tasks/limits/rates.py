@@ -242,7 +242,7 @@ class Rates:
         line = self._line(f"named/{name}", repr(name), rate)
         is_crowded = not line.writer and len(self._registers) >= NAMES_LIMIT
         if is_crowded or len(self._turns) >= REQUESTS_LIMIT:
-            raise busy("too many requests are waiting for rate limits here")
+            raise busy("too many requests are waiting for rate limits here: try again shortly")
         turn = _Turn(line, task, request, rate, wanted.amount, now, task.attempts, wanted.unused_ms)
         self._turns[request.key] = turn
         task.waits_for = f"the rate limit {line.name}"

@@ -200,7 +200,7 @@ class Registers:
             del self._swaps[message.writer]
             is_unknown = swap.is_sent and message.wanted != message.expected
             reason = "unknown" if is_unknown else "unavailable"
-            text = f"it has waited in vain for {self._obstacle(message.key, now)}"
+            text = f"the request timed out waiting for {self._obstacle(message.key, now)}"
             self._outbox.emit(RegisterSwapped(swap.asker, reason, text=text))
             return
         swap.due = now + AGAIN_LEAST_NS

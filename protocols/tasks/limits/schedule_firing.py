@@ -119,10 +119,17 @@ class Firing:
             self._gate.note(task, fired_wall_ns=task.accepted_wall)
             return True
         if who in name.verdicts:
-            raise Refused("NameTaken", f"another schedule was just named {schedule.name!r}")
+            raise Refused(
+                "NameTaken",
+                f"another schedule was just named {schedule.name!r}; choose another name",
+            )
         if now.wall_ns - task.accepted_wall > CLAIM_NS:
             name.claims.pop(who, None)
-            raise Refused("NoQuorum", f"it waited in vain for {name.why}; add it again")
+            raise Refused(
+                "NoQuorum",
+                f"the schedule was not added, because it timed out waiting for {name.why}; add it "
+                "again",
+            )
         if who not in name.claims:
             name.claims[who] = schedule.replaces
             self._registers.want(name)

@@ -117,7 +117,10 @@ class Lookups:
         """
         if len(self._lookups) >= LOOKUPS_LIMIT:
             raise Refused(
-                "Busy", f"{LOOKUPS_LIMIT} requests are already waiting for other peers", BUSY_NS
+                "Busy",
+                f"this peer already has {LOOKUPS_LIMIT} requests waiting for other peers, "
+                "which is the limit: try again shortly",
+                BUSY_NS,
             )
         message: AboutOne
         match command:
@@ -372,7 +375,7 @@ def decoded_view(
 def check_given(value: msgspec.Raw, name: str) -> None:
     """Refuse an answer or a message that is too large, or the id that it is for."""
     if len(name) > ID_LIMIT:
-        raise Refused("TooLarge", f"an id has at most {ID_LIMIT} characters")
+        raise Refused("TooLarge", f"an id can have at most {ID_LIMIT} characters")
     if len(value) > ANSWER_LIMIT:
         text = (
             f"a value of {len(value)} bytes is over the limit of {ANSWER_LIMIT}: put it into a blob"

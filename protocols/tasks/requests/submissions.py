@@ -146,10 +146,17 @@ class ClientSubmissions:
             return
         waiting = 0 if order.parts else sum(not each.parts for each in self._orders)
         if waiting >= PARKED_SUBMISSIONS_LIMIT:
-            raise Refused("Busy", "too many submissions wait for a skill", RETRY_NS)
+            raise Refused(
+                "Busy",
+                "too many submissions wait for a skill to become known at this peer: try again "
+                "shortly",
+                RETRY_NS,
+            )
         is_full = len(self._orders) >= ORDERS_LIMIT or self._bytes + order.size > ORDERS_BYTES
         if (is_full and self._orders) or self._following.is_full:
-            raise Refused("Busy", "too many submissions wait for other peers", RETRY_NS)
+            raise Refused(
+                "Busy", "too many submissions wait for other peers: try again shortly", RETRY_NS
+            )
         self._begin(order, now)
 
     def submit_again(self, lost: Iterable[tuple[TaskSpec, int]], now: Now) -> None:
@@ -414,7 +421,11 @@ class ClientSubmissions:
     def _unconfirmed(self, order: _Order, why: str) -> None:
         text = f"it may or may not have been accepted, because {why}"
         is_safe = all(spec.key for spec in order.command.tasks)
-        advice = "submitting it again is safe" if is_safe else "look before you submit it again"
+        advice = (
+            "submitting it again is safe"
+            if is_safe
+            else ("check `mesh tasks` before you submit it again")
+        )
         refusal = SubmissionRefused(
             order.command.request, UNCONFIRMED, f"{text}; {advice}", RETRY_NS if is_safe else 0
         )

@@ -122,7 +122,10 @@ class Surveys:
         """
         if len(self._surveys) >= LOOKUPS_LIMIT:
             raise Refused(
-                "Busy", f"{LOOKUPS_LIMIT} requests are already waiting for other peers", BUSY_NS
+                "Busy",
+                f"this peer already has {LOOKUPS_LIMIT} requests waiting for other peers, "
+                "which is the limit: try again shortly",
+                BUSY_NS,
             )
         survey = _Survey(command, _message_for(command), now.monotonic_ns)
         self._renumber(survey)
@@ -382,7 +385,10 @@ def _message_for(command: Command) -> AboutAll:
             return messages.QuestionsWanted(0, command.question, limit)
     check_given(command.value, command.question)
     if len(command.user) > NAME_LIMIT or len(command.key) > NAME_LIMIT:
-        raise Refused("TooLarge", f"a name has at most {NAME_LIMIT} characters")
+        raise Refused(
+            "TooLarge",
+            f"the user name and the key of an answer can each have at most {NAME_LIMIT} characters",
+        )
     return messages.KeeperWanted(0, command.question)
 
 

@@ -135,7 +135,7 @@ def schedule_of(task_input: msgspec.Raw) -> Schedule:
     except (msgspec.MsgspecError, RecursionError) as error:
         raise ValueError(str(error)) from None
     if schedule.skill == SCHEDULE:
-        raise ValueError("a schedule submits no schedules")
+        raise ValueError("a schedule cannot submit another schedule")
     return schedule
 
 

@@ -189,7 +189,11 @@ class Errands:
             )
         self._check_room(job, size)
         if self._following.is_full:
-            raise Refused("Busy", "too many tasks are awaited here", BUSY_RETRY_NS)
+            raise Refused(
+                "Busy",
+                "this peer is waiting for too many tasks: try again when some have ended",
+                BUSY_RETRY_NS,
+            )
         calls = [_call_of(index, spec) for index, spec in enumerate(specs)]
         asker = self._asker(job)
         steps: list[Step] = []
@@ -317,7 +321,9 @@ class Errands:
         if not is_whole:
             self._outbox.blame(asker.custodian, "an answer without the steps that were asked for")
             missing = msgspec.structs.replace(
-                told, refusal="BadAnswer", message="its custodian did not say what became of it"
+                told,
+                refusal="BadAnswer",
+                message=("the task's leader did not report the outcome of the step"),
             )
             self._refuse(errand, missing)
         elif errand.command is SubmitTasks:
@@ -489,7 +495,10 @@ def _call_of(index: int, spec: TaskSpec) -> Call:
         InputRefused: The call is too large, or is not valid in the wire format.
     """
     if len(spec.input) > INPUT_LIMIT:
-        text = f"an input of {len(spec.input)} bytes is over {INPUT_LIMIT}; pass a reference to it"
+        text = (
+            f"an input of {len(spec.input)} bytes is over the limit of {INPUT_LIMIT} bytes; pass "
+            "the reference of a blob"
+        )
         raise InputRefused(index, "TooLarge", f"{text} instead")
     call = call_of(spec, input=NIL)
     try:

@@ -97,7 +97,10 @@ class Streams:
             Refused: Too many streams are being read.
         """
         if len(self._reading) >= READERS_LIMIT:
-            raise busy(f"{READERS_LIMIT} streams are read at this peer already")
+            raise busy(
+                f"this peer is already reading {READERS_LIMIT} streams, which is the limit: try "
+                "again shortly"
+            )
         wanted = command.wanted
         self._reading[wanted.request] = (wanted.task, now + WAIT_NS)
         self.due = min(self.due, now + LOOK_NS)

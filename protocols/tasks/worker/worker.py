@@ -653,7 +653,10 @@ def run_of(held: HeldJob, now: int) -> RunJob:
 def fit_to_send(job: HeldJob, outcome: Outcome) -> Outcome:
     """Return an outcome that can be sent, replacing an oversized or invalid value by an error."""
     if len(outcome.value) > INPUT_LIMIT:
-        text = f"a result of {len(outcome.value)} bytes is over {INPUT_LIMIT}"
+        text = (
+            f"a result of {len(outcome.value)} bytes is over the limit of {INPUT_LIMIT} bytes: "
+            "store it as a blob, and return the reference"
+        )
         return outcome_without_value(job, "rejected", "TooLarge", text)
     try:
         check_value(outcome.value)

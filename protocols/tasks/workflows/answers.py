@@ -90,7 +90,10 @@ class Answers:
         taken = GivenTaken(message.request)
         try:
             if len(message.value) > ANSWER_LIMIT:
-                raise Refused("TooLarge", f"a message has at most {ANSWER_LIMIT} bytes")
+                raise Refused(
+                    "TooLarge",
+                    f"a message can have at most {ANSWER_LIMIT} bytes: put its value into a blob",
+                )
             self._open_steps.mail(
                 message.task, message.message_id, message.name, message.value, now=now
             )
@@ -132,7 +135,10 @@ class Answers:
         self._check_open(task, step)
         question = _question_decoder.decode(step.body)
         if len(message.value) > ANSWER_LIMIT:
-            raise Refused("TooLarge", f"an answer has at most {ANSWER_LIMIT} bytes")
+            raise Refused(
+                "TooLarge",
+                f"an answer can have at most {ANSWER_LIMIT} bytes: put its value into a blob",
+            )
         self._check_role(question.who, link, message.credential, now)
         self._check_value(question, message.value)
         envelope = encode(Signed(ANSWERED, link, message.said, message.signature))
@@ -165,7 +171,10 @@ class Answers:
             text = f"nobody answered in time, so its default was used: {shown(step.value)}"
             raise Refused("QuestionEnded", text)
         if step.state != OPEN:
-            raise Refused("QuestionEnded", step.error_message or f"it is {step.state}")
+            raise Refused(
+                "QuestionEnded",
+                step.error_message or (f"the question is no longer open: it is {step.state}"),
+            )
         if task.state not in UNDECIDED:
             raise Refused("QuestionEnded", f"its task is {task.state}, and its questions ended")
 

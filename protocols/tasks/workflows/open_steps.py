@@ -236,13 +236,27 @@ class OpenSteps:
         there = self._undecided(task)
         steps = steps_of(there)
         if not 0 < len(message_id) <= MESSAGE_ID_LIMIT or len(name) > NAME_LIMIT:
-            raise Refused("TooLarge", "the id or the name of a message is too long, or empty")
+            raise Refused(
+                "TooLarge",
+                f"a message's name can have at most {NAME_LIMIT} characters, and its id must have "
+                f"1 to {MESSAGE_ID_LIMIT}",
+            )
         if len(value) > VALUE_LIMIT:
-            raise Refused("TooLarge", f"a message of {len(value)} bytes is over {VALUE_LIMIT}")
+            raise Refused(
+                "TooLarge",
+                f"a message of {len(value)} bytes is over the limit of {VALUE_LIMIT} bytes: put "
+                "its value into a blob",
+            )
         if len(steps.mail) >= MAIL_LIMIT:
-            raise busy(f"{MAIL_LIMIT} messages wait for this task already")
+            raise busy(
+                f"this task already has {MAIL_LIMIT} unread messages, which is the limit: try "
+                "again when it has received some"
+            )
         if self._store.steps_bytes + len(value) > self._parameters.histories_bytes:
-            raise busy("the step histories of the tasks here have reached their total size limit")
+            raise busy(
+                "the step histories of the tasks here have reached their total size limit: try "
+                "again when some have ended"
+            )
         # Replicate the task: unlike a client with its input, the sender keeps no copy.
         self._promotion.want(there)
         there.steps = steps

@@ -56,7 +56,9 @@ class RunRequests:
             return
         _check_waiting(task)
         if revision_of(task) != wanted.revision:
-            raise Refused("HistoryChanged", "its history has grown since it was replayed")
+            raise Refused(
+                "HistoryChanged", "its history has grown since it was replayed: try again"
+            )
         envelope = self._envelope_for(task, wanted.version)
         if wanted.is_dry_run:
             return

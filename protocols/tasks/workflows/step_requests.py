@@ -221,7 +221,10 @@ class Keeping:
         """
         if key not in self._parked:
             if len(self._parked) >= WANTED_LIMIT:
-                raise busy("too many calls wait for a skill")
+                raise busy(
+                    "too many calls wait for a skill to become known at this peer: try again "
+                    "shortly"
+                )
             due = now.monotonic_ns + self._parameters.describe_ns
             self._parked[key] = (message, due)
         elif self._parked[key][1] <= now.monotonic_ns:
@@ -338,14 +341,22 @@ class Keeping:
         self, task: Task, steps: Steps, fresh: dict[str, tuple[int, Step, Body]]
     ) -> None:
         if task.partition != LOCAL and self._outbox.is_full:
-            raise busy("too many writes are waiting for the disks of the replicas")
+            raise busy(
+                "too many writes are waiting for the disks of the replicas: try again shortly"
+            )
         size = sum(len(step.body) for _, step, _ in fresh.values())
         parameters = self._parameters
         if self._store.steps_bytes + size > parameters.histories_bytes:
-            raise busy("the step histories of the tasks here have reached their total size limit")
+            raise busy(
+                "the step histories of the tasks here have reached their total size limit: try "
+                "again when some have ended"
+            )
         if not task.envelope.is_workflow:
             if len(steps.open) + len(fresh) > parameters.steps:
-                raise busy(f"this task would have more than {parameters.steps} unfinished calls")
+                raise busy(
+                    f"this task would have more than {parameters.steps} unfinished calls: wait "
+                    "for some before you start more"
+                )
             return
         # A workflow that failed because its history is full still has room for its undo steps.
         share = 1 if task.ending is None else 2
@@ -425,7 +436,10 @@ class Keeping:
         while above:
             one = above.pop()
             if one == child:
-                text = f"the task of the key {key[:64]!r} waits for this one"
+                text = (
+                    f"the key {key[:64]!r} belongs to this task or to one that waits for it, so "
+                    "the call would deadlock: use another key"
+                )
                 raise InputRefused(index, "KeyConflict", text)
             if one not in seen:
                 seen[one] = None

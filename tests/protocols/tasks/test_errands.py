@@ -460,7 +460,7 @@ def test_when_too_much_is_awaited_nothing_more_is_submitted(monkeypatch):
     made, peer = working()
     call(peer, child())
     answer(peer, wanted(made)[0], OPEN)
-    with pytest.raises(Refused, match="too many tasks are awaited"):
+    with pytest.raises(Refused, match="waiting for too many tasks"):
         call(peer, child())
 
 

@@ -83,4 +83,4 @@ def test_what_would_take_a_peer_too_long_to_check_is_left_to_the_agent():
         raise TooMuchWork("it takes too long")
 
     assert fault_of(check, nested(2)) is None
-    assert fault_of(check, nested(DEPTH_LIMIT + 1)) == "a value nested deeper than 128"
+    assert fault_of(check, nested(DEPTH_LIMIT + 1)) == "a value nested deeper than 128 levels"

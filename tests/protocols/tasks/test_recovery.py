@@ -102,7 +102,7 @@ def test_what_ran_at_the_custodian_itself_runs_again_at_once() -> None:
     made.run(200 * MILLISECOND_NS)
     assert made["a"].settled[task].state == "done"
     first = made["a"].view(task).history[0]
-    assert (first.status, first.message) == ("lost", "its peer does not have it")
+    assert (first.status, first.message) == ("lost", "its peer does not have the attempt")
 
 
 def test_failures_before_a_restart_count_after_it() -> None:
