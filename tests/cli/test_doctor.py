@@ -67,7 +67,7 @@ def test_descriptors_are_held_against_the_size_of_the_mesh() -> None:
 
 @pytest.mark.parametrize(
     ("members", "alive", "level"),
-    [(1, 1, "warning"), (3, 3, "warning"), (4, 4, "ok"), (4, 3, "ok"), (4, 2, "problem")],
+    [(1, 1, "ok"), (3, 3, "ok"), (4, 4, "ok"), (4, 3, "ok"), (4, 2, "problem")],
 )
 def test_an_electorate_is_judged_by_its_quorum(members: int, alive: int, level: str) -> None:
     assert peer_checks.electorate(members, alive).level == level
@@ -204,9 +204,8 @@ def test_what_peers_say_of_each_other_is_judged(folder: MeshFolder) -> None:
     peers[2].status = {}
     found = wrong(peer_checks.look(MeshOfNobody(folder), peers))
     assert sorted(found) == [
-        ("agent", "problem"), ("clock", "warning"), ("electorate", "warning"),
-        ("member", "warning"), ("peer", "problem"), ("peer", "problem"), ("peer", "warning"),
-        ("version", "warning"),
+        ("agent", "problem"), ("clock", "warning"), ("member", "warning"), ("peer", "problem"),
+        ("peer", "problem"), ("peer", "warning"), ("version", "warning"),
     ]  # fmt: skip
 
 

@@ -384,7 +384,7 @@ def _namesakes(peers: list[Seen]) -> Iterator[Finding]:
 
 
 def _electorate(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Finding]:
-    """What those stand that decide, by the latest list that a peer knows."""
+    """Check the electors, by the latest list of them that a peer knows."""
     lists = [found for peer in peers if (found := peer.status.get("electorate"))]
     if not lists:
         return  # just started: it is told within a second
@@ -397,16 +397,21 @@ def _electorate(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Find
             if member["state"] in ("alive", "suspect")
         )
     may_run = any(missing[each].may_run for each in electors if each in missing)
-    yield electorate(len(electors), sum(elector in there for elector in electors), may_run)
+    alive = sum(elector in there for elector in electors)
+    yield electorate(len(electors), alive, may_run, others=len(there) - alive)
 
 
-def electorate(electors: int, alive: int, may_run: bool = False) -> Finding:
-    """What so many electors stand, and what they do not.
+def electorate(electors: int, alive: int, may_run: bool = False, others: int = 0) -> Finding:
+    """Report whether the electors have a quorum, and how many liars they tolerate.
+
+    A mesh that is too small to tolerate a liar is healthy. It only gets a warning if it has
+    enough peers for that, and too few of them are electors.
 
     Args:
         electors: how many there are.
         alive: those of them that are seen.
         may_run: whether one that is not seen may be kept away by the network alone.
+        others: how many live peers are not electors.
     """
     from protocols.quorum import quorum, tolerated
 
@@ -420,13 +425,16 @@ def electorate(electors: int, alive: int, may_run: bool = False) -> Finding:
             "restart electors until there is a quorum (`mesh electors ls` lists them); if too "
             "many are lost for good, appoint new ones with `mesh electors recover`",
         )  # fmt: skip
+    if not faulty and not tolerated(electors + others):
+        found += ": tolerating one that lies in a vote takes four electors"
+        return Finding("electorate", "mesh", "ok", found)
     if not faulty:
         return Finding(
             "electorate", "mesh", "warning", found,
             "with three or fewer electors, one that lies (sends conflicting votes) cannot be "
             "outvoted. This does not affect tasks, which continue when a peer crashes",
-            "four electors tolerate one that lies, and seven tolerate two: run `mesh up -n 4`, "
-            "and also `mesh electors add` if the mesh was founded with fewer peers",
+            "four electors tolerate one that lies, and seven tolerate two: `mesh electors add "
+            "PEER…` makes more peers electors",
         )  # fmt: skip
     lies = "one that lies" if faulty == 1 else f"{faulty} that lie"
     return Finding("electorate", "mesh", "ok", f"{found}: tolerates {lies}")
