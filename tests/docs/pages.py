@@ -101,17 +101,21 @@ wait_until() {{
 """
 
 
-def run(page: Path, *, downloads: bool = False) -> str:
+def run(page: Path, *, downloads: bool = False, installed: Path | None = None) -> str:
     """Runs a page in a folder of its own; whatever it starts is stopped in the end.
+
+    Args:
+        page: the page.
+        downloads: whether to run the blocks that download something.
+        installed: another environment to run it in, which then sees nothing of the checkout.
 
     Returns:
         What it printed.
     """
     # Sockets have short names, and a page finds no mesh but its own.
     folder = Path(tempfile.mkdtemp(prefix="page-"))
-    venv = Path(sys.prefix)
+    venv = installed or Path(sys.prefix)
     (folder / ".venv").symlink_to(venv)
-    (folder / "docs").symlink_to(ROOT / "docs")
     runtime = folder / "run"
     runtime.mkdir(mode=0o700)
     environment = {
@@ -119,8 +123,12 @@ def run(page: Path, *, downloads: bool = False) -> str:
         "PATH": f"{venv / 'bin'}:{os.environ['PATH']}",
         "XDG_RUNTIME_DIR": str(runtime),
         "HOME": str(folder),
-        "PYTHONPATH": os.environ.get("PYTHONPATH", str(ROOT)),
     }
+    if installed is None:
+        (folder / "docs").symlink_to(ROOT / "docs")
+        environment.setdefault("PYTHONPATH", str(ROOT))
+    else:
+        environment.pop("PYTHONPATH", None)
     if downloads:
         # .venv stays as it is.
         environment["PIP_TARGET"] = str(folder / "installed")

@@ -225,7 +225,8 @@ def install(folder, python, source, pins, extras, packages=()):
     _done(folder, [sys.executable, "-m", "venv", "--without-pip", str(python.parents[1])])
     _done(folder, [*wheel, str(source)])
     (made,) = folder.glob("*.whl")
-    _done(folder, [*take, f"{made}[{','.join(extras)}]", *packages])
+    wanted = f"{made}[{','.join(extras)}]" if extras else str(made)
+    _done(folder, [*take, wanted, *packages])
 
 
 def _done(folder, command):
