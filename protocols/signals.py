@@ -285,7 +285,8 @@ class RowsChanged(msgspec.Struct, frozen=True, tag="tasks.rows-changed"):
 
 
 class RowsCommitted(msgspec.Struct, frozen=True):
-    """A majority has synced all commits of a partition up to this number."""
+    """A majority has synced all commits of a partition up to this number, on `copies` disks."""
 
     partition: int
     number: int
+    copies: int

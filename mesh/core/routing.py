@@ -158,7 +158,7 @@ def _leadership_ended(event: partition_events.LeadershipEnded) -> list[Routed]:
 
 
 def _committed(event: partition_events.Committed) -> list[Routed]:
-    return [(TASKS, RowsCommitted(event.partition, event.number))]
+    return [(TASKS, RowsCommitted(event.partition, event.number, event.copies))]
 
 
 TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {

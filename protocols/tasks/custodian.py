@@ -188,7 +188,7 @@ class Custodian:
             self.gatekeeper,
             outbox,
         )
-        self.queries = Queries(me, store, leaders, breakers, catalogue, pools.decisions)
+        self.queries = Queries(me, store, partitions, breakers, catalogue, pools.decisions)
         self.answers = Answers(keyring, trust, store, open_steps, compile_schema, outbox)
 
     def cancel_task(self, task: Task, cancellation: Cancellation, now: Now) -> None:

@@ -207,7 +207,10 @@ class Leaders:
         return route is not None and len(route.voters) == 1
 
     def copies(self, partition: int) -> int:
-        """Return how many voters of a partition are up, and at least the majority that commits."""
+        """Return how many voters of a partition are up, and at least the majority that commits.
+
+        This says nothing about rows that are not committed yet, because the voters may change.
+        """
         route = self._routes.get(partition)
         if route is None:
             return 1

@@ -225,7 +225,8 @@ class Tasks:
     def view(self, task: str) -> TaskView | None:
         """Return the view of a task that this peer has, or None."""
         found = self._store.tasks.get(task)
-        return None if found is None else view_of(found, self._me, self._store, self._leaders)
+        partitions = self._custodian.partitions
+        return None if found is None else view_of(found, self._me, self._store, partitions)
 
     def named_peer(self, task: str) -> bytes:
         """Return the peer that a task of this peer was submitted for with ``to``, or b""."""
@@ -451,7 +452,7 @@ class Tasks:
         self._load_postponed(now)
 
     def _on_committed(self, command: RowsCommitted, now: Now) -> None:
-        self._custodian.outbox.committed(command.partition, command.number)
+        self._custodian.outbox.committed(command.partition, command.number, command.copies)
         self._custodian.promotion.committed(command.partition)
         self._custodian.settlements.committed(command.partition)
         self._load_postponed(now)

@@ -148,6 +148,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("cut-off", 236614420),
     # A peer is drained while two others are down, and the partition shrinks to a single replica.
     ("custody", 38464640),
+    # A task is submitted while a drain leaves its partition with one voter, which commits it alone.
+    ("custody", 38464677),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

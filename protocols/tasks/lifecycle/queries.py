@@ -20,7 +20,6 @@ from protocols.tasks.events import (
     StepView,
     TaskView,
 )
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.redrive_plan import has_undo_left
 from protocols.tasks.messages import (
     ASK,
@@ -45,6 +44,7 @@ from protocols.tasks.parameters import (
 from protocols.tasks.placement.breakers import CLOSED, FAULTS_LEAST, OPEN, Breakers
 from protocols.tasks.placement.exclusive import waits_for
 from protocols.tasks.records import KeptStep
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.schedule import current_schedule, is_schedule, state_of
 from protocols.tasks.state.selection import run_of, selected
@@ -75,7 +75,7 @@ class Queries:
         self,
         me: bytes,
         store: TaskStore,
-        leaders: Leaders,
+        partitions: LedPartitions,
         breakers: Breakers,
         catalogue: Catalogue,
         decisions: Mapping[str, ClaimsDecided],
@@ -83,7 +83,7 @@ class Queries:
         """`decisions` holds the decisions on claims from the blackboard, by lot."""
         self._me = me
         self._store = store
-        self._leaders = leaders
+        self._partitions = partitions
         self._breakers = breakers
         self._catalogue = catalogue
         self._decisions = decisions
@@ -154,7 +154,7 @@ class Queries:
         )
 
     def _view(self, task: Task, with_value: bool = True) -> TaskView:
-        view = view_of(task, self._me, self._store, self._leaders, with_value)
+        view = view_of(task, self._me, self._store, self._partitions, with_value)
         if missing := self._missing_host(task):
             view = msgspec.structs.replace(view, waits_for=missing)
         return view
@@ -182,7 +182,7 @@ class Queries:
 
 
 def view_of(
-    task: Task, me: bytes, store: TaskStore, leaders: Leaders, with_value: bool = True
+    task: Task, me: bytes, store: TaskStore, partitions: LedPartitions, with_value: bool = True
 ) -> TaskView:
     """Return the view of a task, with everything that its custodian knows of it."""
     envelope = task.envelope
@@ -220,7 +220,7 @@ def view_of(
         step_count=0 if task.steps is None else len(task.steps),
         step_bytes=0 if task.steps is None else task.steps.size,
         steps=_steps_of(task) if with_value else (),
-        copies=leaders.copies(task.partition),
+        copies=partitions.copies(task),
         partition=task.partition,
         accepted_by=task.accepted_by,
         cancelled_by=task.by,

@@ -64,6 +64,12 @@ class LedPartitions:
         forward = self.by_number[partition].forwards.get(task_id)
         return UNKNOWN if forward is None else forward.partition
 
+    def copies(self, task: Task) -> int:
+        """Return how many copies to show for a task. It has one until its partition commits it."""
+        partition = self.by_number.get(task.partition)
+        is_committed = partition is not None and partition.has_committed(task.id)
+        return self._leaders.copies(task.partition) if is_committed else 1
+
     def end_step(self) -> None:
         """Write the rows of the tasks that have changed, and commit."""
         changed, stepped, store = self._outbox.changed, self._outbox.stepped, self._store

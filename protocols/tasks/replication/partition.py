@@ -60,10 +60,12 @@ RowsOf = Callable[[int], Rows]
 class _Written:
     """What the rows of one task hold."""
 
-    __slots__ = ("digest", "has_input", "next_rank", "rank", "ranks", "steps", "values")
+    __slots__ = ("digest", "has_input", "next_rank", "rank", "ranks", "steps", "ticket", "values")
 
-    def __init__(self, rank: int) -> None:
+    def __init__(self, rank: int, ticket: int = 0) -> None:
         self.rank = rank
+        self.ticket = ticket
+        """Of the step that first wrote them, or 0 if an earlier leader did."""
         self.digest = b""
         """Of its head."""
         self.has_input = False
@@ -155,13 +157,18 @@ class Partition:
         if task.steps is not None:
             task.steps.changed = {}
 
+    def has_committed(self, task: str) -> bool:
+        """Return whether the first rows of a task are committed."""
+        written = self._written.get(task)
+        return written is not None and not self._outbox.is_held(written.ticket)
+
     # Writing.
 
     def write_task(self, task: Task, kept: KeptTask, told: tuple[str, ...]) -> None:
         """Bring the rows of a task up to date. `kept` need not have its steps."""
         written = self._written.get(task.id)
         if written is None:
-            written = self._written[task.id] = _Written(self._next_rank)
+            written = self._written[task.id] = _Written(self._next_rank, self._outbox.ticket())
             self._next_rank += 1
         prefix = tables.prefix_of(task.id)
         head = tables.head_value(kept, written.rank, told)

@@ -5,6 +5,9 @@ has been reported. So nothing that depends on a change, or on a read, leaves bef
 confirmed it. The exceptions are marked: prompt messages, signals between the machines of this peer,
 and effects that concern tasks in the local store.
 
+An acknowledgement is made before its commit, and the partition's voters may change in between. So
+its number of copies is only an upper bound until it leaves, when the commit report lowers it.
+
 Invariants:
     nothing-early: held effects leave in order, and only after the commits that they wait for.
 """
@@ -65,8 +68,8 @@ class CustodianOutbox(TaskOutbox):
     """
 
     __slots__ = (
-        "_commits", "_committed", "_held", "_held_bytes", "_held_count", "_leaving", "_local",
-        "_numbers", "_released", "_size", "changed", "stepped",
+        "_commits", "_committed", "_copies", "_held", "_held_bytes", "_held_count", "_leaving",
+        "_local", "_numbers", "_released", "_size", "changed", "stepped",
     )  # fmt: skip
 
     def __init__(self, boot: int, forsaken: dict[bytes, None]) -> None:
@@ -78,6 +81,8 @@ class CustodianOutbox(TaskOutbox):
         self._numbers: dict[int, int] = {}
         """The last commit that was made in each partition. Numbers never start again."""
         self._committed: dict[int, int] = {}
+        self._copies: dict[int, int] = {}
+        """How many disks had the last reported commit of each partition, and all before it."""
         self._commits: dict[int, int] = {}
         """The commits of this step."""
         self._size = 0
@@ -166,16 +171,21 @@ class CustodianOutbox(TaskOutbox):
         """Return whether a commit has been reported."""
         return number <= self._committed.get(partition, 0)
 
-    def committed(self, partition: int, number: int) -> None:
+    def committed(self, partition: int, number: int, copies: int) -> None:
         """Note that all commits up to a number succeeded, and release the effects that waited."""
+        self._copies[partition] = copies
+        self._release(partition, number)
+
+    def _release(self, partition: int, number: int) -> None:
         self._committed[partition] = max(number, self._committed.get(partition, 0))
         while self._held and all(self.is_committed(*one) for one in self._held[0].commits.items()):
             step = self._held.popleft()
             self._released += 1
             self._held_count -= len(step.effects)
             self._held_bytes -= step.size
+            copies = min([self._copies.get(each, 1) for each in step.commits], default=0)
             self._leaving += [
-                effect
+                _with_at_most(copies, effect) if copies else effect
                 for effect in step.effects
                 if not (type(effect) is Send and effect.to in self.forsaken)
             ]
@@ -202,7 +212,7 @@ class CustodianOutbox(TaskOutbox):
             ]
             self._held_count -= len(step.effects) - len(kept)
             step.effects[:] = kept
-        self.committed(partition, self.last(partition))
+        self._release(partition, self.last(partition))
         return untold
 
     @property
@@ -230,6 +240,19 @@ def _waits(effect: Effect) -> bool:
         case Emit(event):
             return type(event) not in SIGNALS
     return False
+
+
+def _with_at_most(copies: int, effect: Effect) -> Effect:
+    """Return an effect that claims no more than this many copies, if it is an acknowledgement."""
+    if type(effect) is Send:
+        answer = effect.message
+        if type(answer) is messages.SubmitAnswer and answer.copies > copies:
+            return replace(effect, message=replace(answer, copies=copies))
+    elif type(effect) is Emit:
+        event = effect.event
+        if type(event) is events.TasksAccepted and event.copies > copies:
+            return Emit(replace(event, copies=copies))
+    return effect
 
 
 def _without(effect: Effect, remaining: Container[str]) -> Effect | None:

@@ -17,6 +17,7 @@ from mesh.limits import DRAWN_MARK
 from protocols.effects import Effect, Emit
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions import messages as partition_messages
+from protocols.partitions.commands import Evacuate
 from protocols.partitions.events import LeadershipEnded, LeadershipStarted
 from protocols.partitions.founding import found
 from protocols.partitions.parameters import PartitionParameters
@@ -222,6 +223,11 @@ class MeshWithPartitions(MeshWithLog):
             self.run_until(lambda partition=partition: self.leader(partition) is self[name])
         self.elect()
 
+    def evacuate(self, name: str) -> None:
+        """Begin to move all replicas away from a peer."""
+        peer = self[name]
+        self._step_of(peer, PARTITIONS, peer.partitions.submit(Evacuate(peer.id), self.clock()))
+
     def crash(self, name: str, is_noticed: bool = True) -> None:
         """Cut a peer's power. Its journal keeps everything, its store only what was synced."""
         peer = self[name]
@@ -234,8 +240,9 @@ class MeshWithPartitions(MeshWithLog):
         for name in names:
             self[name].is_disk_stalled = True
 
-    def release_disks(self) -> None:
-        for peer in self.peers.values():
+    def release_disks(self, names: str = "") -> None:
+        """Let the writes to these stores end, or those to all."""
+        for peer in map(self.peers.__getitem__, names or self.peers):
             if peer.is_disk_stalled:
                 peer.is_disk_stalled = False
                 self._finish_write(peer, peer.partitions)

@@ -5,6 +5,7 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.messages import RaftMessages
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT, PartitionParameters
+from protocols.partitions.routes import peer_of
 from protocols.tasks import commands, events
 from protocols.tasks.messages import ResultsAck
 from protocols.tasks.replication.tables import STAGED
@@ -45,8 +46,35 @@ def test_one_slow_follower_holds_nothing_up():
     made = founded()
     made.stall_disks("c")
     answer = made.answer("a", made.offer("a", spec()))
-    assert answer.copies >= 2
+    assert answer.copies == 2
     assert made.result(answer.tasks[0]) == ("done", 1)
+
+
+def test_a_child_is_accepted_with_the_copies_of_its_commit():
+    made, attempt = with_attempt()
+    made.release_disks()
+    made.stall_disks("c")
+    attempt.call("1")
+    assert [each.copies for each in made["a"].seen(events.TasksAccepted) if each.parent] == [2]
+
+
+@pytest.mark.parametrize("name", "ab")
+def test_a_task_that_a_lone_voter_commits_after_a_drain_is_said_to_have_one_copy(name):
+    made = founded(hanging, workers="b")
+    leader = made["a"]
+    raft = leader.partitions._replicas.touch(0).raft  # noqa: SLF001
+    made.evacuate("c")
+    made.run_until(lambda: len(raft.configuration.voters) == 1 and not raft.configuration.is_joint)
+    made.stall_disks("abc")
+    assert peer_of(raft.configuration.voters[0]) == leader.id
+    assert len(leader.partitions.route(0).voters) == 3
+    request = made.offer(name, spec(key="k"))
+    made.run(20 * MILLISECOND_NS)
+    lookup = made.send(name, commands.LookUpTask, id_of("k"))
+    made.run(20 * MILLISECOND_NS)
+    made.release_disks("a")
+    assert made.answer(name, request).copies == 1
+    assert made.answer(name, lookup, events.TaskLookedUp).view.copies == 1
 
 
 def test_a_repeated_key_is_not_acknowledged_before_the_first_submission_is_committed():
