@@ -147,7 +147,7 @@ class Custodian:
         self.redrives = Redrives(
             store, pools, gate, exclusion, outcomes, self.submissions, promotion, catalogue, outbox
         )
-        self.telling = telling = Telling(self.followers, outbox)
+        self.telling = telling = Telling(self.followers, promotion, outbox)
         self.open_steps = open_steps = OpenSteps(
             parameters, store, outcomes, self.attempts, self.questions, telling, promotion, outbox
         )

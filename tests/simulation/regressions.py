@@ -150,6 +150,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody", 38464640),
     # A task is submitted while a drain leaves its partition with one voter, which commits it alone.
     ("custody", 38464677),
+    # The history of a local task waits for the commits of a partition that has lost its majority.
+    ("custody", 38464728),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

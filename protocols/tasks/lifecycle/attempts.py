@@ -280,8 +280,11 @@ class Attempts:
         attempt = task.current
         if attempt is not None:
             attempt.status = "cancelled"
-            self._outbox.send(attempt.peer, CancelJobs((JobKey(task.id, attempt.number),)))
+            self._cancel(task, attempt)
         return attempt
+
+    def _cancel(self, task: Task, attempt: Attempt) -> None:
+        self._outbox.send_about(task, attempt.peer, CancelJobs((JobKey(task.id, attempt.number),)))
 
     # Results.
 
@@ -393,7 +396,7 @@ class Attempts:
         assert attempt is not None, "one-attempt-out: nothing is out"
         self._dirty[task.pool] = None
         if not attempt.is_over:
-            self._outbox.send(attempt.peer, CancelJobs((JobKey(task.id, attempt.number),)))
+            self._cancel(task, attempt)
         self._outcomes.lost(task, "its lease ended", now)
 
     def _fault(self, pool: Pool, outcome: Outcome) -> str | None:
@@ -451,7 +454,7 @@ class Attempts:
         self._dirty[pool] = None
         current = task.current
         if current is not None:
-            self._outbox.send(current.peer, CancelJobs((JobKey(task.id, current.number),)))
+            self._cancel(task, current)
             current.status, current.ended_wall = "cancelled", now.wall_ns
         steps = task.steps
         self._outcomes.done(task, attempt, outcome, now)
@@ -637,7 +640,7 @@ class Attempts:
                 patience = task.envelope.timeout_ms * MILLISECOND_NS * attempt.patience
                 if now.monotonic_ns - attempt.started >= patience + self._parameters.grace_ns:
                     self._dirty[task.pool] = None
-                    self._outbox.send(peer, CancelJobs((JobKey(task.id, attempt.number),)))
+                    self._cancel(task, attempt)
                     message = (
                         "the attempt did not answer within its timeout of "
                         f"{task.envelope.timeout_ms} ms, or in the grace period after it"
@@ -646,7 +649,8 @@ class Attempts:
         for (pool, lot), jobs in again.items():
             shown = "" if pool.has_no_lots else lot
             for job in jobs:
-                self._outbox.send(peer, Assign(shown, pool.skill, pool.version, (job,)))
+                assign = Assign(shown, pool.skill, pool.version, (job,))
+                self._outbox.send_about(self._store.tasks[job.task], peer, assign)
 
     def sweep_at(self, now: int) -> int:
         """Return when to sweep next, or `NEVER` if no attempt is in flight."""

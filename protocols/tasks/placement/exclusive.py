@@ -25,7 +25,6 @@ from protocols.signals import TENANT_MARK
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.events import LeaseAsked
 from protocols.tasks.messages import AWAY, Extended, LeaseEnd, ResultsAck
-from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import (
     LAPSING_LIMIT,
     LEASE_TTL_MS,
@@ -35,6 +34,7 @@ from protocols.tasks.parameters import (
     SUSPENDED_TTL_MS,
 )
 from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
     ACCEPTED,
@@ -78,7 +78,7 @@ class Exclusion:
         boot: int,
         drawn: int,
         dirty: dict[Pool, None],
-        outbox: TaskOutbox,
+        outbox: CustodianOutbox,
         store: TaskStore,
     ) -> None:
         """Name the lease holder. `boot` and `drawn` keep it unique over restarts and old disks."""
@@ -376,7 +376,7 @@ class Exclusion:
                 self._admit(lease)
             elif attempt is not None:
                 end = LeaseEnd(lease.task.id, attempt.number, lease.ends_ms)
-                self._outbox.send(attempt.peer, Extended((end,)))
+                self._outbox.send_about(lease.task, attempt.peer, Extended((end,)))
         elif command.reason == "ended" and (lease.is_suspended or lease.state == RESUMING):
             self._acquire(lease, now)
         elif command.reason == "ended":

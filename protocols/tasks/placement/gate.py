@@ -154,4 +154,4 @@ class Request:
 
     def _tell(self, told: StepsTold) -> None:
         self.task.waits_for = ""
-        self._outbox.send(self._link, told)
+        self._outbox.send_about(self.task, self._link, told)

@@ -137,6 +137,13 @@ class CustodianOutbox(TaskOutbox):
         """Release the effects since a mark at once, because they concern only local tasks."""
         self._local.append((mark, len(self._effects)))
 
+    def send_about(self, task: Task, to: bytes, message: msgspec.Struct) -> None:
+        """Send a message that concerns one task alone. For a local task it waits for no commit."""
+        mark = self.mark()
+        self.send(to, message)
+        if task.partition == LOCAL:
+            self.local_since(mark)
+
     def take(self) -> tuple[Effect, ...]:
         """Close the step, and return what may leave now."""
         if not (self._held or self._leaving):

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.messages import BATCH_LIMIT, OPEN, FollowTasks, StepsTold, StepTold
 from protocols.tasks.parameters import PAGE_BYTES
+from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.steps import told_bytes, told_of
 from protocols.tasks.state.task import Task
@@ -18,11 +19,19 @@ from protocols.tasks.state.task import Task
 class Telling:
     """Sends one custodian's replies about steps."""
 
-    def __init__(self, followers: Followers, outbox: CustodianOutbox) -> None:
+    def __init__(self, followers: Followers, promotion: Promotion, outbox: CustodianOutbox) -> None:
+        self._promotion = promotion
         self._followers = followers
         self._outbox = outbox
         self._news: dict[Task, dict[str, None]] = {}
         """The places whose ends are still to be reported to each task's current attempt."""
+
+    def send(self, task: Task, link: bytes, told: StepsTold) -> None:
+        """Send a reply. It waits for commits unless its task stays in the local store."""
+        if self._promotion.stays_local(task):
+            self._outbox.send_about(task, link, told)
+        else:
+            self._outbox.send(link, told)
 
     def answer(self, task: Task, link: bytes, number: int, places: Iterable[str]) -> None:
         """Answer a request. Results that do not fit are reported as open, and follow separately.
@@ -52,7 +61,7 @@ class Telling:
                     self.add(task, place)
             else:
                 told.append(told_of(step))
-        self._outbox.send(link, StepsTold(task.id, task.current.number, number, tuple(told)))
+        self.send(task, link, StepsTold(task.id, task.current.number, number, tuple(told)))
         if late:
             self._followers.asked(link, FollowTasks(tuple(late)))
 
@@ -77,14 +86,14 @@ class Telling:
                     continue
                 more = told_bytes(step)
                 if told and (size + more > PAGE_BYTES or len(told) >= BATCH_LIMIT):
-                    self._outbox.send(
-                        attempt.peer, StepsTold(task.id, attempt.number, 0, tuple(told))
+                    self.send(
+                        task, attempt.peer, StepsTold(task.id, attempt.number, 0, tuple(told))
                     )
                     told, size = [], 0
                 told.append(told_of(step))
                 size += more
             if told:
-                self._outbox.send(attempt.peer, StepsTold(task.id, attempt.number, 0, tuple(told)))
+                self.send(task, attempt.peer, StepsTold(task.id, attempt.number, 0, tuple(told)))
 
     def check(self) -> None:
         """Check the invariant in the module docstring."""

@@ -145,16 +145,12 @@ class Keeping:
                 self._claiming[key] = (message, undecided.child)
         except Refused as refused:
             index = refused.index if isinstance(refused, InputRefused) else -1
-            self._refuse(link, message, refused, index)
+            self._refuse(task, link, message, refused, index)
         except ValueError as error:
             self._outbox.blame(link, f"a step that nobody keeps: {error}")
-            self._refuse(link, message, Refused("InvalidStep", str(error)), -1)
+            self._refuse(task, link, message, Refused("InvalidStep", str(error)), -1)
         else:
-            mark = self._outbox.mark()
             self._telling.answer(task, link, message.number, places)
-            # The end of a local child waits for no commit, and must not overtake this answer.
-            if self._promotion.stays_local(task):
-                self._outbox.local_since(mark)
         self._parked.pop(key, None)
 
     def history(self, link: bytes, message: HistoryWanted, now: Now) -> None:
@@ -175,10 +171,8 @@ class Keeping:
                 break
             told.append(told_of(step))
         left = count - len(told)
-        self._outbox.send(
-            link,
-            StepsTold(message.task, message.attempt, message.number, tuple(told), left=left),
-        )
+        page = StepsTold(message.task, message.attempt, message.number, tuple(told), left=left)
+        self._telling.send(task, link, page)
 
     def _current(self, link: bytes, task_id: str, number: int) -> Task | None:
         """Return the task if this is its current attempt at that peer, and otherwise None."""
@@ -195,23 +189,29 @@ class Keeping:
         if task is None and self._store.may_lack(message.task, now.monotonic_ns):
             return  # its new leader is about to adopt the attempt
         text = "another attempt has taken over, or the task has ended"
-        self._refuse(link, message, Refused("Superseded", text), -1)
+        self._refuse(task, link, message, Refused("Superseded", text), -1)
 
     def _refuse(
-        self, link: bytes, message: StepsWanted | HistoryWanted, refused: Refused, index: int
+        self,
+        task: Task | None,
+        link: bytes,
+        message: StepsWanted | HistoryWanted,
+        refused: Refused,
+        index: int,
     ) -> None:
         retry_ms = -1
         if refused.retry_after_ns is not None:
             retry_ms = refused.retry_after_ns // MILLISECOND_NS
         elif refused.kind == "Draining":
             retry_ms = DRAINING_MS
-        self._outbox.send(
-            link,
-            StepsTold(
-                message.task, message.attempt, message.number, (), refused.kind,
-                refused.message[:4096], retry_ms, index,
-            ),
+        told = StepsTold(
+            message.task, message.attempt, message.number, (), refused.kind,
+            refused.message[:4096], retry_ms, index,
         )  # fmt: skip
+        if task is None:
+            self._outbox.send(link, told)
+        else:
+            self._telling.send(task, link, told)
 
     def _park(self, key: Wanted, message: StepsWanted, now: Now) -> None:
         """Hold a request until the spec of its skill arrives.

@@ -6,10 +6,10 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.messages import AWAY, ImportChunk, ImportProgress
+from protocols.tasks.messages import AWAY, SLEEP, CancelJobs, ImportChunk, ImportProgress
 from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt, answer_the_question, questions
-from tests.protocols.tasks.handlers import ask, note
+from tests.protocols.tasks.handlers import ask, note, timed
 from tests.protocols.tasks.mesh import echo, failing, first, hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of
 
@@ -408,3 +408,36 @@ def test_a_repeated_call_is_not_acknowledged_with_copies_that_a_probe_holds_back
     assert made.answers("w", request) == []
     made.release_disks()
     assert made.answer("w", request).copies == 2
+
+
+def beside_a_stuck_commit(skill="flow", **fields):
+    """Return an attempt at a local task, whose peer leads a partition that commits nothing."""
+    made = founded(hanging)
+    made.stall_disks()
+    made.offer("a", spec(key="k"))
+    given = spec(skill, key=made.drawn_key("a", is_local=True), **fields)
+    (task,) = made.submit("a", given, is_local=True)
+    attempt = Attempt(made, task)
+    assert made["a"].view(task).partition == LOCAL
+    return made, attempt
+
+
+def test_a_local_workflow_reads_its_history_while_a_partition_commits_nothing():
+    _, attempt = beside_a_stuck_commit()
+    assert attempt.value(attempt.begin(note("1", "seen"))) == "seen"
+    assert list(attempt.history()) == ["1"]
+
+
+def test_a_local_workflow_hears_of_ends_and_refusals_while_a_partition_commits_nothing():
+    made, attempt = beside_a_stuck_commit()
+    sleep = attempt.begin(timed("1", SLEEP, 100))
+    made.run(200 * MILLISECOND_NS)
+    assert attempt.has_ended(sleep)
+    assert attempt.has_ended(attempt.begin(note("1")))
+
+
+def test_an_expired_local_task_is_stopped_while_a_partition_commits_nothing():
+    made, attempt = beside_a_stuck_commit("echo", deadline_ms=100)
+    made.run(200 * MILLISECOND_NS)
+    assert any(isinstance(message, CancelJobs) for _, _, message in made.sent)
+    assert not attempt.is_running
