@@ -58,20 +58,22 @@ from protocols.blackboard.events import EntriesChanged
 from protocols.effects import Blame, Broadcast, Effect, Emit, Persist, Send
 from protocols.errors import Malformed, Refused, StorageCorrupt
 from protocols.gossip.commands import Advertise, Contact
-from protocols.gossip.events import AnsweredIndirectly
+from protocols.gossip.events import AnsweredIndirectly, PeerRevoked
 from protocols.gossip.messages import MemberRecord
 from protocols.identity import Keyring
 from protocols.machine import NEVER, Instant, Now
 from protocols.partitions.store import Store
 from protocols.signals import CredentialRenewed, MemberDown, MemberForgotten, MemberUp, SkillAdvert
-from protocols.tasks.commands import HostSkills
+from protocols.tasks.commands import HostSkills, StopStartingJobs
 from protocols.wire import decode_frame, tag_of
 
 STEP_LIMIT = 100_000
 """Internal events and commands in one step; more can only be a loop between machines."""
 LINKS_LIMIT = 4096
 """Peers whose frame order is remembered; the one first met makes room."""
-OBSERVED = frozenset((MemberUp, MemberDown, MemberForgotten, EntriesChanged, AnsweredIndirectly))
+OBSERVED = frozenset(
+    (MemberUp, MemberDown, MemberForgotten, EntriesChanged, AnsweredIndirectly, PeerRevoked)
+)
 DIRECT, RELAYED, BULK = range(3)
 """How a message has come: on its sender's link, in an envelope, or in chunks."""
 
@@ -179,6 +181,7 @@ class PeerCore:
                 raise NotRestored(name, tuple(restored), error) from error
             restored.append(name)
         self.partitions.restore((), now)
+        self._stop_if_revoked()
         self._end_step(now)
 
     def snapshot(self) -> Iterator[bytes]:
@@ -537,6 +540,13 @@ class PeerCore:
             self._relay.doubt(event.peer, event.helper, self._now.monotonic_ns)
         elif isinstance(event, EntriesChanged):
             self._enqueue((TASKS, seen) for seen in marks_seen(event, self.board))
+        elif isinstance(event, PeerRevoked):
+            self._stop_if_revoked()
+
+    def _stop_if_revoked(self) -> None:
+        """Start no more work from this step on. The process takes a while longer to end."""
+        if self.peer in self.trust.outcasts:
+            self._enqueue([(TASKS, StopStartingJobs())])
 
 
 def advertised(command: HostSkills) -> tuple[SkillAdvert, ...]:

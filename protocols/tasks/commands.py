@@ -296,3 +296,7 @@ class QuestionsTold(msgspec.Struct, frozen=True):
 
 class Drain(msgspec.Struct, frozen=True):
     """Take no new work: refuse submissions and assignments, finish what runs."""
+
+
+class StopStartingJobs(msgspec.Struct, frozen=True):
+    """This peer has been revoked. It drains, and gives back the jobs that have not started."""

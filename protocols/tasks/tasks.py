@@ -562,6 +562,7 @@ class Tasks:
             command.questions
         ),
         commands.Drain: lambda self, command, now: self._worker.drain(now),
+        commands.StopStartingJobs: lambda self, command, now: self._worker.stop_starting(now),
         PartitionRouted: _on_routed,
         PartitionLed: _on_led,
         PartitionLost: _on_lost,

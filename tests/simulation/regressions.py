@@ -152,6 +152,9 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody", 38464677),
     # The history of a local task waits for the commits of a partition that has lost its majority.
     ("custody", 38464728),
+    # A peer that has heard of its own revocation accepts a task, or retries one, and runs it.
+    ("custody", 38464608),
+    ("custody", 38464630),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

@@ -249,6 +249,11 @@ class Worker:
                     self._outbox.emit(CapacityChanged(*key, 0))
         self.is_draining = True
 
+    def stop_starting(self, now: Now) -> None:
+        """Stop accepting new work, and give back the jobs that have not started."""
+        self.drain(now)
+        self._return_unstarted([job for jobs in self._jobs.values() for job in jobs.values()])
+
     # Messages from leaders.
 
     def assign(self, link: bytes, message: Assign, now: Now) -> None:
@@ -384,10 +389,12 @@ class Worker:
     def reclaimed(self, link: bytes, message: ReclaimJobs) -> None:
         """Give back those of the jobs that have not started, because another slot is free."""
         held = self._jobs.get(link, {})
+        self._return_unstarted([held.get((key.task, key.attempt)) for key in message.jobs])
+
+    def _return_unstarted(self, jobs: Iterable[HeldJob | None]) -> None:
         queued: list[HeldJob] = []
         handed: list[tuple[bytes, str, int]] = []
-        for key in message.jobs:
-            job = held.get((key.task, key.attempt))
+        for job in jobs:
             if job is None or not job.may_go_back:
                 continue
             if job.state == QUEUED:
