@@ -167,6 +167,7 @@ class ChildrenFollow:
             case AttemptsStarted():
                 for key in event.attempts:
                     kept = self._of(key.task)
+                    self._note_redrive(world, key.task)
                     if not world.promises.may_repeat(key.task):
                         self._may_begin(world, key.task, kept)
                     kept.attempt, kept.started_at = key.attempt, world.now
@@ -189,6 +190,8 @@ class ChildrenFollow:
             case CancelAsked():
                 self._of(event.task).is_cancelled = True
             case TasksRedriven():
+                for task in event.tasks:
+                    self._note_redrive(world, task)
                 for task, _ in event.refused:
                     kept = self._of(task)
                     may_go_on = event.silent or task in event.outcome_unknown
@@ -198,6 +201,13 @@ class ChildrenFollow:
                 if not self._looks:
                     self._looks = True
                     world.after(LOOKED_EVERY_NS, partial(self._look, world))
+
+    def _note_redrive(self, world: World, task: str) -> None:
+        """Forget an old end that was told again between a request to redrive and the redrive."""
+        kept = self._of(task)
+        is_old_end = kept.state == kept.before[0] and kept.started_at < kept.redriven_at
+        if is_old_end and not world.shows_end(task):
+            kept.state = ""
 
     def _may_begin(self, world: World, task: str, kept: Kept) -> None:
         """No attempt follows one that was spent, as far as the custodian heard how it ended."""

@@ -252,3 +252,20 @@ def test_only_a_redrive_above_it_resumes_a_child(is_asked):
         family.stage.tell(RedriveAsked("t"))
     with nullcontext() if is_asked else pytest.raises(Violation, match="resumed-by-redrive"):
         family.stage.tell(TasksResumed(("a",)))
+
+
+@pytest.mark.parametrize("is_answered", [False, True])
+@pytest.mark.parametrize("fails_again", [False, True])
+def test_an_old_end_that_is_told_during_a_redrive_does_not_stop_children(is_answered, fails_again):
+    family = Family(FLOW)
+    stage = family.stage
+    stage.tell(settled("t", "failed"))
+    stage.world.run(SECOND_NS)
+    stage.tell(RedriveAsked("t"), settled("t", "failed"))
+    stage.tell(*([TasksRedriven(1, ("t",), ())] if is_answered else []), *family.attempt(2))
+    family.call(2, "a", "1")
+    if fails_again:
+        stage.tell(settled("t", "failed"))
+    stage.world.run(2 * FOLLOWED_NS)
+    with pytest.raises(Violation, match="children-follow") if fails_again else nullcontext():
+        stage.finish()
