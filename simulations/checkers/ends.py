@@ -26,10 +26,12 @@ from protocols.tasks.events import (
     TasksResumed,
     TasksSettled,
 )
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNDECIDED
 from simulations.clock import SKEW_MOST_NS
 from simulations.observations import Asked, CancelAsked, RequestRefused
 from simulations.peer import SimulatedPeer
+from simulations.replica_disks import has_committed_undo
 from simulations.world import Violation, World
 
 LATE_NS = 500 * MILLISECOND_NS
@@ -57,6 +59,8 @@ class EndsHaveReasons:
         self._cancelled: dict[str, None] = {}
         self._undoing: dict[str, str] = {}
         """Workflows that must end after undo steps, and the invariant that says so."""
+        self._uncommitted: dict[str, tuple[SimulatedPeer, Instant]] = {}
+        """Those whose expiry has been seen only in a leader's memory: at which one, and when."""
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Follows tasks from their acceptance to their end."""
@@ -72,7 +76,7 @@ class EndsHaveReasons:
                 self._accepted(world, event)
             case TasksSettled():
                 for settled in event.settled:
-                    self._ended(world, settled)
+                    self._ended(world, peer, settled)
             case CancelAsked():
                 self._cancelled[event.task] = None
             case CancelAnswered():
@@ -103,6 +107,10 @@ class EndsHaveReasons:
             world.coverage["undo steps run after a deadline"] += 1
             del self._due[task]
             self._undoing[task] = "deadline-kept"
+            leader, view = next(each for each in world.views(task) if each[1].ends_as)
+            if view.partition != LOCAL:
+                self._uncommitted[task] = (leader, world.now)
+                self._look_for_commit(world, task)
         elif world.shows_end(task) or world.workflows.may_have_gone_on(world, task):
             del self._due[task]
         elif self._is_late(world, task) and any(world.views(task)):
@@ -110,16 +118,27 @@ class EndsHaveReasons:
         else:
             world.after(LATE_NS // 10, partial(self._look_at_deadline, world, task))
 
+    def _look_for_commit(self, world: World, task: str) -> None:
+        if task in self._uncommitted and not has_committed_undo(world.peers, task):
+            world.after(LATE_NS // 10, partial(self._look_for_commit, world, task))
+        else:
+            self._uncommitted.pop(task, None)
+
     def _is_late(self, world: World, task: str) -> bool:
         if task not in self._due:
             return False
         due = self._due[task] + _early_ns(world, task, *self._asked[task])
         return world.now > max(due, world.promises.steady_since(world, task)) + LATE_NS
 
-    def _ended(self, world: World, settled: Settled) -> None:
+    def _ended(self, world: World, peer: SimulatedPeer, settled: Settled) -> None:
         task, state, message = settled.task, settled.state, settled.error_message
         world.coverage[f"ended: {state}"] += 1
         rule = self._undoing.pop(task, "")
+        leader, seen_at = self._uncommitted.pop(task, (peer, world.now))
+        if rule == "deadline-kept" and (leader is not peer or world.promises.changed_at > seen_at):
+            # No client has heard of that expiry, and the next leader has its own clock.
+            world.coverage["an expiry is lost with its leader"] += 1
+            rule = ""
         if rule and not (world.workflows.was_undone(settled) or world.promises.may_repeat(task)):
             raise Violation(f"{rule}: {task} went on for its undo steps, and is {state} without")
         if task not in self._asked:

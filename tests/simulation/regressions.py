@@ -155,6 +155,10 @@ SEEDS: tuple[tuple[str, int], ...] = (
     # A peer that has heard of its own revocation accepts a task, or retries one, and runs it.
     ("custody", 38464608),
     ("custody", 38464630),
+    # A repeated submission is told of a workflow's old end while its redrive is under way.
+    ("one-partition", 882900508),
+    # A cut-off leader lets a workflow expire, and the next leader's clock is behind.
+    ("one-partition", 882900575),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

@@ -1,6 +1,7 @@
 """The checkers of workflows catch what they are there for, and let pass what is right."""
 
 from contextlib import nullcontext
+from types import SimpleNamespace
 from typing import get_args
 
 import msgspec
@@ -18,6 +19,7 @@ from protocols.tasks.events import (
     TasksSettled,
 )
 from protocols.tasks.messages import JobKey
+from simulations.checkers import ends
 from simulations.checkers.accepted import AcceptedTasksEnd
 from simulations.checkers.children import ChildrenFollow
 from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons
@@ -266,6 +268,24 @@ def test_a_workflow_that_outlasts_its_deadline_without_showing_undo_steps_is_cau
     task.world.run(3 * SECOND_NS)
     with expect("deadline-kept"):
         task.ends("expired")
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+@pytest.mark.parametrize("has_failed_over", [False, True])
+def test_only_a_failover_undoes_an_expiry_and_only_before_its_commit(
+    is_committed, has_failed_over, monkeypatch
+):
+    task = Task(EndsHaveReasons(can_fail=True))
+    view = SimpleNamespace(state="waiting", ends_as="expired", partition=0)
+    monkeypatch.setattr(task.world, "views", lambda _: [(task.peer, view)])
+    monkeypatch.setattr(ends, "has_committed_undo", lambda peers, name: is_committed)
+    task.world.requests[1] = (TaskSpec(SAGA, encoded({}), deadline_ms=1_000),)
+    task.tell(TasksAccepted(1, ("t",), SAGA, "", copies=2))
+    task.world.run(2 * SECOND_NS)
+    if has_failed_over:
+        task.world.promises.changed_at = task.world.now
+    with expect("" if has_failed_over and not is_committed else "deadline-kept"):
+        task.ends("done")
 
 
 @pytest.mark.parametrize("status", ["compensated", "failed"])
