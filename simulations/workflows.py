@@ -65,10 +65,12 @@ class Workflows:
         """Whether a task may have been redriven, resumed by a redrive, or called once more."""
         return any(each in self._reopened for each in world.promises.lineage(task))
 
-    def is_undoing(self, world: "World", task: str) -> bool:
-        """Whether a peer shows, to whoever asks, that a workflow ends after its undo steps."""
+    def is_undoing(self, world: "World", task: str, at: "SimulatedPeer | None" = None) -> bool:
+        """Whether any peer, or the given one, shows that a workflow ends after its undo steps."""
         return self.is_workflow(task) and any(
-            view.state in UNDECIDED and bool(view.ends_as) for _, view in world.views(task)
+            view.state in UNDECIDED and bool(view.ends_as)
+            for peer, view in world.views(task)
+            if at in (None, peer)
         )
 
     def event(self, world: "World", peer: "SimulatedPeer", event: msgspec.Struct) -> None:

@@ -103,7 +103,8 @@ class AcknowledgedResultsCount:
             for task, attempt in self._batches.pop((to, peer.peer, batch), ()):
                 if task in self._exclusive:
                     continue
-                if world.workflows.is_undoing(world, task):
+                # A deposed leader may hold undo steps to be due that it has never committed.
+                if world.workflows.is_undoing(world, task, at=peer):
                     world.coverage["a result comes when undo steps are due"] += 1
                     self._undoing.add(task)
                     continue

@@ -159,6 +159,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("one-partition", 882900508),
     # A cut-off leader lets a workflow expire, and the next leader's clock is behind.
     ("one-partition", 882900575),
+    # A paused leader holds undo steps to be due, and its successor takes the workflow's result.
+    ("runs", 417735010),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

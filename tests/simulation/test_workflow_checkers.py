@@ -18,9 +18,10 @@ from protocols.tasks.events import (
     TasksResumed,
     TasksSettled,
 )
-from protocols.tasks.messages import JobKey
+from protocols.tasks.messages import JobKey, Outcome, Results, ResultsAck
 from simulations.checkers import ends
 from simulations.checkers.accepted import AcceptedTasksEnd
+from simulations.checkers.acknowledged import AcknowledgedResultsCount
 from simulations.checkers.children import ChildrenFollow
 from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons
 from simulations.checkers.workflows import WorkflowsGoOn
@@ -34,6 +35,7 @@ from simulations.observations import (
     JobFinished,
     JobHanded,
     RedriveAsked,
+    Sent,
     StepRan,
     StepSeen,
     UndoRan,
@@ -285,6 +287,19 @@ def test_only_a_failover_undoes_an_expiry_and_only_before_its_commit(
     if has_failed_over:
         task.world.promises.changed_at = task.world.now
     with expect("" if has_failed_over and not is_committed else "deadline-kept"):
+        task.ends("done")
+
+
+@pytest.mark.parametrize("is_deposed", [False, True])
+def test_only_undo_steps_that_are_due_at_its_leader_void_a_result(is_deposed, monkeypatch):
+    checker = AcknowledgedResultsCount()
+    task = Task(checker)
+    view = SimpleNamespace(state="running", ends_as="cancelled")
+    shown_by = object() if is_deposed else task.peer
+    monkeypatch.setattr(task.world, "views", lambda _: [(shown_by, view)])
+    for message in (Results(5, (Outcome("t", 1, "ok", encoded(1), 1),)), ResultsAck((5,))):
+        checker.event(task.world, task.peer, Sent(task.peer.peer, message))
+    with expect("" if is_deposed else "acknowledged-counts"):
         task.ends("done")
 
 
