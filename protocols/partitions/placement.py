@@ -29,7 +29,10 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
         is_shrinking: A voter's peer is being evacuated. It is in none of the lists.
         free: Peers that could take a replica, or have a learner that works.
         slow: Peers that have yet to answer. They are the last resort, and no reason to grow.
+        learners: Peers whose learners have not failed, and may stay.
+        failed_learners: Peers whose learners have been away for long, but may return.
         settled: The peers that have been up for long enough to move replicas without need.
+        revoked: The peers among `failed` that can never return.
     """
 
     voters: int
@@ -39,7 +42,26 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     is_shrinking: bool = False
     free: Sequence[Site] = ()
     slow: Sequence[Site] = ()
+    learners: Sequence[Site] = ()
+    failed_learners: Sequence[Site] = ()
     settled: frozenset[bytes] = frozenset()
+    revoked: frozenset[bytes] = frozenset()
+
+
+class Placement(msgspec.Struct, frozen=True):
+    """The peers that should hold the replicas of a partition.
+
+    Attributes:
+        standby: The peer that should keep a learner beside a sole voter, if there is one.
+    """
+
+    voters: tuple[bytes, ...]
+    standby: bytes | None = None
+
+    @property
+    def peers(self) -> tuple[bytes, ...]:
+        """The peers of the voters and of the standby."""
+        return self.voters if self.standby is None else (*self.voters, self.standby)
 
 
 def voters_for(peers: int, replication: int) -> int:
@@ -70,6 +92,15 @@ def choose(
     return chosen
 
 
+def place(partition: int, replication: int, situation: Situation) -> Placement | None:
+    """Return where a partition's replicas should be, or None if no peer would be left."""
+    sites = place_voters(partition, replication, situation)
+    if not sites:
+        return None
+    standby = _place_standby(partition, sites[0], situation) if len(sites) == 1 else None
+    return Placement(tuple([site.peer for site in sites]), standby)
+
+
 def place_voters(partition: int, replication: int, situation: Situation) -> list[Site]:
     """Return the peers that should vote. The list is empty if no peer would be left."""
     working = [*situation.healthy, *situation.silent]
@@ -95,6 +126,26 @@ def place_voters(partition: int, replication: int, situation: Situation) -> list
     ):
         chosen = choose(partition, count, candidates, chosen)
     return chosen
+
+
+def _place_standby(partition: int, voter: Site, situation: Situation) -> bytes | None:
+    """Return the peer that should keep the second copy beside a sole voter.
+
+    A peer that is down is chosen if there is no other, because it may return. An evacuation then
+    waits for it, instead of leaving the partition with a single copy.
+    """
+    chosen = [voter]
+    for candidates in (
+        situation.learners,
+        situation.healthy,
+        situation.silent,
+        situation.free,
+        situation.failed_learners,
+        situation.slow,
+        [site for site in situation.failed if site.peer not in situation.revoked],
+    ):
+        chosen = choose(partition, 2, candidates, chosen)
+    return chosen[1].peer if len(chosen) > 1 else None
 
 
 def leader_order(partition: int, voters: Iterable[bytes]) -> list[bytes]:

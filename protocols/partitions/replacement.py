@@ -1,22 +1,23 @@
 """How a leader moves its partition's replicas to where `placement.py` wants them.
 
-A replica is always added before another is removed:
+At each step, the leader:
 
-1. The leader asks a peer for a replica. The peer draws the id, stores it, and offers it.
-2. The leader adds the replica as a learner, which receives a snapshot and the log.
-3. When all newcomers have caught up, one joint change gives them their votes and removes the old
-   voters.
+1. describes the peers to `placement.py`, which says which of them should hold replicas;
+2. asks those that have none for a replica. A peer draws the id, stores it, and offers it;
+3. describes the replicas to `reconfiguration.py`, and makes the membership change that it returns.
 
 Nothing of this is stored. A new leader looks at the configuration and goes on from there.
 """
+
+from collections.abc import Iterable
 
 import msgspec
 
 from protocols.machine import Instant
 from protocols.partitions.layout import Founding
 from protocols.partitions.messages import ReplicaOffered, ReplicaWanted
-from protocols.partitions.parameters import REPLICAS_LIMIT
-from protocols.partitions.placement import Site, Situation, choose, place_voters
+from protocols.partitions.placement import Placement, Site, Situation, place
+from protocols.partitions.reconfiguration import Replicas, next_configuration
 from protocols.partitions.routes import Route, peer_of
 from protocols.partitions.surroundings import Surroundings
 from protocols.raft.replica import Replica
@@ -94,7 +95,7 @@ class Replacement:
         # A learner must have stored the entry that added it: see `StoredReplica.is_listed`.
         self._earlier_commit_index = max(self._earlier_commit_index, route.configuration_index)
         is_steady = not raft.change_pending and raft.transfer_target is None
-        if is_steady and self._has_majority(raft.configuration.voters, now):
+        if is_steady and self._has_majority(now):
             self._step(route, now)
         self._earlier_commit_index = raft.commit_index
         is_changing = raft.change_pending or self._requests or raft.configuration.learners
@@ -114,47 +115,43 @@ class Replacement:
         return all(self.is_healthy(follower, now) for follower in self._raft.followers)
 
     def _step(self, route: Route, now: Instant) -> None:
-        configuration = self._raft.configuration
+        for learner in self._raft.configuration.learners:
+            if learner not in self._lost and self._has_failed(learner, now):
+                self._pass_over(peer_of(learner), now)
         situation = self._situation(now)
-        sites = place_voters(route.partition, self._founding.replication, situation)
-        if not sites:
+        placement = place(route.partition, self._founding.replication, situation)
+        if placement is None:
             return
-        voting = [site.peer for site in sites]
-        wanted = voting + (self._standby(route, sites, situation, now) if len(sites) == 1 else [])
-        # A peer that lost its voter may have a new learner as well. That one takes its place.
-        held = {peer_of(each): each for each in configuration.voters}
-        held |= {peer_of(each): each for each in configuration.learners if each not in self._lost}
-        candidates = {site.peer for site in (*situation.free, *situation.slow)}
-        for peer, replica in list(held.items()):
-            if replica in self._lost and peer in candidates:
-                del held[peer]
-        offered = self._request([peer for peer in wanted if peer not in held], route, now)
-        needed = [held[peer] for peer in wanted if peer in held]
-        newcomers = [each for each in needed if each not in configuration.voters]
-        has_successors = len(needed) == len(wanted) > 1 and all(
-            self.is_caught_up(each, now) for each in newcomers
+        placed = self._placed(placement, situation)
+        offered = self._request([p for p in placement.peers if p not in placed], route, now)
+        members = self._raft.configuration.members
+        replicas = Replicas(
+            configuration=self._raft.configuration,
+            placed=placed,
+            offered=offered,
+            healthy={each for each in members if self.is_healthy(each, now)},
+            caught_up={each for each in members if self.is_caught_up(each, now)},
+            lost=self._lost,
+            barred={each for each in members if not self._may_hold(peer_of(each))},
         )
-        # A learner that is not wanted any more may hold the only second copy, or be wanted again.
-        others = [each for each in configuration.learners if each not in newcomers]
-        kept = [] if has_successors else others
-        if len(wanted) == 1:
-            # No successor will come. A learner on the voter's own disk is no second copy.
-            kept = [e for e in kept if self._may_hold(peer_of(e)) and peer_of(e) not in voting]
-        learners = [*newcomers, *offered, *kept][: REPLICAS_LIMIT - len(configuration.voters)]
-        if set(learners) != set(configuration.learners):
-            self._raft.change_configuration(configuration.voters, set(learners))
-        elif all(peer in held for peer in voting):
-            voters = sorted(held[peer] for peer in voting)
-            is_ready = all(self.is_caught_up(each, now) for each in voters if each in newcomers)
-            if len(voters) == 1 < len(wanted):
-                # The voters that leave must not take the only other copies with them. They stay
-                # as learners until the standby has everything that was committed with their help.
-                kept = [e for e in configuration.voters if e not in needed and e not in self._lost]
-                is_ready = has_successors and all(self.is_caught_up(e, now) for e in needed)
-            is_change = voters != list(configuration.voters)
-            if is_change and is_ready and self._has_majority(voters, now):
-                standby = [each for each in (*needed, *kept) if each not in voters]
-                self._raft.change_configuration(voters, standby)
+        wanted = next_configuration(placement, replicas)
+        if wanted is not None:
+            self._raft.change_configuration(wanted.voters, wanted.learners)
+
+    def _placed(self, placement: Placement, situation: Situation) -> dict[bytes, bytes]:
+        """Return the replica at each peer of a placement that need not be asked for a new one."""
+        configuration = self._raft.configuration
+        candidates = {site.peer for site in (*situation.free, *situation.slow)}
+        # A lost voter keeps its place for as long as its peer cannot be asked for another.
+        voters = [
+            each
+            for each in configuration.voters
+            if each not in self._lost or peer_of(each) not in candidates
+        ]
+        learners = [each for each in configuration.learners if each not in self._lost]
+        # A peer has both only if it has lost the voter, which a new leader may not know yet.
+        held = {peer_of(each): each for each in (*voters, *learners)}
+        return {peer: held[peer] for peer in placement.peers if peer in held}
 
     def _may_hold(self, peer: bytes) -> bool:
         members = self._surroundings.members
@@ -162,70 +159,50 @@ class Replacement:
 
     def _situation(self, now: Instant) -> Situation:
         members, configuration = self._surroundings.members, self._raft.configuration
-        healthy: list[Site] = []
-        silent: list[Site] = []
-        failed: list[Site] = []
-        for voter in configuration.voters:
-            if not members.is_evacuated(peer_of(voter)):
-                group = healthy if self.is_healthy(voter, now) else silent
-                group = failed if self._has_failed(voter, now) else group
-                group.append(members.site_of(peer_of(voter)))
-        # Whether each peer that may have a store is known to have one.
+        voters = [each for each in configuration.voters if not members.is_evacuated(peer_of(each))]
+        learners = [
+            each
+            for each in configuration.learners
+            if each not in self._lost and self._may_hold(peer_of(each))
+        ]
+        failed = {each for each in (*voters, *learners) if self._has_failed(each, now)}
+        working = [each for each in voters if each not in failed]
+        candidates = self._candidates(now)
+        since = now - self._surroundings.parameters.balance_ns
+        return Situation(
+            voters=len(configuration.voters),
+            healthy=self._sites(each for each in working if self.is_healthy(each, now)),
+            silent=self._sites(each for each in working if not self.is_healthy(each, now)),
+            failed=self._sites(each for each in voters if each in failed),
+            is_shrinking=len(voters) < len(configuration.voters),
+            free=[members.site_of(peer) for peer, is_free in candidates.items() if is_free],
+            slow=[members.site_of(peer) for peer, is_free in candidates.items() if not is_free],
+            learners=self._sites(each for each in learners if each not in failed),
+            failed_learners=self._sites(each for each in learners if each in failed),
+            settled=frozenset([peer for peer in members.up if members.is_up_since(peer, since)]),
+            revoked=frozenset([peer for peer in map(peer_of, voters) if peer in members.revoked]),
+        )
+
+    def _sites(self, replicas: Iterable[bytes]) -> list[Site]:
+        return [self._surroundings.members.site_of(peer_of(each)) for each in replicas]
+
+    def _candidates(self, now: Instant) -> dict[bytes, bool]:
+        """Return the peers that could get a voter, each with whether it is known to be able to."""
+        members, configuration = self._surroundings.members, self._raft.configuration
         peers = {
-            peer: member.is_available
+            peer: member.is_available and peer not in self._passed_over_until
             for peer, member in members.up.items()
             if member.is_available or now < max(member.since, self._started_at) + self._patience_ns
         }
         for learner in configuration.learners:
-            if learner not in self._lost and self._has_failed(learner, now):
-                self._pass_over(peer_of(learner), now)
-        for peer in self._passed_over_until.keys() & peers.keys():
-            peers[peer] = False
-        for learner in configuration.learners:
             if self.is_healthy(learner, now):
                 peers[peer_of(learner)] = True
         voting = {peer_of(each) for each in configuration.voters if each not in self._lost}
-        peers = {
+        return {
             peer: is_free
             for peer, is_free in peers.items()
             if peer not in voting and self._may_hold(peer)
         }
-        since = now - self._surroundings.parameters.balance_ns
-        return Situation(
-            voters=len(configuration.voters),
-            healthy=healthy,
-            silent=silent,
-            failed=failed,
-            is_shrinking=len(healthy) + len(silent) + len(failed) < len(configuration.voters),
-            free=[members.site_of(peer) for peer, is_free in peers.items() if is_free],
-            slow=[members.site_of(peer) for peer, is_free in peers.items() if not is_free],
-            settled=frozenset([peer for peer in members.up if members.is_up_since(peer, since)]),
-        )
-
-    def _standby(
-        self, route: Route, voter: list[Site], situation: Situation, now: Instant
-    ) -> list[bytes]:
-        """Return the peer that should keep a learner beside a sole voter, if there is one."""
-        members = self._surroundings.members
-        learners = [
-            each
-            for each in self._raft.configuration.learners
-            if each not in self._lost and self._may_hold(peer_of(each))
-        ]
-        kept = [members.site_of(peer_of(each)) for each in learners]
-        working = [
-            site
-            for site, each in zip(kept, learners, strict=True)
-            if not self._has_failed(each, now)
-        ]
-        chosen = voter
-        for sites in (working, situation.healthy, situation.silent, situation.free, kept):
-            chosen = choose(route.partition, 2, sites, chosen)
-        # A voter that is down may return. Until it does, or is removed, the vote stays shared.
-        down = [site for site in situation.failed if self._may_hold(site.peer)]
-        for sites in (situation.slow, down):
-            chosen = choose(route.partition, 2, sites, chosen)
-        return [site.peer for site in chosen[1:]]
 
     def _request(self, peers: list[bytes], route: Route, now: Instant) -> list[bytes]:
         """Ask these peers for replicas. Return the replicas that have been offered."""
@@ -255,5 +232,6 @@ class Replacement:
         since = self._watched_since[replica] if heard is None else heard
         return now - since >= self._surroundings.parameters.replace_ns
 
-    def _has_majority(self, voters: list[bytes] | tuple[bytes, ...], now: Instant) -> bool:
+    def _has_majority(self, now: Instant) -> bool:
+        voters = self._raft.configuration.voters
         return 2 * sum([self.is_healthy(voter, now) for voter in voters]) > len(voters)

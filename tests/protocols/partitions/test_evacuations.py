@@ -1,8 +1,11 @@
 """When an evacuation is reported, and when it ends."""
 
+import pytest
+
 from protocols.partitions.commands import Evacuate
 from protocols.partitions.events import Evacuated
-from protocols.partitions.messages import EvacuationDone, EvacuationWanted
+from protocols.partitions.messages import EvacuationDone, EvacuationWanted, RaftMessages
+from protocols.raft.messages import Append
 from tests.protocols.partitions.cluster import Cluster, id_of
 
 
@@ -34,3 +37,58 @@ def test_an_old_confirmation_does_not_count_because_its_leader_may_have_forgotte
     assert cluster["a"].saw(Evacuated) == []
     confirm(0)
     assert cluster["a"].saw(Evacuated) == [Evacuated(id_of("d"))]
+
+
+def changes_the_configuration(message):
+    return isinstance(message, RaftMessages) and any(
+        entry.configuration
+        for envelope in message.envelopes
+        if isinstance(envelope.message, Append)
+        for entry in envelope.message.entries
+    )
+
+
+def test_a_leaving_voter_keeps_its_copy_if_the_standby_falls_behind_during_the_change():
+    cluster = Cluster("abc")
+    cluster.run(1)
+    assert cluster.leader() == "a"
+
+    def cut_off_the_standby(sender, receiver, message):
+        if changes_the_configuration(message):
+            cluster.isolate("b")
+            return receiver == "b"
+        return False
+
+    cluster.drops = cut_off_the_standby
+    cluster.submit("a", Evacuate(id_of("c")))
+    cluster.until(lambda: cluster.drops is not cut_off_the_standby)
+    rows = {b"committed without b": b""}
+    assert cluster.commit(rows).copies == 2
+    cluster.run(100)
+    assert (cluster.voters(), cluster.learners()) == ("a", "bc")
+    assert cluster["c"].rows() == rows
+    assert not cluster["a"].saw(Evacuated)
+    cluster.heal()
+    cluster.until(lambda: cluster["a"].saw(Evacuated))
+    cluster.run(1)
+    assert (cluster.voters(), cluster.learners()) == ("a", "b")
+    assert cluster["b"].rows() == rows
+
+
+@pytest.mark.parametrize("ending", ["it returns", "it is evacuated", "it is revoked"])
+def test_an_evacuation_that_would_leave_one_copy_waits_for_a_voter_that_is_down(ending):
+    cluster = Cluster("abc")
+    cluster.kill("c")
+    rows = cluster.fill(3)
+    cluster.submit("b", Evacuate(id_of("b")))
+    cluster.run(100)
+    assert cluster.voters() == "abc"
+    if ending == "it returns":
+        cluster.start("c")
+    elif ending == "it is evacuated":
+        cluster.submit("a", Evacuate(id_of("c")))
+    else:
+        cluster.revoked.add(id_of("c"))
+    cluster.until(lambda: cluster["b"].saw(Evacuated))
+    assert (cluster.voters(), cluster.learners()) == ("a", "c" if ending == "it returns" else "")
+    assert cluster["a"].rows() == rows

@@ -10,7 +10,7 @@ from protocols.errors import ConfigurationError
 from protocols.partitions.founding import found
 from protocols.partitions.layout import read_founding, read_replicas
 from protocols.partitions.parameters import PartitionParameters
-from protocols.partitions.placement import Site, Situation, choose, place_voters
+from protocols.partitions.placement import Placement, Site, Situation, choose, place, place_voters
 from simulations.store import SimulatedStore
 from tests.protocols.partitions.cluster import id_of
 
@@ -49,6 +49,27 @@ def test_a_choice_uses_distinct_hosts_and_does_not_depend_on_the_others(sites, p
 )
 def test_voters_are_kept_and_only_an_evacuation_lowers_their_number(situation, expected):
     assert sorted(place_voters(0, 3, situation)) == expected
+
+
+@pytest.mark.parametrize(
+    ("others", "standby"),
+    [
+        ({}, None),
+        ({"free": [B]}, B),
+        ({"learners": [B], "free": [C]}, B),
+        ({"failed_learners": [B], "free": [C]}, C),
+        ({"failed_learners": [B], "slow": [C]}, B),
+        ({"slow": [B]}, B),
+        ({"voters": 3, "healthy": [A, B]}, B),
+        ({"voters": 3, "silent": [B]}, B),
+        ({"voters": 3, "failed": [B]}, B),
+        ({"voters": 3, "failed": [B], "revoked": {B.peer}}, None),
+    ],
+)
+def test_the_standby_of_a_sole_voter_is_the_best_peer_that_may_ever_answer(others, standby):
+    given = {"voters": 1, "healthy": [A]} | others
+    situation = Situation(**given, is_shrinking=given["voters"] > 1)
+    assert place(0, 3, situation) == Placement((A.peer,), standby and standby.peer)
 
 
 @pytest.mark.parametrize(
