@@ -108,7 +108,9 @@ def place_voters(partition: int, replication: int, situation: Situation) -> list
     count = max(situation.voters, voters_for(len(available), replication))
     if situation.is_shrinking:
         remaining = available | {site.peer for site in (*situation.slow, *situation.failed)}
-        count = min(count, voters_for(len(remaining), replication))
+        # Revoked voters keep their places only as a minority, because they never answer again.
+        most = 2 * len(remaining - situation.revoked) - 1
+        count = min(count, voters_for(len(remaining), replication), most)
     if count == 1 and situation.healthy:
         # All partitions take the same peer, so that a mesh of two depends on one peer, not both.
         return [min(situation.healthy)]
@@ -136,8 +138,8 @@ def _place_standby(partition: int, voter: Site, situation: Situation) -> bytes |
     """
     chosen = [voter]
     for candidates in (
-        situation.learners,
         situation.healthy,
+        situation.learners,
         situation.silent,
         situation.free,
         situation.failed_learners,

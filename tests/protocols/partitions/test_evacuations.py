@@ -4,7 +4,12 @@ import pytest
 
 from protocols.partitions.commands import Evacuate
 from protocols.partitions.events import Evacuated
-from protocols.partitions.messages import EvacuationDone, EvacuationWanted, RaftMessages
+from protocols.partitions.messages import (
+    EvacuationDone,
+    EvacuationWanted,
+    RaftMessages,
+    SnapshotChunk,
+)
 from protocols.raft.messages import Append
 from tests.protocols.partitions.cluster import Cluster, id_of
 
@@ -92,3 +97,25 @@ def test_an_evacuation_that_would_leave_one_copy_waits_for_a_voter_that_is_down(
     cluster.until(lambda: cluster["b"].saw(Evacuated))
     assert (cluster.voters(), cluster.learners()) == ("a", "c" if ending == "it returns" else "")
     assert cluster["a"].rows() == rows
+
+
+def test_an_evacuation_does_not_wait_for_a_silent_learner_if_a_voter_can_be_the_standby():
+    cluster = Cluster("abc")
+    cluster.drops = lambda sender, receiver, message: isinstance(message, SnapshotChunk)
+    cluster.start("d")
+    cluster.submit("c", Evacuate(id_of("c")))
+    cluster.until(lambda: cluster.learners() == "d")
+    cluster.kill("d")
+    cluster.until(lambda: cluster["c"].saw(Evacuated))
+    assert (cluster.voters(), cluster.learners()) == ("a", "b")
+
+
+def test_revoked_peers_are_never_meant_to_be_a_majority_of_the_remaining_voters():
+    cluster = Cluster("abcde", replication=5)
+    for name in "de":
+        cluster.revoked.add(id_of(name))
+        cluster.kill(name)
+    for name in "bc":
+        cluster.submit("a", Evacuate(id_of(name)))
+    cluster.until(lambda: len(cluster["a"].saw(Evacuated)) == 2)
+    assert (cluster.voters(), cluster.learners()) == ("a", "")
