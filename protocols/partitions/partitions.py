@@ -504,7 +504,8 @@ class Partitions:
         if not self._on_routes(link, wanted.founding, (route,), now) or self._is_stopping:
             return
         is_current = route.generation == self._generation_of(route.partition)
-        if is_current and not self.lacks_right(self._me):
+        # A leader may have missed this peer's evacuation, and would list it after it has left.
+        if is_current and not self._members.is_evacuated(self._me):
             replica = self._known().offer(route, now)
             if replica is not None:
                 offer = messages.ReplicaOffered(route.partition, wanted.request, nonce_of(replica))

@@ -119,3 +119,15 @@ def test_revoked_peers_are_never_meant_to_be_a_majority_of_the_remaining_voters(
         cluster.submit("a", Evacuate(id_of(name)))
     cluster.until(lambda: len(cluster["a"].saw(Evacuated)) == 2)
     assert (cluster.voters(), cluster.learners()) == ("a", "")
+
+
+def test_a_draining_peer_offers_no_replica_to_a_leader_that_has_forgotten_its_evacuation():
+    cluster = Cluster("ab")
+    cluster.submit("b", Evacuate(id_of("b")))
+    cluster.until(lambda: cluster["b"].saw(Evacuated))
+    cluster.drops = lambda sender, receiver, message: (
+        receiver == "a" and isinstance(message, EvacuationWanted)
+    )
+    cluster.run(20)
+    assert cluster.learners() == ""
+    assert cluster["b"].machine.status() == []
