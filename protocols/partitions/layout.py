@@ -13,6 +13,7 @@ from protocols.errors import StorageCorrupt
 from protocols.partitions.parameters import PARTITIONS_LIMIT
 from protocols.partitions.routes import Generation
 from protocols.partitions.store import LAST_KEY, SPACE_LIMIT, Change, Store
+from protocols.raft.configuration import Configuration
 from protocols.raft.storage import HardState, Snapshot
 
 T = TypeVar("T")
@@ -78,6 +79,8 @@ class ReplicaRecord(msgspec.Struct, array_like=True):
         applied: The log position that the rows stand at.
         listed_at: The term and index of the latest configuration that it has stored and that lists
             this replica, or (0, 0).
+        retired_with: The latest configuration in its log when it was retired, so that the log need
+            not be read again. If an older record lacks it, the applied configuration stands in.
     """
 
     partition: int
@@ -89,6 +92,7 @@ class ReplicaRecord(msgspec.Struct, array_like=True):
     applied: Snapshot = Snapshot()
     listed_at: tuple[int, int] = (0, 0)
     is_retired: bool = False
+    retired_with: Configuration | None = None
 
 
 class RowChanges(msgspec.Struct, frozen=True, array_like=True, tag=0, gc=False):

@@ -36,14 +36,10 @@ class StoredReplica:
         self._writes = surroundings.writes
         self.log = StoredLog(record.log, surroundings.store, self._writes, surroundings.parameters)
         self.is_changed = False
-        self._configurations: list[Entry] = []
+        self._configurations = [] if record.is_retired else self._read_configurations()
         """The unapplied entries that change the configuration. They are kept in memory, because
-        the store lacks the entries of a write that has not ended."""
-        index, end = record.applied.index + 1, self.log.last_index() + 1
-        while index < end:
-            entries = self.log.entries(index, end, PAGE_BYTES)
-            self._configurations += [each for each in entries if each.configuration is not None]
-            index = entries[-1].index + 1
+        the store lacks the entries of a write that has not ended. The log of a retired replica is
+        not read, so damage to it does not stop the peer."""
 
     @classmethod
     def create(
@@ -90,7 +86,7 @@ class StoredReplica:
     def configuration(self) -> Configuration:
         """The latest configuration in its log."""
         latest = self._configurations[-1].configuration if self._configurations else None
-        return latest or self.record.applied.configuration
+        return self.record.retired_with or latest or self.record.applied.configuration
 
     def is_removed_by(self, route: Route) -> bool:
         """Return whether a route proves that this replica has been removed for good.
@@ -150,6 +146,7 @@ class StoredReplica:
 
     def retire(self) -> None:
         """Make sure that it never runs again."""
+        self.record.retired_with = self.configuration
         self.record.is_retired = True
         self._sync()
 
@@ -161,7 +158,7 @@ class StoredReplica:
         self._save(None)
         replica = self._surroundings.me + self._surroundings.rng.randbytes(NONCE_BYTES)
         self.record = msgspec.structs.replace(
-            self.record, replica=replica, generation=generation, is_retired=False
+            self.record, replica=replica, generation=generation, is_retired=False, retired_with=None
         )
         term, index = self.record.hard_state.term + 1, self.log.last_index() + 1
         self.append(HardState(term), (Entry(index, term, b"", Configuration.of([replica])),))
@@ -175,6 +172,15 @@ class StoredReplica:
     def save(self) -> None:
         """Add the record to the write that is about to start."""
         self._save(encode(self.record))
+
+    def _read_configurations(self) -> list[Entry]:
+        found = []
+        index, end = self.record.applied.index + 1, self.log.last_index() + 1
+        while index < end:
+            entries = self.log.entries(index, end, PAGE_BYTES)
+            found += [each for each in entries if each.configuration is not None]
+            index = entries[-1].index + 1
+        return found
 
     def _save(self, value: bytes | None) -> None:
         self.is_changed = False

@@ -49,9 +49,10 @@ FROZEN = [
             applied=SNAPSHOT,
             listed_at=(1, 2),
             is_retired=True,
+            retired_with=SNAPSHOT.configuration,
         ),
-        "9901c428 {P} {N} 920203940405019193020607089203c428 {P} {N} 9309029391c428 {P} {N} "
-        "9090920102c3",
+        "9a01c428 {P} {N} 920203940405019193020607089203c428 {P} {N} 9309029391c428 {P} {N} "
+        "9090920102c3 9391c428 {P} {N} 9090",
     ),
     (
         layout.RowChanges((Change(key=b"k", value=b"v"), Change(key=b"l", value=None))),
@@ -199,6 +200,13 @@ def test_the_origin_of_a_restored_copy_is_frozen():
     origin = layout.Origin(FOUNDING, ((Generation(2, 3), 4, 5),))
     assert layout.ORIGIN_KEY == b"origin"
     assert encode(origin) == b"\x92" + encode(FOUNDING) + bytes.fromhex("91 93 920203 04 05")
+
+
+def test_a_replica_record_without_its_last_field_is_still_read():
+    (record,) = [value for value, _ in FROZEN if isinstance(value, layout.ReplicaRecord)]
+    older = msgspec.msgpack.encode(msgspec.structs.astuple(record)[:9])
+    found = layout.decode_stored(older, layout.ReplicaRecord)
+    assert found == msgspec.structs.replace(record, retired_with=None)
 
 
 def test_every_message_is_frozen():
