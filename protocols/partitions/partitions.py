@@ -26,7 +26,7 @@ from protocols.partitions.events import (
     ReplicasSurveyed,
     RouteChanged,
 )
-from protocols.partitions.following import should_follow
+from protocols.partitions.following import Following
 from protocols.partitions.layout import (
     DIGEST_BYTES,
     FOUNDING_KEY,
@@ -83,7 +83,7 @@ class Partitions:
         self._replicas: LocalReplicas | None = None
         """None until this peer knows the founding."""
         self._restored_copy = RestoredCopy(self._surroundings)
-        self._former_founding: Founding | None = None
+        self._following = Following()
         self._separate: set[bytes] = set()
         """The members that have announced another founding than this peer's."""
         self._routes: dict[int, Route] = {}
@@ -218,6 +218,7 @@ class Partitions:
             case MemberDown():
                 self._members.note_down(command.peer)
                 self._separate.discard(command.peer)
+                self._following.note_down(command.peer)
                 self._stop_streaming_to(command.peer)
                 if command.has_ended or command.reason == LEFT:
                     self._forget_leaders_at(command.peer, at)
@@ -445,10 +446,11 @@ class Partitions:
             self._adopt(founding, now)
         elif founding != self._replicas.founding:
             self._restored_copy.note_foreign_routes(founding, routes)
+            self._following.note_routes(link, founding, routes)
             if self._restored_copy.is_superseded_by(founding, routes):
                 self._restored_copy.give_way(self._replicas, founding, link)
-            elif self._follows(founding, routes, now):
-                self._former_founding = self._replicas.founding
+            elif self._follows(founding, now):
+                self._following.note_left(self._replicas.founding)
                 self._replicas.founding = founding
                 self._store_founding(founding)
             else:
@@ -466,7 +468,7 @@ class Partitions:
             self._known().follow(route)
         return True
 
-    def _follows(self, founding: Founding, routes: Sequence[Route], now: Instant) -> bool:
+    def _follows(self, founding: Founding, now: Instant) -> bool:
         """Return whether this peer only uses the partitions, and they have been refounded."""
         replicas = self._known()
         # A peer with the right would get replicas from a backup, which then never gives way.
@@ -474,8 +476,7 @@ class Partitions:
             return False
         if any(now < until for until in self._led_until.values()):
             return False
-        known = self._routes.values()
-        return should_follow(founding, routes, replicas.founding, known, self._former_founding)
+        return self._following.should_follow(founding, replicas.founding, self._routes.values())
 
     def _adopt(self, founding: Founding, now: Instant) -> None:
         self._replicas = LocalReplicas(founding, self._surroundings, now)

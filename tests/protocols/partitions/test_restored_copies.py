@@ -240,3 +240,19 @@ def test_a_member_without_replicas_does_not_follow_an_unrelated_founding():
     cluster.start("a")
     cluster.run(30)
     assert cluster["x"].machine.separate_members == {id_of("a")}
+
+
+def test_a_member_without_replicas_follows_more_holders_than_one_leader_announces():
+    holders = "abcdef"
+    cluster = Cluster(holders, partitions=4)
+    start_without_right(cluster)
+    for name in holders:
+        cluster.kill(name)
+    assert refound_copies(cluster, holders)
+    cluster.isolate("x")
+    for name in holders:
+        cluster.start(name)
+    cluster.run(30)
+    cluster.heal()
+    cluster.run(15)
+    assert follows(cluster, "x", "a")
