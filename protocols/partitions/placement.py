@@ -98,7 +98,7 @@ def place(partition: int, replication: int, situation: Situation) -> Placement |
     if not sites:
         return None
     standby = _place_standby(partition, sites[0], situation) if len(sites) == 1 else None
-    return Placement(tuple([site.peer for site in sites]), standby)
+    return Placement(tuple(sorted([site.peer for site in sites])), standby)
 
 
 def place_voters(partition: int, replication: int, situation: Situation) -> list[Site]:

@@ -29,7 +29,7 @@ class Replicas(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         placed: The replica at each peer of the placement, for those peers that have one.
         offered: New replicas at the other peers of the placement, which are no members yet.
-        healthy: The replicas that answer.
+        healthy: The replicas that answer, and have done so since the placement was chosen.
         caught_up: The healthy replicas that have the recent commits and the last configuration.
         lost: The replicas that are known to be wiped or retired.
         barred: The replicas whose peers are revoked or are being evacuated.

@@ -52,6 +52,9 @@ class Replacement:
         self._lost: set[bytes] = set()
         self._requests: dict[bytes, Request] = {}
         self._passed_over_until: dict[bytes, Instant] = {}
+        self._placement: Placement | None = None
+        self._placed_at = now
+        """When the placement last changed."""
         self._earlier_commit_index = 0
         self._rests_until = self._members_seen = 0
 
@@ -99,7 +102,8 @@ class Replacement:
             self._step(route, now)
         self._earlier_commit_index = raft.commit_index
         is_changing = raft.change_pending or self._requests or raft.configuration.learners
-        is_at_rest = is_steady and not is_changing and self._are_all_healthy(now)
+        is_confirmed = all(self._has_answered(each, now) for each in raft.followers)
+        is_at_rest = is_steady and not is_changing and is_confirmed
         self._rests_until = now + self._surroundings.parameters.announce_ns if is_at_rest else 0
         self._members_seen = self._surroundings.members.changes
 
@@ -114,6 +118,17 @@ class Replacement:
     def _are_all_healthy(self, now: Instant) -> bool:
         return all(self.is_healthy(follower, now) for follower in self._raft.followers)
 
+    def _has_answered(self, replica: bytes, now: Instant) -> bool:
+        """Return whether a replica is healthy, and has answered since the placement changed.
+
+        A replica counts as healthy for a while after its death. A change of the voters that needs
+        it could neither end nor be taken back, and would leave the partition without a leader.
+        """
+        if replica == self._raft.id:
+            return True
+        heard = self._raft.followers[replica].last_heard_ns
+        return heard is not None and heard > self._placed_at and self.is_healthy(replica, now)
+
     def _step(self, route: Route, now: Instant) -> None:
         for learner in self._raft.configuration.learners:
             if learner not in self._lost and self._has_failed(learner, now):
@@ -122,15 +137,18 @@ class Replacement:
         placement = place(route.partition, self._founding.replication, situation)
         if placement is None:
             return
+        if placement != self._placement:
+            self._placement, self._placed_at = placement, now
         placed = self._placed(placement, situation)
         offered = self._request([p for p in placement.peers if p not in placed], route, now)
         members = self._raft.configuration.members
+        healthy = {each for each in members if self._has_answered(each, now)}
         replicas = Replicas(
             configuration=self._raft.configuration,
             placed=placed,
             offered=offered,
-            healthy={each for each in members if self.is_healthy(each, now)},
-            caught_up={each for each in members if self.is_caught_up(each, now)},
+            healthy=healthy,
+            caught_up={each for each in healthy if self.is_caught_up(each, now)},
             lost=self._lost,
             barred={each for each in members if not self._may_hold(peer_of(each))},
         )

@@ -131,3 +131,14 @@ def test_a_draining_peer_offers_no_replica_to_a_leader_that_has_forgotten_its_ev
     cluster.run(20)
     assert cluster.learners() == ""
     assert cluster["b"].machine.status() == []
+
+
+def test_an_evacuation_does_not_give_the_only_vote_to_a_peer_that_has_just_died():
+    cluster = Cluster("abc", partitions=3)
+    cluster.run(1)
+    assert cluster.leader(1) == "b"
+    cluster.kill("a", reason=None)
+    cluster.submit("c", Evacuate(id_of("c")))
+    cluster.run(20)
+    assert [cluster.voters(partition) for partition in range(3)] == ["abc"] * 3
+    assert cluster.commit({b"key": b"value"}, partition=1).copies == 2
