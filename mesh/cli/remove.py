@@ -257,7 +257,7 @@ def _left_to_do(told: dict[str, Any]) -> str:
     parts = [] if told["idle"] else ["work still runs here"]
     if told["undecided"]:
         parts.append(f"{told['undecided']} tasks that it accepted have not finished")
-    elif told.get("keeps"):
+    elif told.get("keeps") and not told.get("blocked"):
         parts.append("its replicas or tasks have not all moved to other peers yet")
     if told.get("blocked"):
         parts.append(f"it cannot leave now, because {told['blocked']}")

@@ -18,7 +18,14 @@ from protocols.errors import Refused
 from protocols.machine import NEVER, SECOND_NS, Instant, Now
 from protocols.partitions import commands, messages
 from protocols.partitions.commits import Commits
-from protocols.partitions.departure import Departure, Holders, departure_of, needing
+from protocols.partitions.departure import (
+    Departure,
+    Holders,
+    awaited_by,
+    departure_of,
+    holders_of,
+    needing,
+)
 from protocols.partitions.evacuation import Evacuations
 from protocols.partitions.events import (
     LeaderReported,
@@ -142,6 +149,14 @@ class Partitions:
         if peer == self._me:  # This peer knows that it holds no replica of an unknown partition.
             partitions = [each for each in partitions if each.voters]
         return departure_of(peer, partitions, self._members)
+
+    def awaited_by(self, peer: bytes) -> list[bytes]:
+        """Return the peers that are down, and that a peer's evacuation needs for a second copy."""
+        return awaited_by(peer, self._holders(), self._members)
+
+    def is_listed(self, peer: bytes) -> bool:
+        """Return whether the latest route of any partition names a replica at a peer."""
+        return any(peer in map(peer_of, route.replicas) for route in self._routes.values())
 
     def is_only_holder(self) -> bool:
         """Return whether this peer holds every partition, and no other peer has a replica."""
@@ -566,15 +581,12 @@ class Partitions:
         return True
 
     def _holders(self) -> list[Holders]:
-        """Return who holds each partition, by its route or else by this peer's own replica."""
+        """Return who holds each partition, as far as this peer knows."""
+        held = sorted(self._survey(0).replicas, key=lambda each: not each.is_retired)
+        own = {each.partition: each for each in held}
         # Every mesh has a partition 0, even if this peer has not heard of it.
-        found = [Holders(partition) for partition in range(max(self.count, 1))]
-        for held in sorted(self._survey(0).replicas, key=lambda each: not each.is_retired):
-            voters, others = held.configuration.voters, (*held.configuration.members, held.replica)
-            found[held.partition] = Holders.of(held.partition, voters, others)
-        for route in self._routes.values():
-            found[route.partition] = Holders.of(route.partition, route.voters, route.learners)
-        return found
+        partitions = range(max(self.count, 1))
+        return [holders_of(each, self._routes.get(each), own.get(each)) for each in partitions]
 
     def _own_routes(self) -> tuple[Route, ...]:
         running = () if self._replicas is None else self._replicas.running.values()

@@ -1,12 +1,14 @@
 """Peers that leave their folder for good, after a mesh was made larger than it has to be."""
 
+import signal
 from pathlib import Path
 
 import pytest
 
+from mesh.local.ask import ask
 from mesh.runtime.process import launcher
 from protocols.credentials import decode_chain
-from tests.processes.rig import LocalMesh, local_mesh, until, until_done
+from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, until, until_done
 
 FAILED = 1
 
@@ -86,6 +88,26 @@ def test_commands_that_would_cost_a_majority_are_refused(tmp_path: Path) -> None
         assert mesh.status("peer-2")["state"] == "alive"
         mesh.cli("remove", "peer-3", "--force")
         assert replicas(mesh) == {"peer-1", "peer-2"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["revoke peer-3", "remove peer-3 --force"])
+def test_a_drain_that_waits_for_a_lost_peer_names_a_command_that_ends_the_wait(
+    tmp_path: Path, command: str
+) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        with mesh.client("peer-1") as client:
+            task = client.options(key="kept").submit("echo", n=1).id
+        # A frozen peer counts as up for some seconds, so the drain is not refused.
+        mesh.signal("peer-3", signal.SIGSTOP)
+        ask(mesh.socket("peer-2"), "drain", timeout_s=PATIENCE_S)
+        mesh.kill("peer-3")
+        until(lambda: f"`mesh {command}`" in mesh.cli("drain", "peer-2").row["blocked"], "advice")
+        mesh.cli(*command.split())
+        mesh.cli("drain", "peer-2", "--wait", "--timeout", str(PATIENCE_S))
+        assert replicas(mesh) == {"peer-1"}
+        with mesh.client("peer-1") as client:
+            assert until_done(client, task)["result"]["n"] == 1
 
 
 @pytest.mark.slow

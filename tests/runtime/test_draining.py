@@ -30,11 +30,12 @@ class Steps:
         self.departure = Departure((), (), ())
         self.tasks = SimpleNamespace(undecided=0, kept_undecided=0, importing=0)
         self.is_only_holder = False
-        self.route: Any = None
+        self.is_listed = False
+        self.awaited: list[bytes] = []
         self.partitions = partitions = SimpleNamespace(
             members_up=set(up),
-            count=1,
-            route=lambda _: self.route,
+            is_listed=lambda _: self.is_listed,
+            awaited_by=lambda _: self.awaited,
             status=lambda: ["a replica"],
             departure=lambda _: self.departure,
             is_only_holder=lambda: self.is_only_holder,
@@ -104,13 +105,25 @@ async def test_a_draining_peer_does_not_leave_because_the_others_go_down(autojum
     assert "start other first" in steps.draining.order()["blocked"]
 
 
+@pytest.mark.parametrize("blocked", [(), (0,)])
+def test_a_drain_that_waits_for_a_peer_names_the_commands_that_end_the_wait(
+    blocked: tuple[int, ...],
+) -> None:
+    steps = Steps()
+    steps.draining.order()
+    steps.departure, steps.awaited = Departure(blocked, blocked, (AWAY,)), [AWAY]
+    why = steps.draining.order()["blocked"]
+    assert "start away first" in why
+    assert "`mesh revoke away`, or `mesh remove away --force`" in why
+
+
 async def test_a_peer_that_was_given_a_replica_again_does_not_leave(autojump_clock) -> None:
     steps = Steps()
     steps.draining.order()
     steps.departures.notify(Evacuated(ME))
-    steps.route = SimpleNamespace(replicas=[ME + bytes(8)])
+    steps.is_listed = True
     assert not await steps.has_left()
-    steps.route = SimpleNamespace(replicas=[OTHER + bytes(8)])
+    steps.is_listed = False
     assert await steps.has_left()
 
 

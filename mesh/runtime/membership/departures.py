@@ -15,7 +15,6 @@ from protocols.errors import Refused
 from protocols.identity import peer_of_text, text_id
 from protocols.partitions.commands import Evacuate
 from protocols.partitions.events import Evacuated
-from protocols.partitions.routes import peer_of
 from protocols.statements import Revocation, decode_statement
 from protocols.wire import Signed
 
@@ -93,12 +92,31 @@ class Departures:
             "add another peer that may hold replicas first, start the peers that are down, or run "
             "`mesh recover` if a majority is lost for good"
         )
-        if away:
+        if awaited := self._partitions.awaited_by(peer):
+            remedy = self._end_of_wait(awaited)
+        elif away:
             remedy = (
                 f"start {', '.join(away)} first; if a peer is lost for good, add another one, or "
                 "run `mesh recover` where the majority is gone"
             )
         return f"without {name}, {_named(departure.blocked)} would have no majority: {remedy}"
+
+    def why_waiting(self, peer: bytes) -> str:
+        """Say why an evacuation that has begun cannot go on, or return "" if it can."""
+        if why := self.why_blocked(peer):
+            return why
+        if awaited := self._partitions.awaited_by(peer):
+            return f"a single peer would be left with the only copy: {self._end_of_wait(awaited)}"
+        return ""
+
+    def _end_of_wait(self, awaited: Sequence[bytes]) -> str:
+        """Say how to end an evacuation's wait for peers that are down."""
+        names = [self._name_of(each) for each in awaited]
+        which, name = ("it", names[0]) if len(names) == 1 else ("one", "PEER")
+        return (
+            f"start {', '.join(names)} first, or add another peer; if {which} is lost for good, "
+            f"run `mesh revoke {name}`, or `mesh remove {name} --force` in its mesh folder"
+        )
 
     async def give_up_replicas(self) -> None:
         """Move this peer's replicas away, before it loses the right to hold them.
@@ -156,17 +174,12 @@ class Departures:
     async def _evacuate(self, arguments: Any) -> dict[str, bool]:
         """Move a peer's replicas away, and say whether that ended in time."""
         wanted = checked(arguments, _Wanted)
-        if self._partitions.lacks_right(wanted.id) and not self.is_listed(wanted.id):
+        if self._partitions.lacks_right(wanted.id) and not self._partitions.is_listed(wanted.id):
             return {"done": True}
         done = self.start(wanted.id)
         with trio.move_on_after(wanted.timeout_s):
             await done.wait()
         return {"done": done.is_set()}
-
-    def is_listed(self, peer: bytes) -> bool:
-        """Return whether the latest route of any partition names a replica at a peer."""
-        routes = filter(None, map(self._partitions.route, range(self._partitions.count)))
-        return any(peer in map(peer_of, route.replicas) for route in routes)
 
 
 def _named(partitions: Sequence[int]) -> str:

@@ -71,7 +71,7 @@ class Draining:
             Refused: Leaving would cost a partition its majority. The peer goes on serving.
         """
         if not self._ordered.is_set():
-            if why := self._why_blocked():
+            if not self._is_last and (why := self._departures.why_blocked(self._core.peer)):
                 raise Refused("NoMajority", f"cannot drain this peer: {why}")
             self._ordered.set()
             self.begin()
@@ -80,7 +80,7 @@ class Draining:
         told = self.told()
         return told | {
             "only_copy": self._left_as_last if self._has_left else self._is_last,
-            "blocked": self._why_blocked() if told["keeps"] else "",
+            "blocked": self._departures.why_waiting(self._core.peer) if told["keeps"] else "",
         }
 
     def told(self) -> dict[str, Any]:
@@ -110,9 +110,6 @@ class Draining:
         self._left_as_last = self._is_last
         self.leave(for_good=not self._left_as_last)
 
-    def _why_blocked(self) -> str:
-        return "" if self._is_last else self._departures.why_blocked(self._core.peer)
-
     @property
     def _is_last(self) -> bool:
         partitions = self._core.partitions
@@ -126,7 +123,7 @@ class Draining:
         is_evacuated = self._evacuated is not None and self._evacuated.is_set()
         holds_replicas = not is_evacuated and bool(self._core.partitions.status())
         # A leader that was cut off from this peer may have given it a replica again.
-        is_listed = self._departures.is_listed(self._core.peer)
+        is_listed = self._core.partitions.is_listed(self._core.peer)
         return holds_replicas or is_listed or bool(self._core.tasks.importing)
 
     def _evacuate(self) -> None:

@@ -82,6 +82,39 @@ def test_nobody_waits_for_a_revoked_peer():
     assert cluster.voters() == "a"
 
 
+def test_an_evacuation_awaits_a_peer_that_is_down_only_if_one_peer_would_stay():
+    cluster = Cluster("abc")
+    cluster.kill("c")
+    machine = cluster["b"].machine
+    assert machine.awaited_by(id_of("b")) == [id_of("c")]
+    cluster.start("d")
+    assert machine.awaited_by(id_of("b")) == []
+    cluster.submit("a", Evacuate(id_of("d")))
+    assert departure(cluster, "b").blocked == ()
+    assert machine.awaited_by(id_of("b")) == [id_of("c")]
+    cluster.revoked.add(id_of("c"))
+    assert machine.awaited_by(id_of("b")) == []
+
+
+def test_nobody_is_told_to_remove_a_peer_that_the_majority_needs():
+    cluster = Cluster("abc")
+    cluster.kill("b")
+    cluster.kill("c")
+    assert cluster["a"].machine.awaited_by(id_of("a")) == []
+
+
+def test_a_change_of_the_voters_counts_before_it_is_committed():
+    cluster = Cluster("abc", partitions=2)
+    cluster.run(1)
+    assert cluster.leader(1) == "b"
+    cluster.submit("c", Evacuate(id_of("c")))
+    cluster.until(lambda: len(cluster["b"].machine.status()[1].voters) == 1)
+    cluster.kill("a")
+    assert len(cluster["b"].machine.route(1).voters) == 3
+    assert 1 in departure(cluster, "a", seen_by="b").blocked
+    assert cluster["b"].machine.awaited_by(id_of("c")) == []
+
+
 def test_of_peers_that_all_drain_at_once_one_stays_for_the_others():
     cluster = Cluster("abc", partitions=3)
     cluster.commit({b"key": b"value"})
