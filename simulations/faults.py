@@ -11,6 +11,7 @@ from functools import partial
 
 import msgspec
 
+from mesh.core.peer import PeerCore
 from protocols.gossip.commands import Leave as SayGoodbye
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from protocols.partitions.commands import TransferLeaderships
@@ -263,7 +264,10 @@ class Injector:
         elif self._may_go(world, peer):
             note_strike(world, peer.name, fault, "leave for good")
             self._leaving[peer] = None
-            self.evacuations.start(world, peer, partial(self._drain, world, fault, peer))
+            self._evacuate(world, fault, peer)
+
+    def _evacuate(self, world: World, fault: Leave, peer: SimulatedPeer) -> None:
+        self.evacuations.start(world, peer, lambda: self._drain(world, fault, peer, peer.core))
 
     def _stop_in_order(self, world: World, fault: Leave, peer: SimulatedPeer) -> None:
         core = peer.core
@@ -281,10 +285,20 @@ class Injector:
         peer.submit(TransferLeaderships())
         world.after(random.Random(fault.draw).randrange(GOODBYE_NS), say_goodbye)
 
-    def _drain(self, world: World, fault: Leave, peer: SimulatedPeer) -> None:
-        """Wait until an evacuated peer has moved the open tasks of its local store away."""
+    def _drain(
+        self, world: World, fault: Leave, peer: SimulatedPeer, evacuated: PeerCore | None
+    ) -> None:
+        """Wait until an evacuated peer has moved the open tasks of its local store away.
+
+        `evacuated` is its process at the end of the evacuation. Like a real peer, it does not
+        leave while a route lists it, or with replicas that it has had since a restart.
+        """
         core = peer.core
         if core is not None and peer.is_running:
+            holds_replicas = core is not evacuated and bool(core.partitions.status())
+            if holds_replicas or core.partitions.is_listed(peer.peer):
+                self._evacuate(world, fault, peer)
+                return
             peer.submit(Drain())
             if peer.core is core and not (core.tasks.undecided or core.tasks.importing):
                 self._go(world, fault, peer)
@@ -292,7 +306,7 @@ class Injector:
         if peer.is_gone:
             del self._leaving[peer]
         else:
-            world.after(POSTPONED_NS, partial(self._drain, world, fault, peer))
+            world.after(POSTPONED_NS, partial(self._drain, world, fault, peer, evacuated))
 
     def _go(self, world: World, fault: Leave, peer: SimulatedPeer) -> None:
         """Stop a peer that has handed everything over, and count on its disk no more."""

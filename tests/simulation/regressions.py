@@ -161,6 +161,13 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("one-partition", 882900575),
     # A paused leader holds undo steps to be due, and its successor takes the workflow's result.
     ("runs", 417735010),
+    # A drain that would leave one peer waits for a lost peer until the operator removes it.
+    ("partitions-growing", 758071219),
+    ("partitions-growing", 758071240),
+    ("partitions-growing", 758071325),
+    ("partitions-recovery", 99170436),
+    # An evacuated peer restarts and gets a learner again before it leaves for good.
+    ("partitions-growing", 211123791),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.
