@@ -30,7 +30,7 @@ REGISTER_PREFIXES = (BUDGETS_PREFIX, RATES_PREFIX, SCHEDULES_PREFIX)
 DRAWN_MARK = "/~p~"
 """Marks an idempotency key that a client drew itself: such a key ends with this and a hint.
 
-The hint is 3 or 5 characters of a-z and 2-7 that a peer gave to the client. The task's id
+The hint is 3 to 9 characters of a-z and 2-7 that a peer gave to the client. The task's id
 ends with it, and so it chooses the task's partition.
 """
 VALUE_LIMIT = 8 * 1024 * 1024

@@ -191,6 +191,10 @@ class Catalogue:
         """Return whether a peer is known to have been revoked, so that it cannot come back."""
         return peer in self._outbox.forsaken or peer in self._trust.outcasts
 
+    def revoked(self) -> tuple[bytes, ...]:
+        """Return the peers that are known to have been revoked."""
+        return (*self._outbox.forsaken, *self._trust.outcasts)
+
     def name_of(self, peer: bytes) -> str:
         """Return the name under which a peer is shown to users."""
         name = self._names.get(peer) or self._remembered.get(peer)

@@ -396,6 +396,8 @@ class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):
     view: TaskView | None
     unavailable: str = ""
     """Why it is not known whether the task exists; empty if that is known."""
+    has_unknown_keeper: bool = False
+    """Only a peer that nobody here knows could have it, so it may stay unavailable for good."""
 
 
 class TasksListed(msgspec.Struct, frozen=True, tag="tasks.listed"):

@@ -299,6 +299,8 @@ class Following:
         """Return whether a peer that is away may have a task in its local store."""
         if followed.peer and followed.peer not in self._outbox.forsaken:
             return True
+        if self._leaders.has_unknown_keeper(task):
+            return True
         return was_drawn_for_local_store(task) and bool(self._leaders.absent_keepers(task))
 
     def _unknown(self, task: str, ends: dict[bytes, list[Settled]]) -> None:

@@ -7,13 +7,17 @@ A hint also names the task's *keepers*, which are the peers that may have the ta
 stores. A lookup that misses in the partition therefore knows whom to ask first. Only a call of a
 partition with a single voter can end at another peer.
 
-    partition               a task that is replicated from the start
-    tag, partition          a task without a key, which may start at the peer with that tag
-    tag, tag, partition     a key that a client drew: the tags of the leader and the client's peer
-    `LOCAL_MARK`, peer      work that this peer accepted while no partition was reachable
+    partition                   a task that is replicated from the start
+    tag, partition              a task without a key, which may start at the peer with that tag
+    tag, tag, partition         a key that a client drew: the tags of the leader and the client's peer
+    peer, `LOCAL_MARK`, peer    work that this peer accepted while no partition was reachable
 
 Tags are short, so an id may also name a peer by chance. That costs a message, or an `Unavailable`
 for an unknown task while that peer is away.
+
+The last kind is a *local hint*, and an id that ends with one is a *local id*. Local ids are longer
+than all others, so no hash is one by chance. A local id therefore shows that its keeper exists or
+has existed, even to a peer that has never met it.
 """
 
 import hashlib
@@ -26,8 +30,8 @@ HINTS_REMEMBERED = 256
 """Each call needs the same few hints and tags several times."""
 LOCAL = -1
 """The partition of a task that is only in its peer's local store."""
-UNKEYED_ID_LENGTH, KEYED_ID_LENGTH = 16, 20
-HINT_LENGTH = 3
+UNKEYED_ID_LENGTH, KEYED_ID_LENGTH, LOCAL_ID_LENGTH = 16, 20, 24
+HINT_LENGTH, LOCAL_HINT_LENGTH = 3, 9
 TAG_LENGTH = 2
 LOCAL_MARK = "77"
 """Stands before the hint of work that was accepted while no partition was reachable."""
@@ -35,8 +39,12 @@ LOCAL_MARK = "77"
 _ALPHABET = "abcdefghijklmnopqrstuvwxyz234567"
 _BASE32 = bytes(ord(_ALPHABET[index & 31]) for index in range(256))
 _DIGITS = {letter: digit for digit, letter in enumerate(_ALPHABET)}
-_DRAWN = re.compile(re.escape(DRAWN_MARK) + r"([a-z2-7]{3}|[a-z2-7]{5}|[a-z2-7]{7})\Z")
-_DRAWN_LENGTH = len(DRAWN_MARK) + 2 * TAG_LENGTH + HINT_LENGTH
+_LOCAL_HINT = rf"[a-z2-7]{{4}}{LOCAL_MARK}[a-z2-7]{{3}}"
+_LOCAL_ID = re.compile(rf"[a-z2-7]{{{LOCAL_ID_LENGTH - LOCAL_HINT_LENGTH}}}({_LOCAL_HINT})\Z")
+_DRAWN = re.compile(
+    re.escape(DRAWN_MARK) + rf"([a-z2-7]{{3}}|[a-z2-7]{{5}}|[a-z2-7]{{7}}|{_LOCAL_HINT})\Z"
+)
+_DRAWN_LENGTH = len(DRAWN_MARK) + LOCAL_HINT_LENGTH
 _UNKEYED = re.compile(rf"[a-z2-7]{{{UNKEYED_ID_LENGTH}}}\Z")
 
 
@@ -81,8 +89,9 @@ def drawn_hint(key: str) -> str:
 
 
 def with_hint(task: str, hint: str) -> str:
-    """Return an id whose last characters are replaced by a hint."""
-    return task[: len(task) - len(hint)] + hint
+    """Return an id whose last characters are replaced by a hint. A local hint makes it longer."""
+    length = LOCAL_ID_LENGTH if len(hint) == LOCAL_HINT_LENGTH else len(task)
+    return task[: length - len(hint)] + hint
 
 
 @lru_cache(HINTS_REMEMBERED)
@@ -100,13 +109,20 @@ def peer_tag(peer: bytes) -> str:
 
 def local_hint_of(peer: bytes) -> str:
     """Return the hint for work that a peer accepts while no partition is reachable."""
-    return LOCAL_MARK + hint_for(int.from_bytes(peer[:2], "big"))
+    start = peer[2:6].translate(_BASE32).decode()
+    return start + LOCAL_MARK + hint_for(int.from_bytes(peer[:2], "big"))
+
+
+def local_hint_in(task: str) -> str:
+    """Return the hint of a local id, or an empty string for any other text."""
+    found = _LOCAL_ID.match(task)
+    return "" if found is None else found[1]
 
 
 def hint_beside(task: str, keeper: bytes) -> str:
     """Return the hint that puts new ids beside a task of this peer's local store."""
     mark = LOCAL_MARK if was_drawn_for_local_store(task) else peer_tag(keeper)
-    return mark + task[-HINT_LENGTH:]
+    return local_hint_in(task) or mark + task[-HINT_LENGTH:]
 
 
 def tags_in(task: str) -> tuple[str, str]:
@@ -116,7 +132,11 @@ def tags_in(task: str) -> tuple[str, str]:
 
 
 def was_drawn_for_local_store(task: str) -> bool:
-    """Return whether an id may be that of a task which only one peer's local store has."""
+    """Return whether an id may be that of a task which only one peer's local store has.
+
+    Besides local ids, stored tasks may have ids of the usual length that end with the mark and
+    three characters. A hash can end like that by chance.
+    """
     return task[:-HINT_LENGTH].endswith(LOCAL_MARK)
 
 

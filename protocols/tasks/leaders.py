@@ -11,8 +11,10 @@ from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.ids import (
     HINT_LENGTH,
     LOCAL,
+    LOCAL_MARK,
     TAG_LENGTH,
     hint_for,
+    local_hint_in,
     local_hint_of,
     partition_of,
     peer_tag,
@@ -158,10 +160,22 @@ class Leaders:
             or not self._catalogue.has_departed(peer)
         ]
 
+    def has_unknown_keeper(self, task: str) -> bool:
+        """Return whether a local id names a peer of which this peer knows nothing.
+
+        That peer may never have reached the others, and still have the task. Or it was drained
+        long ago. Drained peers leave no record, so the two cases cannot be told apart.
+        """
+        hint = local_hint_in(task)
+        if not hint:
+            return False
+        known = (*self._catalogue.everybody(), *self.away(), *self._catalogue.revoked())
+        return hint not in map(local_hint_of, known)
+
     def _is_named(self, peer: bytes, task: str) -> bool:
         """Return whether an id names a peer as a keeper of its task."""
         if was_drawn_for_local_store(task):
-            return task.endswith(local_hint_of(peer))
+            return task.endswith(local_hint_of(peer)[-len(LOCAL_MARK) - HINT_LENGTH :])
         return peer_tag(peer) in tags_in(task) and self._has_hint(task)
 
     def _may_roam(self, task: str) -> bool:

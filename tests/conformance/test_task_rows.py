@@ -207,7 +207,9 @@ def test_ids_and_their_partitions_are_frozen():
     assert ids.keyed_id("default", f"k{DRAWN_MARK}abc") == "rvqyifjmj5yoxxgnuabc"
     assert ids.keyed_id("default", f"k{DRAWN_MARK}bbccabc").endswith("bbccabc")
     peer = bytes([0xFF, 0xBF]) + bytes(30)
-    assert (ids.peer_tag(peer), ids.local_hint_of(peer)) == ("76", "77757")
+    assert (ids.peer_tag(peer), ids.local_hint_of(peer)) == ("76", "aaaa77757")
+    assert ids.keyed_id("default", f"k{DRAWN_MARK}77757")[15:] == "77757"
+    assert ids.keyed_id("default", f"k{DRAWN_MARK}aaaa77757")[15:] == "aaaa77757"
     assert (DRAWN_MARK, ids.LOCAL_MARK, ids.hint_for(255)) == ("/~p~", "77", "ah7")
     assert [ids.partition_of(task, 16) for task in ("xyzabc", "xyz777", "?")] == [2, 15, 0]
     assert [ids.partition_of_name(name, 16) for name in ("a", "b", "c")] == [12, 15, 7]

@@ -8,14 +8,14 @@ import trio
 import trio.testing
 
 from mesh.local.messages import SettledTask
-from mesh.runtime.local_server.outcomes import RETURN_S, OutcomeService
+from mesh.runtime.local_server.outcomes import KEEPER_S, RETURN_S, OutcomeService
 from protocols.errors import Refused
 from protocols.tasks import commands, events
 from tests.runtime.test_task_service import settled, view
 
 
 class Core:
-    """Answers a lookup by the virtual time: ``found``, ``ended``, ``away`` or ``missing``."""
+    """Answers a lookup by the virtual time: found, ended, away, unmet or missing."""
 
     def __init__(self, state: Callable[[float], str]) -> None:
         self._state = state
@@ -25,8 +25,8 @@ class Core:
         state = self._state(trio.current_time())
         if isinstance(command, commands.LookUpTask):
             found = view("t") if state in ("found", "ended") else None
-            why = "no leader" if state == "away" else ""
-            self._service.notify(events.TaskLookedUp(command.request, found, why))
+            why = "no leader" if state in ("away", "unmet") else ""
+            self._service.notify(events.TaskLookedUp(command.request, found, why, state == "unmet"))
         elif state == "ended":
             self._service.notify(events.ChildrenSettled((settled("t"),)))
 
@@ -55,3 +55,15 @@ def test_a_client_that_lost_its_connection_waits_for_a_task_that_is_submitted_an
 def test_nobody_waits_for_ever_for_an_unreplicated_task_that_was_lost() -> None:
     with pytest.raises(Refused, match="no peer knows a task"):
         Core(lambda now: "found" if now < 1 else "missing").outcome()
+
+
+def test_a_task_whose_keeper_nobody_knows_is_waited_for_briefly_and_then_unavailable() -> None:
+    assert Core(lambda now: "unmet" if now < KEEPER_S / 2 else "ended").outcome().state == "done"
+    with pytest.raises(Refused) as refused:
+        Core(lambda now: "unmet").outcome()
+    assert refused.value.kind == "Unavailable"
+
+
+def test_a_client_that_was_waiting_already_waits_for_a_keeper_that_nobody_knows() -> None:
+    core = Core(lambda now: "unmet" if now < 10 * KEEPER_S else "ended")
+    assert core.outcome(again=True).state == "done"

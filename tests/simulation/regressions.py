@@ -168,6 +168,13 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("partitions-recovery", 99170436),
     # An evacuated peer restarts and gets a learner again before it leaves for good.
     ("partitions-growing", 211123791),
+    # A task is in the local store of a peer that the asked peer has never met.
+    ("custody", 38464590),
+    ("custody", 38464622),
+    # The same, and the keeper has been cut off from the others since it first started.
+    ("custody", 38464601),
+    ("custody", 38464705),
+    ("custody", 38464727),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.

@@ -2,8 +2,12 @@
 
 The caller has only the task's id. This service looks the task up, for as long as its partition is
 unavailable, and then attaches to it: from there on the core follows it across failovers.
+
+If only a peer that nobody here knows could have the task, it may have been forgotten long ago, and
+then no end would ever come. So that wait is short, unless the task has been seen or awaited before.
 """
 
+import math
 from collections.abc import Callable
 from typing import Any
 
@@ -12,7 +16,7 @@ import msgspec
 from mesh.local.messages import NIL, SettledTask
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
-from mesh.runtime.local_server.refusals import unknown_task
+from mesh.runtime.local_server.refusals import unavailable, unknown_task
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from protocols.errors import Refused
 from protocols.tasks.commands import AttachTasks, LookUpTask
@@ -29,6 +33,8 @@ WAITERS_LIMIT = 65_536
 RETRY_S = 0.5
 RETURN_S = 20.0
 """How long a missing task is looked for: its client may submit an unreplicated one anew."""
+KEEPER_S = 20.0
+"""How long a request waits to meet the peer that may have its task, if nobody here knows it."""
 RECHECK_S = 5.0
 """After so long, and then twice as long each time, a task that has not ended is looked up again.
 One that was not replicated may have been lost with its peer, and then no end would ever come."""
@@ -85,7 +91,7 @@ class OutcomeService:
         """Waits until a task has ended, and returns how.
 
         Raises:
-            Refused: UnknownTask, InvalidInput, or Busy.
+            Refused: UnknownTask, Unavailable, InvalidInput, or Busy.
         """
         wanted = checked(arguments, _OutcomeWanted)
         if self._count >= WAITERS_LIMIT:
@@ -112,6 +118,7 @@ class OutcomeService:
     async def _follow(self, wanted: _OutcomeWanted, waiter: _Waiter) -> Settled:
         task, waits = wanted.task, self._waits
         give_up_at = waits.time() + (RETURN_S if wanted.again else 0)
+        keeper_due = math.inf if wanted.again else waits.time() + KEEPER_S
         recheck_s = RECHECK_S
         while waiter.end is None:
             found = await self._look_up(task)
@@ -119,7 +126,9 @@ class OutcomeService:
                 await self._submit(AttachTasks(self._next(), (task,)))
                 await waits.at_most(waiter.ended, recheck_s)
                 recheck_s *= 2
-                give_up_at = waits.time() + RETURN_S
+                give_up_at, keeper_due = waits.time() + RETURN_S, math.inf
+            elif found.has_unknown_keeper and keeper_due <= waits.time() and waiter.end is None:
+                raise unavailable(f"task {task}", found.unavailable)
             elif found.unavailable or waits.time() < give_up_at:
                 await waits.at_most(waiter.ended, RETRY_S)
             elif waiter.end is None:

@@ -7,6 +7,9 @@ them the leader is asked once more, because the task may have been imported mean
 unknown only if all of them have said so; otherwise it is unavailable. The id of a caller's key is
 in no local store, so the leader's answer is final.
 
+This peer may never have met a keeper. A local id shows by itself that one is missing, and a task
+with such an id is unavailable until its keeper has answered or has been revoked.
+
 Messages may be lost, so each is sent again. All of these requests can be repeated safely.
 """
 
@@ -41,6 +44,10 @@ ID_LIMIT = 64
 HERE, LEADER, KEEPERS, OTHERS, LEADER_AGAIN = range(5)
 """Who is being asked."""
 LOCAL_STORES = (KEEPERS, OTHERS)
+UNKNOWN_KEEPER = (
+    "it was accepted by a peer that could reach no partition, and this peer does not know that "
+    "one; either that peer is away and still has it, or it was drained and the task was forgotten"
+)
 
 Command = (
     commands.LookUpTask
@@ -62,13 +69,14 @@ class _Lookup:
         numbers: Each phase asks under a new number. Only the last one can say where to go on.
         leader: The peer that was asked as the leader under the last number, or no bytes.
         asked: The peers that were asked, which alone may answer.
+        searched: The keepers that were asked for their local stores.
         absent: The keepers that were away when the others were asked.
         silent: The peers that have not said yet whether their local stores have the task.
     """
 
     __slots__ = (
         "absent", "again_at", "asked", "claimed_by", "command", "due", "leader", "message",
-        "numbers", "phase", "phase_ends", "silent", "task",
+        "numbers", "phase", "phase_ends", "searched", "silent", "task",
     )  # fmt: skip
 
     def __init__(self, command: Command, task: str, message: AboutOne, due: int) -> None:
@@ -81,6 +89,7 @@ class _Lookup:
         self.numbers: list[int] = []
         self.leader = b""
         self.asked: dict[bytes, None] = {}
+        self.searched: set[bytes] = set()
         self.absent: list[bytes] = []
         self.silent: dict[bytes, None] = {}
         self.again_at, self.phase_ends = 0, NEVER
@@ -185,6 +194,7 @@ class Lookups:
         lookup.phase, lookup.phase_ends, lookup.again_at = phase, NEVER, now + pause
         if phase == KEEPERS:
             lookup.silent = dict.fromkeys(self._leaders.keepers(lookup.task))
+            lookup.searched.update(lookup.silent)
             lookup.absent = self._leaders.absent_keepers(lookup.task)
         elif phase == OTHERS:
             lookup.silent |= dict.fromkeys(self._leaders.others(lookup.task))
@@ -257,18 +267,23 @@ class Lookups:
         elif verdict != UNKNOWN:
             lookup.claimed_by = verdict
             self._enter(lookup, lookup.phase, now)
-        elif lookup.phase == LEADER and (
-            self._leaders.keepers(lookup.task) or self._leaders.others(lookup.task)
-        ):
+        elif self._has_stores_to_search(lookup):
             self._enter(lookup, KEEPERS, now)
         else:
             self._fail(lookup, self._why_unsure(lookup))
+
+    def _has_stores_to_search(self, lookup: _Lookup) -> bool:
+        """Return whether local stores are yet to be asked, also that of a keeper that just came."""
+        keepers = self._leaders.keepers(lookup.task)
+        if lookup.phase == LEADER:
+            return bool(keepers or self._leaders.others(lookup.task))
+        return not lookup.searched.issuperset(keepers)
 
     def _why_unsure(self, lookup: _Lookup) -> str:
         """Return why a task that its partition does not have may exist all the same."""
         missing = [*lookup.silent, *lookup.absent, *self._leaders.absent_keepers(lookup.task)]
         if not missing:
-            return ""
+            return UNKNOWN_KEEPER if self._leaders.has_unknown_keeper(lookup.task) else ""
         names = " or ".join(map(self._catalogue.name_of, dict.fromkeys(missing)))
         return f"it may be in the local store of {names}, which does not answer"
 
@@ -307,7 +322,7 @@ class Lookups:
         command, request, task = lookup.command, lookup.command.request, lookup.task
         event: msgspec.Struct
         if isinstance(command, commands.LookUpTask):
-            event = events.TaskLookedUp(request, None, unavailable)
+            event = events.TaskLookedUp(request, None, unavailable, unavailable == UNKNOWN_KEEPER)
         elif isinstance(command, commands.CancelTasks):
             event = events.CancelAnswered(request, task, "", unavailable)
         elif isinstance(command, commands.AskAboutRun):

@@ -1,0 +1,96 @@
+"""A task is not reported as unknown just because the asked peer has never met its keeper."""
+
+import pytest
+
+from mesh.limits import DRAWN_MARK
+from protocols.machine import SECOND_NS
+from protocols.signals import MemberForgotten
+from protocols.tasks import commands, events
+from protocols.tasks.ids import local_hint_of
+from protocols.tasks.messages import FindTask
+from tests.protocols.members import down
+from tests.protocols.tasks.mesh import hanging, spec
+from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+
+
+def cut_off_and_forgotten(made, by):
+    """Cut `w` off, and leave some peers knowing nothing of it."""
+    made.isolate("w")
+    for name in by:
+        made[name].command(MemberForgotten(made["w"].id, may_return=False))
+    made.run(3 * SECOND_NS)
+
+
+def with_a_task_at_a_peer_that_nobody_knows(run=None, has_key=False, skill="echo"):
+    made = founded(run)
+    cut_off_and_forgotten(made, by="abc")
+    key = made.drawn_key("w", is_local=True) if has_key else ""
+    (task,) = made.submit("w", spec(skill, key=key), is_local=has_key)
+    made.run(SECOND_NS)
+    return made, task
+
+
+def is_unknown(told):
+    return told.view is None and not told.unavailable
+
+
+@pytest.mark.parametrize("has_key", [False, True])
+def test_a_task_is_unavailable_until_its_keeper_has_been_met(has_key):
+    made, task = with_a_task_at_a_peer_that_nobody_knows(has_key=has_key)
+    made.sent.clear()
+    told = made.look_up("b", task)
+    assert told.unavailable
+    assert told.has_unknown_keeper
+    assert {to for _, to, message in made.sent if isinstance(message, FindTask)} == {"a"}
+    made.heal()
+    assert made.look_up("b", task).view.state == "done"
+
+
+def test_a_message_for_such_a_task_is_not_refused_as_unknown():
+    made, task = with_a_task_at_a_peer_that_nobody_knows(hanging)
+    request = made.send("b", commands.SendToTask, task, "id", "news", spec().input)
+    assert made.answer("b", request, events.GivenAnswered).refusal == "Unreachable"
+
+
+def test_whoever_attaches_to_such_a_task_gets_its_end_once_its_keeper_has_been_met():
+    made, task = with_a_task_at_a_peer_that_nobody_knows()
+    request = made.send("b", commands.AttachTasks, (task,))
+    assert not made.answer("b", request, events.TasksAttached).unknown
+    made.heal()
+    made.run_until(lambda: task in made["b"].settled)
+    assert made["b"].settled[task].state == "done"
+
+
+def test_a_local_id_is_unknown_once_its_keeper_has_denied_it_or_was_revoked():
+    made = founded()
+    task = id_of(made.drawn_key("w", is_local=True))
+    assert is_unknown(made.look_up("b", task))
+    cut_off_and_forgotten(made, by="abc")
+    assert made.look_up("b", task).unavailable
+    made["b"].command(down(made["w"].id, "revoked"))
+    assert is_unknown(made.look_up("b", task))
+
+
+def test_a_member_whose_id_begins_like_the_keepers_does_not_answer_for_it():
+    made = founded()
+    hint = local_hint_of(made["w"].id[:2] + bytes(byte ^ 1 for byte in made["w"].id[2:]))
+    assert made.look_up("b", id_of(f"k{DRAWN_MARK}{hint}")).has_unknown_keeper
+
+
+@pytest.mark.parametrize(
+    "task", ["nothing", "7" * 16, "7" * 20, "a" * 24, "no-such-task-at-all77abc"]
+)
+def test_a_made_up_id_is_unknown(task):
+    assert is_unknown(founded().look_up("b", task))
+
+
+def test_a_keeper_that_is_met_during_a_lookup_is_asked():
+    made = founded(workers="wx")
+    cut_off_and_forgotten(made, by="abcx")
+    (task,) = made.submit("w", spec(key=made.drawn_key("w")), is_awaited=True)
+    made.pause("x", is_noticed=False)
+    request = made.send("b", commands.LookUpTask, task)
+    made.run(SECOND_NS // 4)
+    made.heal()
+    made.resume("x")
+    assert made.answer("b", request, events.TaskLookedUp).view.state == "done"
