@@ -9,7 +9,16 @@ from protocols.tasks import messages
 from protocols.tasks.cancelling import judged
 from protocols.tasks.custodian import Custodian
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.messages import NOT_HERE, PENDING, AboutAll, AboutOne, Redirect, TaskFound
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.messages import (
+    KEEPERS_LIMIT,
+    NOT_HERE,
+    PENDING,
+    AboutAll,
+    AboutOne,
+    Redirect,
+    TaskFound,
+)
 from protocols.tasks.state.schedule import is_schedule
 from protocols.tasks.state.task import Task
 
@@ -19,8 +28,9 @@ Survey = messages.TasksTold | messages.RedriveTold | messages.QuestionsFound | m
 class Answering:
     """Answers for one custodian."""
 
-    def __init__(self, keyring: Keyring, custodian: Custodian) -> None:
+    def __init__(self, keyring: Keyring, leaders: Leaders, custodian: Custodian) -> None:
         self._keyring = keyring
+        self._leaders = leaders
         self._custodian = custodian
         self._outbox = custodian.outbox
 
@@ -34,7 +44,10 @@ class Answering:
         found = partitions.locate(message.task, message.partition)
         if not isinstance(found, Task):
             is_prompt = found in (NOT_HERE, PENDING)
-            self._outbox.send(link, Redirect(message.request, found), prompt=is_prompt)
+            leaders = self._leaders
+            keepers = (*leaders.absent_keepers(message.task), *leaders.keepers(message.task))
+            redirect = Redirect(message.request, found, keepers=keepers[:KEEPERS_LIMIT])
+            self._outbox.send(link, redirect, prompt=is_prompt)
             return
         partitions.confirm(found.partition)
         mark = self._outbox.mark()
@@ -85,9 +98,13 @@ class Answering:
             case messages.QuestionsWanted():
                 answer = custodian.questions.wanted(message)
                 is_miss = bool(message.question) and not answer.questions
+                if is_miss:
+                    answer = replace(answer, keepers=self._absent(message.question))
             case messages.KeeperWanted():
                 answer = custodian.questions.keeper(message)
                 is_miss = not answer.task
+                if is_miss:
+                    answer = replace(answer, keepers=self._absent(message.question))
         if answer is None:
             return
         led = tuple(custodian.partitions.by_number)
@@ -95,3 +112,6 @@ class Answering:
             custodian.partitions.confirm(partition)
         importing = tuple(custodian.store.importing)
         self._outbox.send(link, replace(answer, partitions=led, importing=importing))
+
+    def _absent(self, question: str) -> tuple[bytes, ...]:
+        return tuple(self._leaders.absent_keepers_of_question(question)[:KEEPERS_LIMIT])

@@ -195,6 +195,8 @@ class QuestionsListed(msgspec.Struct, frozen=True, tag="tasks.questions-listed")
     silent: tuple[bytes, ...] = ()
     unavailable: tuple[int, ...] = ()
     """The partitions for which no leader has answered."""
+    has_unknown_keeper: bool = False
+    """The question that was asked for was not found, and a peer that is not known may have it."""
 
 
 class GivenAnswered(msgspec.Struct, frozen=True, tag="tasks.given-answered"):

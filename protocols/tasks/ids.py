@@ -9,7 +9,7 @@ partition with a single voter can end at another peer.
 
     partition                   a task that is replicated from the start
     tag, partition              a task without a key, which may start at the peer with that tag
-    tag, tag, partition         a key that a client drew: the tags of the leader and the client's peer
+    tag, tag, partition         a client's key, with the tags of the leader and the client's peer
     peer, `LOCAL_MARK`, peer    work that this peer accepted while no partition was reachable
 
 Tags are short, so an id may also name a peer by chance. That costs a message, or an `Unavailable`

@@ -160,6 +160,20 @@ class Leaders:
             or not self._catalogue.has_departed(peer)
         ]
 
+    def absent_keepers_of_question(self, question: str) -> list[bytes]:
+        """Return the absent peers that have to answer before a question is reported as unknown.
+
+        Only a local id names its keeper, and any other question may be at any peer. One that left
+        in an orderly way has handed its tasks over if it could.
+        """
+        if local_hint_in(question):
+            return [peer for peer in self.away() if self._is_named(peer, question)]
+        return [peer for peer in self.away() if not self._catalogue.has_departed(peer)]
+
+    def known_peers(self) -> set[bytes]:
+        """Return the peers that are here, are away or have been revoked."""
+        return {*self._catalogue.everybody(), *self.away(), *self._catalogue.revoked()}
+
     def has_unknown_keeper(self, task: str) -> bool:
         """Return whether a local id names a peer of which this peer knows nothing.
 
@@ -167,10 +181,7 @@ class Leaders:
         long ago. Drained peers leave no record, so the two cases cannot be told apart.
         """
         hint = local_hint_in(task)
-        if not hint:
-            return False
-        known = (*self._catalogue.everybody(), *self.away(), *self._catalogue.revoked())
-        return hint not in map(local_hint_of, known)
+        return bool(hint) and hint not in map(local_hint_of, self.known_peers())
 
     def _is_named(self, peer: bytes, task: str) -> bool:
         """Return whether an id names a peer as a keeper of its task."""

@@ -17,6 +17,7 @@ from protocols.wire import (
     CountField,
     Message,
     NameField,
+    PeerIdField,
     SignatureField,
     TextField,
 )
@@ -42,6 +43,9 @@ AskedField = Annotated[int, msgspec.Meta(ge=LOCAL, lt=PARTITIONS_LIMIT)]
 """The partition that the sender thinks the receiver leads. `LOCAL` asks for whatever it has."""
 LedField = Annotated[tuple[PartitionField, ...], msgspec.Meta(max_length=PARTITIONS_LIMIT)]
 """The partitions that an answer covers."""
+KEEPERS_LIMIT = 16
+KeepersField = Annotated[tuple[PeerIdField, ...], msgspec.Meta(max_length=KEEPERS_LIMIT)]
+"""Peers whose local stores may have what the sender lacks. The asker may never have met them."""
 NOT_HERE, UNKNOWN, PENDING, GRANTED, SHARED, CONFLICT = range(-1, -7, -1)
 VerdictField = Annotated[int, msgspec.Meta(ge=CONFLICT, lt=PARTITIONS_LIMIT)]
 """What a peer says of an id: the partition that has claimed it, or one of the numbers above."""
@@ -324,6 +328,7 @@ class Redirect(Message, frozen=True, array_like=True, tag="tasks.redirect"):
     request: CountField
     partition: VerdictField
     task: Annotated[str, msgspec.Meta(max_length=64)] = ""
+    keepers: KeepersField = ()
 
 
 class TaskFound(Message, frozen=True, array_like=True, tag="tasks.found"):
@@ -565,6 +570,7 @@ class QuestionsFound(Message, frozen=True, array_like=True, tag="tasks.questions
     left: CountField = 0
     partitions: LedField = ()
     importing: LedField = ()
+    keepers: KeepersField = ()
 
 
 class KeeperWanted(Message, frozen=True, array_like=True, tag="tasks.keeper"):
@@ -582,6 +588,7 @@ class KeeperFound(Message, frozen=True, array_like=True, tag="tasks.keeper-found
     place: Annotated[str, msgspec.Meta(max_length=128)] = ""
     partitions: LedField = ()
     importing: LedField = ()
+    keepers: KeepersField = ()
 
 
 class Answered(Message, frozen=True, array_like=True, tag="tasks.answered"):

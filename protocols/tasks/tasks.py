@@ -109,7 +109,7 @@ class Tasks:
             compile_schema, rng, self._may_submit, CustodianOutbox(boot, outbox.forsaken),
         )  # fmt: skip
         self._store = store = custodian.store
-        self._answering = Answering(keyring, custodian)
+        self._answering = Answering(keyring, leaders, custodian)
         self._failover = Failover(me, leaders, custodian, rows)
         self._imports = Imports(
             leaders, store, custodian.partitions, custodian.promotion, custodian.followers,

@@ -46,7 +46,7 @@ FROZEN = [
     (messages.FindTask(request=1, task="t", partition=2), "94aa7461736b732e66696e6401a17402"),
     (
         messages.Redirect(request=1, partition=messages.PENDING, task="t"),
-        "94ae7461736b732e726564697265637401fda174",
+        "95ae7461736b732e726564697265637401fda17490",
     ),
     (
         messages.CancelTask(
@@ -75,11 +75,11 @@ FROZEN = [
     (messages.KeeperWanted(request=1, question="q"), "93ac7461736b732e6b656570657201a171"),
     (
         messages.KeeperFound(request=1, task="t", place="p", partitions=(2,), importing=(5,)),
-        "96b27461736b732e6b65657065722d666f756e6401a174a17091029105",
+        "97b27461736b732e6b65657065722d666f756e6401a174a1709102910590",
     ),
     (
         messages.QuestionsFound(request=1, questions=(), left=2, partitions=(3,), importing=(5,)),
-        "96b57461736b732e7175657374696f6e732d666f756e6401900291039105",
+        "97b57461736b732e7175657374696f6e732d666f756e640190029103910590",
     ),
     (
         messages.TasksTold(

@@ -22,7 +22,7 @@ from protocols.identity import text_id
 from protocols.tasks.commands import AnswerQuestion, ListQuestions, SendToTask
 from protocols.tasks.events import GivenAnswered, QuestionsListed
 from protocols.tasks.messages import DONE, QUESTIONS_LIMIT, Answered, QuestionView
-from protocols.tasks.requests.lookups import ID_LIMIT
+from protocols.tasks.requests.lookups import ID_LIMIT, UNKNOWN_KEEPER
 from protocols.wire import Signed, decode_as
 
 KEY_BYTES = 8
@@ -109,6 +109,8 @@ class QuestionService:
                 names = " or ".join(silent)
                 why = f"it may be in the local store of {names}, which does not answer"
                 raise unavailable(f"question {asked.id}", why)
+            if found.has_unknown_keeper:
+                raise unavailable(f"question {asked.id}", UNKNOWN_KEEPER)
             raise Refused(
                 "UnknownQuestion",
                 f"no peer knows a question {asked.id!r}: `mesh questions` lists the open ones",

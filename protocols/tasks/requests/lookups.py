@@ -8,7 +8,8 @@ unknown only if all of them have said so; otherwise it is unavailable. The id of
 in no local store, so the leader's answer is final.
 
 This peer may never have met a keeper. A local id shows by itself that one is missing, and a task
-with such an id is unavailable until its keeper has answered or has been revoked.
+with such an id is unavailable until its keeper has answered or has been revoked. The tags of other
+ids do not show that, so each peer that lacks the task names the keepers that it knows.
 
 Messages may be lost, so each is sent again. All of these requests can be repeated safely.
 """
@@ -28,7 +29,7 @@ from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import ANSWER_LIMIT, NOT_HERE, PENDING, UNKNOWN, AboutOne, Redirect
 from protocols.tasks.outbox import TaskOutbox
-from protocols.tasks.parameters import LOOKUPS_LIMIT, NEVER, TaskParameters
+from protocols.tasks.parameters import LOOKUPS_LIMIT, MEMBERS_LIMIT, NEVER, TaskParameters
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED
 from protocols.tasks.workflows.answers import ANSWERED
@@ -45,8 +46,8 @@ HERE, LEADER, KEEPERS, OTHERS, LEADER_AGAIN = range(5)
 """Who is being asked."""
 LOCAL_STORES = (KEEPERS, OTHERS)
 UNKNOWN_KEEPER = (
-    "it was accepted by a peer that could reach no partition, and this peer does not know that "
-    "one; either that peer is away and still has it, or it was drained and the task was forgotten"
+    "it began in the local store of a peer that is not known here; either that peer is away and "
+    "still has it, or that peer was drained and the task has been forgotten"
 )
 
 Command = (
@@ -71,12 +72,13 @@ class _Lookup:
         asked: The peers that were asked, which alone may answer.
         searched: The keepers that were asked for their local stores.
         absent: The keepers that were away when the others were asked.
+        reported: The keepers that the asked peers have named.
         silent: The peers that have not said yet whether their local stores have the task.
     """
 
     __slots__ = (
         "absent", "again_at", "asked", "claimed_by", "command", "due", "leader", "message",
-        "numbers", "phase", "phase_ends", "searched", "silent", "task",
+        "numbers", "phase", "phase_ends", "reported", "searched", "silent", "task",
     )  # fmt: skip
 
     def __init__(self, command: Command, task: str, message: AboutOne, due: int) -> None:
@@ -91,6 +93,7 @@ class _Lookup:
         self.asked: dict[bytes, None] = {}
         self.searched: set[bytes] = set()
         self.absent: list[bytes] = []
+        self.reported: set[bytes] = set()
         self.silent: dict[bytes, None] = {}
         self.again_at, self.phase_ends = 0, NEVER
 
@@ -247,6 +250,8 @@ class Lookups:
         if lookup is None or message.request != lookup.numbers[-1] or link not in lookup.asked:
             return
         verdict = message.partition
+        if len(lookup.reported) < MEMBERS_LIMIT:
+            lookup.reported.update(message.keepers)
         if message.task and isinstance(lookup.message, messages.MessageGiven):
             lookup.task, lookup.claimed_by = message.task, LOCAL
             lookup.message = replace(lookup.message, task=message.task)
@@ -282,6 +287,8 @@ class Lookups:
     def _why_unsure(self, lookup: _Lookup) -> str:
         """Return why a task that its partition does not have may exist all the same."""
         missing = [*lookup.silent, *lookup.absent, *self._leaders.absent_keepers(lookup.task)]
+        if lookup.reported:
+            missing += sorted(lookup.reported - self._leaders.known_peers())
         if not missing:
             return UNKNOWN_KEEPER if self._leaders.has_unknown_keeper(lookup.task) else ""
         names = " or ".join(map(self._catalogue.name_of, dict.fromkeys(missing)))

@@ -44,6 +44,7 @@ from protocols.tasks.requests.lookups import (
     BUSY_NS,
     ID_LIMIT,
     SOON_NS,
+    UNKNOWN_KEEPER,
     Lookups,
     check_given,
     decoded_view,
@@ -68,7 +69,10 @@ class _Survey:
 
     Attributes:
         waiting: The members that have not answered in this round, and how many tasks each has told.
-        absent: The peers that were away when this round began.
+        absent: The peers that may have the question, and were away when this round began.
+        known: The peers that this one knew then.
+        unmet: The peers that may have the question according to members, and were not known.
+        has_unknown_keeper: The question's id named an unknown peer when this round began.
         covered: The partitions whose leaders have answered.
         importing: The partitions that members were sending tasks to in this round.
         has_lost_member: A member went down without an answer, and may have done what was asked.
@@ -81,6 +85,9 @@ class _Survey:
         self.begun = begun
         self.waiting: dict[bytes, int] = {}
         self.absent: list[bytes] = []
+        self.known: set[bytes] = set()
+        self.unmet: set[bytes] = set()
+        self.has_unknown_keeper = False
         self.covered: set[int] = set()
         self.importing: set[int] = set()
         self.has_lost_member = False
@@ -152,7 +159,10 @@ class Surveys:
                 survey.again_at = now + SOON_NS
                 return
             survey.waiting = dict.fromkeys((self._me, *self._catalogue.members), 0)
-            survey.absent = self._leaders.away()
+            if question := _question_of(survey.command):
+                survey.absent = self._leaders.absent_keepers_of_question(question)
+                survey.known = self._leaders.known_peers()
+                survey.has_unknown_keeper = self._leaders.has_unknown_keeper(question)
             survey.round_ends = now + self._parameters.lookup_ns
         elif not survey.waiting or survey.round_ends <= now:
             survey.covered -= survey.importing
@@ -209,6 +219,8 @@ class Surveys:
         if answer is not None:
             survey.covered.update(answer.partitions)
             survey.importing.update(answer.importing)
+        if isinstance(answer, messages.QuestionsFound | messages.KeeperFound):
+            survey.unmet |= set(answer.keepers) - survey.known
         if not survey.waiting:
             self._look_at(survey, now)
 
@@ -315,7 +327,8 @@ class Surveys:
                 found = sorted(survey.questions.values(), key=order)
                 told = tuple(found[: min(command.limit, QUESTIONS_LIMIT)])
                 left += len(found) - len(told)
-                event = QuestionsListed(command.request, told, left, silent, missing)
+                is_unmet = survey.has_unknown_keeper and not told
+                event = QuestionsListed(command.request, told, left, silent, missing, is_unmet)
             case AnswerQuestion():
                 unsure = self._why_unsure(survey)
                 text = f"no peer knows a question {command.question!r}"
@@ -327,24 +340,21 @@ class Surveys:
         self._outbox.emit(event)
 
     def _silent(self, survey: _Survey) -> tuple[bytes, ...]:
-        """Return the peers whose answers are missing.
-
-        The id of a question names no peer, so one that was not found may be in the local store of
-        any absent peer. A peer that left in an orderly way has handed its tasks over if it could.
-        """
+        """Return the peers whose answers are missing, and absent ones that may have a question."""
         question = _question_of(survey.command)
         if not _is_id(question) or question in survey.questions:
             return tuple(survey.waiting)
-        absent = [*survey.absent, *self._leaders.away()]
-        missed = [peer for peer in absent if not self._catalogue.has_departed(peer)]
-        return tuple(dict.fromkeys((*survey.waiting, *missed)))
+        absent = (*survey.absent, *self._leaders.absent_keepers_of_question(question))
+        unmet = [peer for peer in sorted(survey.unmet) if not self._catalogue.has_departed(peer)]
+        return tuple(dict.fromkeys((*survey.waiting, *absent, *unmet)))
 
     def _why_unsure(self, survey: _Survey) -> str:
         """Return why what was not found may exist all the same, or an empty string."""
         if not self._is_covered(survey):
             return self._leaders.why_unavailable(next(iter(self._missing(survey)), LOCAL))
-        silent = ", ".join(map(self._catalogue.name_of, self._silent(survey)))
-        return f"{silent} did not answer" if silent else ""
+        if silent := ", ".join(map(self._catalogue.name_of, self._silent(survey))):
+            return f"{silent} did not answer"
+        return UNKNOWN_KEEPER if survey.has_unknown_keeper else ""
 
     def wake(self, now: int) -> None:
         """Ask again, and end what was not answered in time."""

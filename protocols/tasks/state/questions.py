@@ -16,6 +16,7 @@ from itertools import islice
 import msgspec
 
 from protocols.tasks.events import QuestionOpened
+from protocols.tasks.ids import LOCAL_HINT_LENGTH, LOCAL_ID_LENGTH, local_hint_in
 from protocols.tasks.messages import (
     ASK,
     NIL,
@@ -51,18 +52,20 @@ def question_id(task: Task, step: KeptStep) -> str:
     """Return the short id of a question. For a workflow it is the same at every leader.
 
     The id at a place changes after a continue-as-new with a state, and with each attempt at a plain
-    task, so that an answer is never applied to another question.
+    task, so that an answer is never applied to another question. If the task has a local id, so
+    has the question, which shows every peer who may have it.
     """
+    hint = local_hint_in(task.id)
     digest = hashlib.blake2b(
         f"{task.id} {step.place} {step.label}".encode(),
-        digest_size=ID_LENGTH,
+        digest_size=LOCAL_ID_LENGTH - LOCAL_HINT_LENGTH if hint else ID_LENGTH,
         person=b"mesh question",
     )
     if not task.envelope.is_workflow:
         digest.update(step.begun_wall_ns.to_bytes(8, "big"))
     elif task.steps is not None and task.steps.state != NIL:
         digest.update(task.steps.state)
-    return digest.digest().translate(_BASE32).decode()
+    return digest.digest().translate(_BASE32).decode() + hint
 
 
 class Questions:

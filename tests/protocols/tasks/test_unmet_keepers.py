@@ -4,11 +4,13 @@ import pytest
 
 from mesh.limits import DRAWN_MARK
 from protocols.machine import SECOND_NS
-from protocols.signals import MemberForgotten
+from protocols.signals import DepartureLearned, MemberForgotten
 from protocols.tasks import commands, events
 from protocols.tasks.ids import local_hint_of
 from protocols.tasks.messages import FindTask
 from tests.protocols.members import down
+from tests.protocols.tasks.attempt import Attempt, give_answer, questions
+from tests.protocols.tasks.handlers import ask
 from tests.protocols.tasks.mesh import hanging, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of
 
@@ -94,3 +96,56 @@ def test_a_keeper_that_is_met_during_a_lookup_is_asked():
     made.heal()
     made.resume("x")
     assert made.answer("b", request, events.TaskLookedUp).view.state == "done"
+
+
+def test_a_call_is_unavailable_while_any_member_misses_its_keeper():
+    made = founded(workers="wx")
+    cut_off_and_forgotten(made, by="abc")
+    (task,) = made.submit("w", spec(key=made.drawn_key("w")), is_awaited=True)
+    made.run(SECOND_NS)
+    assert "local store of" in made.look_up("b", task).unavailable
+    made["b"].command(down(made["w"].id, "revoked"))
+    assert is_unknown(made.look_up("b", task))
+
+
+def refusal_of_answer(made, question):
+    return made.answer("b", give_answer(made, "b", question, "yes"), events.GivenAnswered).refusal
+
+
+def listed(made, question):
+    request = made.send("b", commands.ListQuestions, question=question)
+    return made.answer("b", request, events.QuestionsListed)
+
+
+def question_at_w(made):
+    (task,) = made.submit("w", spec("flow"))
+    Attempt(made, task).begin(ask("1"))
+    (question,) = questions(made, "w").questions
+    return question.id
+
+
+def test_a_question_is_unavailable_until_its_keeper_has_been_met():
+    made = founded(hanging)
+    cut_off_and_forgotten(made, by="abc")
+    question = question_at_w(made)
+    assert refusal_of_answer(made, question) == "Unreachable"
+    assert listed(made, question).has_unknown_keeper
+    assert refusal_of_answer(made, "mistyped") == "UnknownQuestion"
+    made.heal()
+    assert refusal_of_answer(made, question) == ""
+
+
+def test_a_question_is_unavailable_if_its_keeper_has_stopped_without_handing_it_over():
+    made = founded(hanging)
+    cut_off_and_forgotten(made, by="")
+    question = question_at_w(made)
+    for name in "abc":
+        made[name].command(DepartureLearned(made["w"].id))
+    assert refusal_of_answer(made, question) == "Unreachable"
+
+
+def test_a_question_that_names_no_keeper_is_unavailable_while_any_member_misses_a_peer():
+    made = founded()
+    cut_off_and_forgotten(made, by="ab")
+    assert refusal_of_answer(made, "abcdefghij") == "Unreachable"
+    assert listed(made, "abcdefghij").silent == (made["w"].id,)
