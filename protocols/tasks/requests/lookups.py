@@ -15,6 +15,7 @@ Messages may be lost, so each is sent again. All of these requests can be repeat
 """
 
 import hashlib
+from collections.abc import Iterable
 
 import msgspec
 from msgspec.structs import replace
@@ -286,11 +287,16 @@ class Lookups:
 
     def _why_unsure(self, lookup: _Lookup) -> str:
         """Return why a task that its partition does not have may exist all the same."""
-        missing = [*lookup.silent, *lookup.absent, *self._leaders.absent_keepers(lookup.task)]
+        missing = [*lookup.silent, *lookup.absent]
         if lookup.reported:
             missing += sorted(lookup.reported - self._leaders.known_peers())
+        return self.why_out_of_reach(lookup.task, missing)
+
+    def why_out_of_reach(self, task: str, silent: Iterable[bytes] = ()) -> str:
+        """Return which local store may have a task that was not found, or an empty string."""
+        missing = [*silent, *self._leaders.absent_keepers(task)]
         if not missing:
-            return UNKNOWN_KEEPER if self._leaders.has_unknown_keeper(lookup.task) else ""
+            return UNKNOWN_KEEPER if self._leaders.has_unknown_keeper(task) else ""
         names = " or ".join(map(self._catalogue.name_of, dict.fromkeys(missing)))
         return f"it may be in the local store of {names}, which does not answer"
 

@@ -320,6 +320,8 @@ class Surveys:
                     f"it may or may not have been redriven, because {unsure}; check its state "
                     "before you submit it again",
                 )
+                for task in [task for task, why in reasons.items() if why == UNKNOWN_HERE]:
+                    reasons[task] = self._lookups.why_out_of_reach(task) or UNKNOWN_HERE
                 redriven, refused = tuple(survey.redrive.redriven), tuple(reasons.items())
                 event = TasksRedriven(command.request, redriven, refused, silent, missing, unknown)
             case ListQuestions():

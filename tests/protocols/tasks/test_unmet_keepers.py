@@ -149,3 +149,15 @@ def test_a_question_that_names_no_keeper_is_unavailable_while_any_member_misses_
     cut_off_and_forgotten(made, by="ab")
     assert refusal_of_answer(made, "abcdefghij") == "Unreachable"
     assert listed(made, "abcdefghij").silent == (made["w"].id,)
+
+
+@pytest.mark.parametrize("forgotten_by", ["", "abc"])
+def test_a_redrive_does_not_call_a_task_unknown_while_its_keeper_is_away(forgotten_by):
+    made = founded()
+    cut_off_and_forgotten(made, forgotten_by)
+    (task,) = made.submit("w", spec())
+    request = made.send("b", commands.RedriveTasks, (task, "nothing"))
+    told = made.answer("b", request, events.TasksRedriven)
+    assert "local store" in dict(told.refused)[task]
+    assert dict(told.refused)["nothing"] == "not known here"
+    assert not told.outcome_unknown
