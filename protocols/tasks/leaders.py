@@ -248,11 +248,18 @@ class Leaders:
         best = sorted(self.terms) or [each for each in every if self.of(each, now)] or every
         return best[number % len(best)]
 
+    @property
+    def may_be_unknown(self) -> bool:
+        """Whether no member may know this peer yet, so that only a local id would lead to it."""
+        return not (self.count or self.is_standalone)
+
     def hint(self, number: int, now: int) -> str:
         """Return the hint for a client's keys.
 
         Its calls run at the leader, or here if the leader is lost before the client sends them.
         """
+        if self.may_be_unknown:
+            return self.local_hint()
         partition = self.preferred(number, now)
         # A silent leader is still named, because a client takes another hint as worth another try.
         route = None if partition in self.terms else self._routes.get(partition)

@@ -260,6 +260,7 @@ class ClientSubmissions:
         if is_fast:
             elsewhere = [each for each in partitions if each not in leaders.terms]
             is_needless = all(leaders.has_one_voter(e) or not leaders.of(e, now) for e in elsewhere)
+            hint = leaders.local_hint() if leaders.may_be_unknown else hint
             may_keep = leaders.may_keep_here(task or hint for task in ids)
             return hint if is_needless and may_keep else None
         is_waiting = now < order.begun + DRAWN_PATIENCE_NS and self._may_be_electing(now)

@@ -12,7 +12,7 @@ from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
 from tests.protocols.tasks.handlers import ask
 from tests.protocols.tasks.mesh import hanging, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh_with_partitions import HOSTED, MeshWithPartitions, founded, id_of
 
 
 def cut_off_and_forgotten(made, by):
@@ -161,3 +161,19 @@ def test_a_redrive_does_not_call_a_task_unknown_while_its_keeper_is_away(forgott
     assert "local store" in dict(told.refused)[task]
     assert dict(told.refused)["nothing"] == "not known here"
     assert not told.outcome_unknown
+
+
+@pytest.mark.parametrize("has_key", [False, True])
+def test_a_call_at_a_peer_that_has_never_reached_the_others_is_not_unknown(has_key):
+    made = MeshWithPartitions(*"abcw")
+    for name in "abc":
+        made.start(name)
+    made.lead("a")
+    made.isolated.add("w")
+    made.start("w", *HOSTED)
+    (task,) = made.submit("w", spec(key=made.drawn_key("w") if has_key else ""), is_awaited=True)
+    made.run(SECOND_NS)
+    assert made.look_up("b", task).unavailable
+    made.heal()
+    made.run(SECOND_NS)
+    assert made.look_up("b", task).view.state == "done"
