@@ -527,7 +527,8 @@ class Calls:
 
         This returns at once, without waiting for a peer. The handle's `result` keeps waiting while
         the mesh replaces a failed leader, and raises `Refused` with the kind ``UnknownTask`` only
-        if there is no such task.
+        if there is no such task. It raises the kind ``Unavailable`` after 20 s if only a peer that
+        is not known could have the task.
 
         Args:
             task: The task's id.

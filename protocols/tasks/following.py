@@ -4,7 +4,8 @@ Each task is asked for at the peer that last said that it has it. While that pee
 after it has denied having the task, the leader of the task's partition is asked. If the leader does
 not know the task either, the keepers that its id names are asked for their local stores, and then
 the other members. After each search the leader is asked once more, because the task may have been
-imported meanwhile. Only then is it unknown.
+imported meanwhile. Only then is it unknown. A task with a local id is awaited for as long as its
+keeper is away, even if this peer has never met that one.
 
 Questions carry a round number. A leader's "unknown" counts only if it was asked for after the last
 thing that was learnt about the task.
