@@ -23,10 +23,13 @@ def open_folder(at: Path | None, guess: bool = False) -> Any:
 
 
 def running_peers(folder: Any) -> list[Any]:
-    """The local peers that run; where none does the verb ends."""
+    """Return the running local peers, except revoked ones that are still stopping.
+
+    The command ends if there is none.
+    """
     from mesh.runtime.process.launcher import running
 
-    runs = running(folder)
+    runs = [name for name in running(folder) if not folder.peer_folder(name).revoked.exists()]
     entries = [entry for entry in folder.peers() if entry.name in runs]
     if not entries:
         _nobody_runs(folder)

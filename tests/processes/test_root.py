@@ -146,3 +146,12 @@ def test_a_rotation_that_was_interrupted_is_ended_by_the_next(
     assert "root-key" in anna.cli("root", "rotate", "--root-key", str(another), expect=2).err
     wrong = anna.cli("root", "rotate", "--root-key", row["old_key"], expect=2)
     assert "is not the current root key" in wrong.err
+
+
+def test_a_rotation_skips_a_revoked_peer_that_is_still_stopping(
+    folders: dict[str, LocalMesh],
+) -> None:
+    anna = folders["anna"]
+    # A peer writes this file when it learns of its revocation, a while before its process ends.
+    anna.folder.peer_folder("peer-2").revoked.write_text("revoked")
+    assert anna.cli("root", "rotate").row["renewed"] == ["peer-1"]
