@@ -142,7 +142,7 @@ def was_drawn_for_local_store(task: str) -> bool:
 
 def is_unkeyed_id(text: str) -> bool:
     """Return whether a text has the form of the ids that `Ids` makes."""
-    return _UNKEYED.match(text) is not None
+    return _UNKEYED.match(text) is not None or bool(local_hint_in(text))
 
 
 def partition_of(task: str, count: int) -> int:

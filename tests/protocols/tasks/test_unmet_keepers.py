@@ -177,3 +177,11 @@ def test_a_call_at_a_peer_that_has_never_reached_the_others_is_not_unknown(has_k
     made.heal()
     made.run(SECOND_NS)
     assert made.look_up("b", task).view.state == "done"
+
+
+def test_a_leader_accepts_a_task_whose_parent_has_a_local_id():
+    made = founded(hanging)
+    key = made.drawn_key("w", is_local=True)
+    (parent,) = made.submit("w", spec(key=key), is_awaited=True, is_local=True)
+    answer = made.answer("w", made.offer("w", spec(parent=parent)))
+    assert answer.copies > 1
