@@ -132,7 +132,7 @@ class Promotion:
 
     def _can_move_at_once(self, task: Task) -> bool:
         is_led = self._leaders.partition_of(task.id) in self._leaders.terms
-        return is_led and not self.is_held_back(task)
+        return is_led and not (self.is_held_back(task) or self._outbox.is_full)
 
     def is_held_back(self, task: Task) -> bool:
         """Return whether a task stays local for now, even if this peer leads its partition."""
@@ -179,7 +179,7 @@ class Promotion:
         ready: dict[int, list[Task]] = {}
         wanted, self._wanted = self._wanted, {}
         for task in wanted:
-            if self._can_move_at_once(task) and not self._outbox.is_full:
+            if self._can_move_at_once(task):
                 ready.setdefault(self._leaders.partition_of(task.id), []).append(task)
             else:
                 self._put_off(task)

@@ -6,7 +6,8 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.messages import AWAY, SLEEP, CancelJobs, ImportChunk, ImportProgress
+from protocols.tasks.messages import AWAY, RECEIVE, SLEEP, CancelJobs, ImportChunk, ImportProgress
+from protocols.tasks.state import commit_outbox
 from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt, answer_the_question, questions
 from tests.protocols.tasks.handlers import ask, note, timed
@@ -441,3 +442,18 @@ def test_an_expired_local_task_is_stopped_while_a_partition_commits_nothing():
     made.run(200 * MILLISECOND_NS)
     assert any(isinstance(message, CancelJobs) for _, _, message in made.sent)
     assert not attempt.is_running
+
+
+def test_the_steps_of_a_task_that_cannot_move_yet_end_in_their_recorded_order(monkeypatch):
+    made = founded(hanging)
+    (task,) = made.submit("a", spec(key=made.drawn_key("a")), is_awaited=True)
+    attempt = Attempt(made, task)
+    made.stall_disks()
+    made.offer("a", spec(key="k"))
+    monkeypatch.setattr(commit_outbox, "HELD_LIMIT", 1)
+    receive = attempt.begin(timed("1", RECEIVE, 10_000, "news"))
+    sleep = attempt.begin(timed("2", SLEEP, 100))
+    made.send("a", commands.SendToTask, task, "id", "news", raw(1))
+    made.run(150 * MILLISECOND_NS)
+    assert made["a"].view(task).partition == LOCAL
+    assert [each.request for each in made["w"].seen(events.StepAnswered)] == [receive, sleep]
