@@ -91,7 +91,7 @@ class Mesh:
 def test_a_peer_without_the_right_submits_runs_follows_and_looks_up_a_task(founders: int) -> None:
     mesh = Mesh(founders)
     mesh.submit(mesh.guest)
-    assert mesh.until(ChildrenAccepted).copies in ((2, 3) if founders == 3 else (1,))
+    assert mesh.until(ChildrenAccepted).copies == (3 if founders == 3 else 1)
     assert mesh.until(ChildrenSettled).settled[0].state == "done"
     mesh.guest.submit(LookUpTask(77, TASK))
     assert mesh.until(TaskLookedUp).view.state == "done"

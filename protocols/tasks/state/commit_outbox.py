@@ -6,7 +6,8 @@ confirmed it. The exceptions are marked: prompt messages, signals between the ma
 and effects that concern tasks in the local store.
 
 An acknowledgement is made before its commit, and the partition's voters may change in between. So
-its number of copies is only an upper bound until it leaves, when the commit report lowers it.
+its number of copies, which counts the voters that are up, is lowered to one if the commit turns out
+to be on a single disk.
 
 Invariants:
     nothing-early: held effects leave in order, and only after the commits that they wait for.
@@ -190,9 +191,9 @@ class CustodianOutbox(TaskOutbox):
             self._released += 1
             self._held_count -= len(step.effects)
             self._held_bytes -= step.size
-            copies = min([self._copies.get(each, 1) for each in step.commits], default=0)
+            is_single = any(self._copies.get(each, 1) <= 1 for each in step.commits)
             self._leaving += [
-                _with_at_most(copies, effect) if copies else effect
+                _with_one_copy(effect) if is_single else effect
                 for effect in step.effects
                 if not (type(effect) is Send and effect.to in self.forsaken)
             ]
@@ -249,16 +250,16 @@ def _waits(effect: Effect) -> bool:
     return False
 
 
-def _with_at_most(copies: int, effect: Effect) -> Effect:
-    """Return an effect that claims no more than this many copies, if it is an acknowledgement."""
+def _with_one_copy(effect: Effect) -> Effect:
+    """Return an effect that claims no more than one copy, if it is an acknowledgement."""
     if type(effect) is Send:
         answer = effect.message
-        if type(answer) is messages.SubmitAnswer and answer.copies > copies:
-            return replace(effect, message=replace(answer, copies=copies))
+        if type(answer) is messages.SubmitAnswer and answer.copies > 1:
+            return replace(effect, message=replace(answer, copies=1))
     elif type(effect) is Emit:
         event = effect.event
-        if type(event) is events.TasksAccepted and event.copies > copies:
-            return Emit(replace(event, copies=copies))
+        if type(event) is events.TasksAccepted and event.copies > 1:
+            return Emit(replace(event, copies=1))
     return effect
 
 

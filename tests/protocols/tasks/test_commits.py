@@ -46,16 +46,23 @@ def test_one_slow_follower_holds_nothing_up():
     made = founded()
     made.stall_disks("c")
     answer = made.answer("a", made.offer("a", spec()))
-    assert answer.copies == 2
+    assert answer.copies >= 2
     assert made.result(answer.tasks[0]) == ("done", 1)
 
 
-def test_a_child_is_accepted_with_the_copies_of_its_commit():
+@pytest.mark.parametrize("name", "aw")
+def test_a_healthy_mesh_of_three_acknowledges_three_copies(name):
+    """Programs written for addc65ee submit tasks until they get this number."""
+    made = founded()
+    assert made.answer(name, made.offer(name, spec(key="k"))).copies == 3
+
+
+def test_a_child_is_accepted_with_as_many_copies_as_voters_are_up():
     made, attempt = with_attempt()
     made.release_disks()
     made.stall_disks("c")
     attempt.call("1")
-    assert [each.copies for each in made["a"].seen(events.TasksAccepted) if each.parent] == [2]
+    assert [each.copies for each in made["a"].seen(events.TasksAccepted) if each.parent] == [3]
 
 
 @pytest.mark.parametrize("name", "ab")
