@@ -80,7 +80,7 @@ class ReplicaRecord(msgspec.Struct, array_like=True):
         listed_at: The term and index of the latest configuration that it has stored and that lists
             this replica, or (0, 0).
         retired_with: The latest configuration in its log when it was retired, so that the log need
-            not be read again. If an older record lacks it, the applied configuration stands in.
+            not be read again. Older records lack it.
     """
 
     partition: int

@@ -4,8 +4,11 @@ A change shows in memory at once and reaches the disk with the next write. The r
 the same write as the entries and rows that it describes, so they always agree.
 """
 
+import contextlib
+
 import msgspec
 
+from protocols.errors import StorageCorrupt
 from protocols.partitions.layout import (
     PAGE_BYTES,
     PEER_SPACE,
@@ -36,10 +39,15 @@ class StoredReplica:
         self._writes = surroundings.writes
         self.log = StoredLog(record.log, surroundings.store, self._writes, surroundings.parameters)
         self.is_changed = False
-        self._configurations = [] if record.is_retired else self._read_configurations()
+        self._configurations: list[Entry] = []
         """The unapplied entries that change the configuration. They are kept in memory, because
-        the store lacks the entries of a write that has not ended. The log of a retired replica is
-        not read, so damage to it does not stop the peer."""
+        the store lacks the entries of a write that has not ended."""
+        if not record.is_retired:
+            self._configurations = self._read_configurations()
+        elif record.retired_with is None:
+            # Only an older record needs its log. Damage to a retired log must not stop the peer.
+            with contextlib.suppress(StorageCorrupt):
+                self._configurations = self._read_configurations()
 
     @classmethod
     def create(

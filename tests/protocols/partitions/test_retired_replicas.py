@@ -1,7 +1,10 @@
 """A retired replica's log is read only if its partition is recovered from it."""
 
+import msgspec
+import pytest
+
 from protocols.partitions.commands import Recover, RetireReplicas
-from protocols.partitions.layout import log_key, read_replicas
+from protocols.partitions.layout import PEER_SPACE, REPLICA_PREFIX, log_key, read_replicas
 from protocols.partitions.store import Change, ChangeRows, Write
 from tests.protocols.partitions.cluster import Cluster, id_of, name_of
 from tests.protocols.partitions.test_surveys import survey
@@ -50,3 +53,17 @@ def test_a_replica_that_is_recovered_forgets_the_configuration_that_it_retired_w
     assert status.voters == (status.replica,)
     cluster.commit({})
     assert cluster["c"].rows() == {b"key": b"value"}
+
+
+@pytest.mark.parametrize(("is_damaged", "voters"), [(False, "abc"), (True, "a")])
+def test_an_older_record_gets_its_configuration_from_the_log_if_it_can(is_damaged, voters):
+    cluster, record = stop_with_a_retired_replica()
+    older = msgspec.msgpack.encode(msgspec.structs.astuple(record)[:9])
+    changes = [ChangeRows(PEER_SPACE, (Change(REPLICA_PREFIX + record.replica, older),))]
+    if is_damaged:
+        damage = Change(log_key(record.applied.index + 1), b"no entry")
+        changes.append(ChangeRows(record.log.space, (damage,)))
+    cluster["c"].store.apply(Write(tuple(changes), True))
+    cluster.start("c")
+    (status,) = cluster["c"].machine.status()
+    assert "".join(sorted(map(name_of, status.voters))) == voters
