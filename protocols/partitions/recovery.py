@@ -71,8 +71,14 @@ def by_partition(replicas: Iterable[HeldReplica]) -> Mapping[int, list[HeldRepli
 
 
 def best_of(replicas: Sequence[HeldReplica]) -> HeldReplica:
-    """Return the most up-to-date replica. Of equal ones it prefers a voter."""
-    return max(
-        replicas,
-        key=lambda each: (each.progress, each.configuration.is_voter(each.replica), each.replica),
-    )
+    """Return the most up-to-date replica.
+
+    Of equal ones it prefers a voter, and then one that is not retired, because the log of a retired
+    replica may be damaged without its peer having noticed.
+    """
+
+    def rank(each: HeldReplica) -> tuple[tuple[Generation, int, int], bool, bool, bytes]:
+        is_voter = each.configuration.is_voter(each.replica)
+        return each.progress, is_voter, not each.is_retired, each.replica
+
+    return max(replicas, key=rank)

@@ -67,3 +67,14 @@ def test_an_older_record_gets_its_configuration_from_the_log_if_it_can(is_damage
     cluster.start("c")
     (status,) = cluster["c"].machine.status()
     assert "".join(sorted(map(name_of, status.voters))) == voters
+
+
+def test_a_recovery_prefers_a_running_replica_to_an_equal_retired_one():
+    cluster = Cluster("abcde", replication=5)
+    cluster.commit({b"key": b"value"})
+    cluster.run(1)
+    for name in "abc":
+        cluster.kill(name, reason=None)
+    cluster.submit("e", RetireReplicas())
+    (lost,) = survey(cluster, "d")
+    assert name_of(lost.best.replica) == "d"
