@@ -281,9 +281,9 @@ def name_anew(folder: Any, entry: Any, root_key: Path) -> bool:
     return bool(_is_epoch(entry, epoch)["epoch"] >= epoch)
 
 
-def _is_epoch(entry: Any, epoch: int) -> Any:
+def _is_epoch(entry: Any, epoch: int, timeout_s: float = TAKE_OFF_S) -> Any:
     """What a peer says of the electors, once an epoch has begun, or after a while."""
-    until = time.monotonic() + TAKE_OFF_S
+    until = time.monotonic() + timeout_s
     while True:
         told = ask_peer(entry, "electorate", None)
         if told["epoch"] >= epoch or time.monotonic() > until:
@@ -291,7 +291,9 @@ def _is_epoch(entry: Any, epoch: int) -> Any:
         time.sleep(LOOK_S)
 
 
-def take_off(folder: Any, entry: Any, root_key: Path | None, elector: str) -> bool:
+def take_off(
+    folder: Any, entry: Any, root_key: Path | None, elector: str, timeout_s: float = TAKE_OFF_S
+) -> bool:
     """Takes an elector off the list before it is revoked, where the others can at once.
 
     Args:
@@ -299,6 +301,7 @@ def take_off(folder: Any, entry: Any, root_key: Path | None, elector: str) -> bo
         entry: that peer.
         root_key: the file of the root's key, if it is not in the folder.
         elector: its id.
+        timeout_s: how long the electors have to commit the change.
 
     Returns:
         Whether it is one no more. It is where the key is not there, no quorum is without it,
@@ -322,7 +325,7 @@ def take_off(folder: Any, entry: Any, root_key: Path | None, elector: str) -> bo
     epoch = told["epoch"] + 1
     bundle = make_bundle(root, epoch, tuple(map(peer_of_text, others)))
     ask_peer(entry, "propose-electorate", {"bundle": bundle})
-    return elector not in _is_epoch(entry, epoch)["electors"]
+    return elector not in _is_epoch(entry, epoch, timeout_s)["electors"]
 
 
 def _check_list(electors: list[str]) -> None:

@@ -6,7 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
-from mesh.cli.electors import take_off
+from mesh.cli.electors import SETTLE_S, take_off
 from mesh.cli.interrupts import on_interrupt
 from mesh.cli.local_peers import ASK_S, ask_peer, eligible_first, open_folder, running_peers
 from mesh.cli.options import DirOption, JsonOption, duration_option
@@ -179,7 +179,7 @@ def _leave_electorate(folder: Any, entry: Any, root_key: Path | None, others: li
     electors = ask_peer(others[0], "electorate", None)["electors"]
     if entry.id not in electors:
         return
-    if not take_off(folder, others[0], root_key, entry.id):
+    if not take_off(folder, others[0], root_key, entry.id, SETTLE_S):
         fail(
             f"{entry.name} is one of {len(electors)} electors, and could not be removed from "
             "their list: that needs the root key (--root-key) and a quorum without its own vote. "
