@@ -105,12 +105,12 @@ class EndsHaveReasons:
             self._due.pop(task, None)
         elif world.workflows.is_undoing(world, task):
             world.coverage["undo steps run after a deadline"] += 1
-            del self._due[task]
+            due = self._due.pop(task)
             self._undoing[task] = "deadline-kept"
             leader, view = next(each for each in world.views(task) if each[1].ends_as)
             if view.partition != LOCAL:
                 self._uncommitted[task] = (leader, world.now)
-                self._look_for_commit(world, task)
+                self._look_for_commit(world, task, due)
         elif world.shows_end(task) or world.workflows.may_have_gone_on(world, task):
             del self._due[task]
         elif self._is_late(world, task) and any(world.views(task)):
@@ -118,11 +118,15 @@ class EndsHaveReasons:
         else:
             world.after(LATE_NS // 10, partial(self._look_at_deadline, world, task))
 
-    def _look_for_commit(self, world: World, task: str) -> None:
-        if task in self._uncommitted and not has_committed_undo(world.peers, task):
-            world.after(LATE_NS // 10, partial(self._look_for_commit, world, task))
-        else:
+    def _look_for_commit(self, world: World, task: str, due: Instant) -> None:
+        """Look until an expiry is committed. If it is lost, the next leader owes the deadline."""
+        if task not in self._uncommitted or has_committed_undo(world.peers, task):
             self._uncommitted.pop(task, None)
+            return
+        if task not in self._due and not world.workflows.is_undoing(world, task):
+            self._due[task] = due
+            self._look_at_deadline(world, task)
+        world.after(LATE_NS // 10, partial(self._look_for_commit, world, task, due))
 
     def _is_late(self, world: World, task: str) -> bool:
         if task not in self._due:

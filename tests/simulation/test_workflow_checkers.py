@@ -290,6 +290,21 @@ def test_only_a_failover_undoes_an_expiry_and_only_before_its_commit(
         task.ends("done")
 
 
+def test_a_deadline_still_holds_after_an_expiry_was_lost_with_its_leader(monkeypatch):
+    task = Task(EndsHaveReasons(can_fail=True))
+    monkeypatch.setattr(task.world.promises, "is_led", lambda: True)
+    view = SimpleNamespace(state="waiting", ends_as="expired", partition=0)
+    monkeypatch.setattr(task.world, "views", lambda _: [(task.peer, view)])
+    monkeypatch.setattr(ends, "has_committed_undo", lambda peers, name: False)
+    task.world.requests[1] = (TaskSpec(SAGA, encoded({}), deadline_ms=1_000),)
+    task.tell(TasksAccepted(1, ("t",), SAGA, "", copies=2))
+    task.world.run(2 * SECOND_NS)
+    task.world.promises.changed_at, view.ends_as = task.world.now, ""
+    task.world.run(10 * SECOND_NS)
+    with expect("deadline-kept"):
+        task.world.run(60 * SECOND_NS)
+
+
 @pytest.mark.parametrize("is_deposed", [False, True])
 def test_only_undo_steps_that_are_due_at_its_leader_void_a_result(is_deposed, monkeypatch):
     checker = AcknowledgedResultsCount()
