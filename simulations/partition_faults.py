@@ -44,14 +44,16 @@ class PartitionInjector(Injector):
         return super().is_done and not self._operator.recoveries
 
     def evacuate_lost_peers(self, world: World) -> None:
-        """Have the lost peers evacuated if too few others stay to replace their replicas.
-
-        This also ends a drain that would leave a single peer, and so waits for a lost one.
-        """
-        staying = [peer for peer in world.members if peer not in self._leaving]
-        if len(staying) < self._load.replication:
+        """Have the lost peers evacuated if too few others remain to replace their replicas."""
+        if len(world.members) < self._load.replication:
             for peer in self._lost:
                 self.evacuations.start(world, peer, lambda: None)
+
+    def unblock_drains(self, world: World) -> None:
+        """Remove the lost peers if a drain would leave one peer, because it waits for them."""
+        if self._leaving and sum(peer not in self._leaving for peer in world.members) == 1:
+            while self._lost:
+                self.evacuations.start(world, self._lost.pop(), lambda: None)
 
     def _victim(self, world: World, who: str, rng: random.Random) -> SimulatedPeer | None:
         """Choose among the members. A ``busy`` one leads, and a ``working`` one has replicas."""

@@ -108,6 +108,8 @@ class PartitionRun:
         world.run_until(self._is_mended, OPERATIONS_NS + WATCHDOG_NS, STEP_NS)
         self._await_operator(lambda: not self.operator.recoveries)
         self._await_service()
+        self.injector.unblock_drains(world)
+        self._await_operator(lambda: self.injector.is_done)
         self.injector.evacuate_lost_peers(world)
         self._await_operator(lambda: self.injector.is_done)
         if self._load.fixed_membership:
