@@ -37,8 +37,9 @@ def test_a_replay_comes_to_the_same_state(tmp_path: Path) -> None:
 
 
 def test_a_replay_goes_on_from_segment_to_segment(tmp_path: Path) -> None:
-    flight = Flight(tmp_path, SMALL)
-    flight.run(120)
+    # So many tasks fill the first segment, and their state stays under a quarter of the limit.
+    flight = Flight(tmp_path, 2 * SMALL)
+    flight.run(260)
     flight.core.close(in_order=True)
     assert len(segments(tmp_path)) > 2
     whole = reexecute(tmp_path)
@@ -295,7 +296,7 @@ def test_an_image_changes_no_class() -> None:
     # A pickle may set attributes of whatever it holds: here `__eq__` and `hidden`.
     changes = pushed("__eq__") + named("builtins", "set") + pushed("hidden") + b"\x88"
     hostile = named("mesh.core.recorded_core", "Tape") + b"N}(" + changes + b"u\x86b"
-    with pytest.raises(NotAnImage, match="changes Tape"):
+    with pytest.raises(NotAnImage, match="changes the class Tape"):
         thaw(b"\x80\x05" + hostile + b".", {})
     assert dict(vars(Tape)) == before
 
