@@ -61,6 +61,8 @@ class EndsHaveReasons:
         """Workflows that must end after undo steps, and the invariant that says so."""
         self._uncommitted: dict[str, tuple[SimulatedPeer, Instant]] = {}
         """Those whose expiry has been seen only in a leader's memory: at which one, and when."""
+        self._vanished: set[str] = set()
+        """Those of them whose expiry no peer has shown at some later time."""
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Follows tasks from their acceptance to their end."""
@@ -110,6 +112,7 @@ class EndsHaveReasons:
             leader, view = next(each for each in world.views(task) if each[1].ends_as)
             if view.partition != LOCAL:
                 self._uncommitted[task] = (leader, world.now)
+                self._vanished.discard(task)
                 self._look_for_commit(world, task, due)
         elif world.shows_end(task) or world.workflows.may_have_gone_on(world, task):
             del self._due[task]
@@ -124,6 +127,7 @@ class EndsHaveReasons:
             self._uncommitted.pop(task, None)
             return
         if task not in self._due and not world.workflows.is_undoing(world, task):
+            self._vanished.add(task)
             self._due[task] = due
             self._look_at_deadline(world, task)
         world.after(LATE_NS // 10, partial(self._look_for_commit, world, task, due))
@@ -139,7 +143,8 @@ class EndsHaveReasons:
         world.coverage[f"ended: {state}"] += 1
         rule = self._undoing.pop(task, "")
         leader, seen_at = self._uncommitted.pop(task, (peer, world.now))
-        if rule == "deadline-kept" and (leader is not peer or world.promises.changed_at > seen_at):
+        was_lost = task in self._vanished and world.promises.changed_at > seen_at
+        if rule == "deadline-kept" and (leader is not peer or was_lost):
             # No client has heard of that expiry, and the next leader has its own clock.
             world.coverage["an expiry is lost with its leader"] += 1
             rule = ""

@@ -272,33 +272,37 @@ def test_a_workflow_that_outlasts_its_deadline_without_showing_undo_steps_is_cau
         task.ends("expired")
 
 
-@pytest.mark.parametrize("is_committed", [False, True])
-@pytest.mark.parametrize("has_failed_over", [False, True])
-def test_only_a_failover_undoes_an_expiry_and_only_before_its_commit(
-    is_committed, has_failed_over, monkeypatch
-):
+def expired_at_its_leader(monkeypatch, is_committed):
+    """A workflow whose leader shows that it has expired, and the view that shows it."""
     task = Task(EndsHaveReasons(can_fail=True))
+    monkeypatch.setattr(task.world.promises, "is_led", lambda: True)
     view = SimpleNamespace(state="waiting", ends_as="expired", partition=0)
     monkeypatch.setattr(task.world, "views", lambda _: [(task.peer, view)])
     monkeypatch.setattr(ends, "has_committed_undo", lambda peers, name: is_committed)
     task.world.requests[1] = (TaskSpec(SAGA, encoded({}), deadline_ms=1_000),)
     task.tell(TasksAccepted(1, ("t",), SAGA, "", copies=2))
     task.world.run(2 * SECOND_NS)
-    if has_failed_over:
+    return task, view
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+@pytest.mark.parametrize("has_restarted", [False, True])
+@pytest.mark.parametrize("has_vanished", [False, True])
+def test_only_a_failover_undoes_an_expiry_and_only_before_its_commit(
+    is_committed, has_restarted, has_vanished, monkeypatch
+):
+    task, view = expired_at_its_leader(monkeypatch, is_committed)
+    if has_restarted:
         task.world.promises.changed_at = task.world.now
-    with expect("" if has_failed_over and not is_committed else "deadline-kept"):
+    if has_vanished:
+        view.ends_as = ""
+    with expect("" if has_restarted and has_vanished and not is_committed else "deadline-kept"):
+        task.world.run(SECOND_NS // 10)
         task.ends("done")
 
 
 def test_a_deadline_still_holds_after_an_expiry_was_lost_with_its_leader(monkeypatch):
-    task = Task(EndsHaveReasons(can_fail=True))
-    monkeypatch.setattr(task.world.promises, "is_led", lambda: True)
-    view = SimpleNamespace(state="waiting", ends_as="expired", partition=0)
-    monkeypatch.setattr(task.world, "views", lambda _: [(task.peer, view)])
-    monkeypatch.setattr(ends, "has_committed_undo", lambda peers, name: False)
-    task.world.requests[1] = (TaskSpec(SAGA, encoded({}), deadline_ms=1_000),)
-    task.tell(TasksAccepted(1, ("t",), SAGA, "", copies=2))
-    task.world.run(2 * SECOND_NS)
+    task, view = expired_at_its_leader(monkeypatch, is_committed=False)
     task.world.promises.changed_at, view.ends_as = task.world.now, ""
     task.world.run(10 * SECOND_NS)
     with expect("deadline-kept"):
