@@ -29,7 +29,7 @@ class Replicas(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         placed: The replica at each peer of the placement, for those peers that have one.
         offered: New replicas at the other peers of the placement, which are no members yet.
-        healthy: The replicas that answer, and have done so since the placement was chosen.
+        healthy: The replicas that answer.
         caught_up: The healthy replicas that have the recent commits and the last configuration.
         lost: The replicas that are known to be wiped or retired.
         barred: The replicas whose peers are revoked or are being evacuated.
@@ -52,6 +52,12 @@ class Replicas(msgspec.Struct, frozen=True, kw_only=True):
     def surplus(self) -> list[bytes]:
         """The learners that the placement does not include."""
         return [each for each in self.configuration.learners if each not in self.placed.values()]
+
+    def relying_on(self, alive: AbstractSet[bytes]) -> "Replicas":
+        """Return the same replicas, with all but these taken to be silent."""
+        return msgspec.structs.replace(
+            self, healthy=self.healthy & alive, caught_up=self.caught_up & alive
+        )
 
 
 def next_configuration(placement: Placement, replicas: Replicas) -> Configuration | None:

@@ -4,7 +4,8 @@ At each step, the leader:
 
 1. describes the peers to `placement.py`, which says which of them should hold replicas;
 2. asks those that have none for a replica. A peer draws the id, stores it, and offers it;
-3. describes the replicas to `reconfiguration.py`, and makes the membership change that it returns.
+3. describes the replicas to `reconfiguration.py`, which says which membership change is next;
+4. makes that change once the replicas that it relies on have confirmed that they are alive.
 
 Nothing of this is stored. A new leader looks at the configuration and goes on from there.
 """
@@ -20,6 +21,7 @@ from protocols.partitions.placement import Placement, Site, Situation, place
 from protocols.partitions.reconfiguration import Replicas, next_configuration
 from protocols.partitions.routes import Route, peer_of
 from protocols.partitions.surroundings import Surroundings
+from protocols.raft.configuration import Configuration
 from protocols.raft.replica import Replica
 
 REQUEST_ELECTIONS = 2
@@ -37,6 +39,13 @@ class Request(msgspec.Struct):
     offered: bytes | None = None
 
 
+class Plan(msgspec.Struct, frozen=True):
+    """A membership change that a step has chosen, and that the next step may make."""
+
+    configuration: Configuration
+    chosen_at: Instant
+
+
 class Replacement:
     """Watches the replicas of a partition for its leader, and changes its configuration."""
 
@@ -52,9 +61,7 @@ class Replacement:
         self._lost: set[bytes] = set()
         self._requests: dict[bytes, Request] = {}
         self._passed_over_until: dict[bytes, Instant] = {}
-        self._placement: Placement | None = None
-        self._placed_at = now
-        """When the placement last changed."""
+        self._plan: Plan | None = None
         self._earlier_commit_index = 0
         self._rests_until = self._members_seen = 0
 
@@ -98,12 +105,11 @@ class Replacement:
         # A learner must have stored the entry that added it: see `StoredReplica.is_listed`.
         self._earlier_commit_index = max(self._earlier_commit_index, route.configuration_index)
         is_steady = not raft.change_pending and raft.transfer_target is None
-        if is_steady and self._has_majority(now):
-            self._step(route, now)
+        may_step = is_steady and self._has_majority(now)
+        self._plan = self._step(route, now) if may_step else None
         self._earlier_commit_index = raft.commit_index
         is_changing = raft.change_pending or self._requests or raft.configuration.learners
-        is_confirmed = all(self._has_answered(each, now) for each in raft.followers)
-        is_at_rest = is_steady and not is_changing and is_confirmed
+        is_at_rest = is_steady and not (is_changing or self._plan) and self._are_all_healthy(now)
         self._rests_until = now + self._surroundings.parameters.announce_ns if is_at_rest else 0
         self._members_seen = self._surroundings.members.changes
 
@@ -118,31 +124,19 @@ class Replacement:
     def _are_all_healthy(self, now: Instant) -> bool:
         return all(self.is_healthy(follower, now) for follower in self._raft.followers)
 
-    def _has_answered(self, replica: bytes, now: Instant) -> bool:
-        """Return whether a replica is healthy, and has answered since the placement changed.
-
-        A replica counts as healthy for a while after its death. A change of the voters that needs
-        it could neither end nor be taken back, and would leave the partition without a leader.
-        """
-        if replica == self._raft.id:
-            return True
-        heard = self._raft.followers[replica].last_heard_ns
-        return heard is not None and heard > self._placed_at and self.is_healthy(replica, now)
-
-    def _step(self, route: Route, now: Instant) -> None:
+    def _step(self, route: Route, now: Instant) -> Plan | None:
+        """Make the next change, or return it if it has to wait for answers."""
         for learner in self._raft.configuration.learners:
             if learner not in self._lost and self._has_failed(learner, now):
                 self._pass_over(peer_of(learner), now)
         situation = self._situation(now)
         placement = place(route.partition, self._founding.replication, situation)
         if placement is None:
-            return
-        if placement != self._placement:
-            self._placement, self._placed_at = placement, now
+            return None
         placed = self._placed(placement, situation)
         offered = self._request([p for p in placement.peers if p not in placed], route, now)
         members = self._raft.configuration.members
-        healthy = {each for each in members if self._has_answered(each, now)}
+        healthy = {each for each in members if self.is_healthy(each, now)}
         replicas = Replicas(
             configuration=self._raft.configuration,
             placed=placed,
@@ -153,8 +147,25 @@ class Replacement:
             barred={each for each in members if not self._may_hold(peer_of(each))},
         )
         wanted = next_configuration(placement, replicas)
-        if wanted is not None:
-            self._raft.change_configuration(wanted.voters, wanted.learners)
+        if wanted is None:
+            return None
+        if next_configuration(placement, replicas.relying_on(self._confirming(wanted))) != wanted:
+            return Plan(wanted, now)
+        self._raft.change_configuration(wanted.voters, wanted.learners)
+        return None
+
+    def _confirming(self, wanted: Configuration) -> set[bytes]:
+        """Return this replica, and those that have answered since the last step chose this change.
+
+        A replica counts as healthy for a while after its death. A change of the voters that needs
+        it could neither end nor be taken back, and would leave the partition without a leader.
+        """
+        plan, confirming = self._plan, {self._raft.id}
+        if plan is not None and plan.configuration == wanted:
+            for follower, progress in self._raft.followers.items():
+                if progress.last_heard_ns is not None and progress.last_heard_ns > plan.chosen_at:
+                    confirming.add(follower)
+        return confirming
 
     def _placed(self, placement: Placement, situation: Situation) -> dict[bytes, bytes]:
         """Return the replica at each peer of a placement that need not be asked for a new one."""

@@ -142,3 +142,41 @@ def test_an_evacuation_does_not_give_the_only_vote_to_a_peer_that_has_just_died(
     cluster.run(20)
     assert [cluster.voters(partition) for partition in range(3)] == ["abc"] * 3
     assert cluster.commit({b"key": b"value"}, partition=1).copies == 2
+
+
+def waiting_to_shrink():
+    """Return a mesh in which the evacuation of b waits for c. The vote is meant for a."""
+    cluster = Cluster("abc", partitions=3)
+    cluster.run(1)
+    assert cluster.leader(1) == "b"
+    cluster.kill("c")
+    cluster.submit("b", Evacuate(id_of("b")))
+    cluster.run(5)
+    return cluster
+
+
+@pytest.mark.parametrize("delay_s", [0.0, 0.1, 0.2, 0.3, 0.4])
+def test_an_evacuation_that_has_waited_does_not_give_the_only_vote_to_a_dead_peer(delay_s):
+    cluster = waiting_to_shrink()
+    cluster.run(delay_s)
+    cluster.kill("a", reason=None)
+    cluster.run(0.3)
+    cluster.start("c")
+    cluster.run(20)
+    assert [cluster.voters(partition) for partition in range(3)] == ["abc"] * 3
+    assert cluster.commit({b"key": b"value"}, partition=1).copies == 2
+    cluster.start("a")
+    cluster.until(lambda: cluster["b"].saw(Evacuated))
+
+
+def test_a_change_to_one_voter_that_has_begun_waits_for_that_voter_and_loses_nothing():
+    cluster = waiting_to_shrink()
+    cluster.commit({b"key": b"value"}, partition=1)
+    cluster.start("c")
+    cluster.until(lambda: len(cluster["b"].machine.status()[1].voters) == 1)
+    cluster.kill("a")
+    cluster.run(20)
+    assert cluster.leader(1) is None
+    cluster.start("a")
+    cluster.until(lambda: cluster["b"].saw(Evacuated))
+    assert cluster["a"].rows(1) == cluster["c"].rows(1) == {b"key": b"value"}
