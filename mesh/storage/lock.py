@@ -11,12 +11,14 @@ import time
 from pathlib import Path
 from types import TracebackType
 
-from mesh.local.discovery import LOCK_FILE
+from mesh.local.discovery import LOCK_FILE, running_pid
 from mesh.storage.files import write_atomically
 from protocols.errors import ConfigurationError
 
 PID_FILE = "pid"
-ATTEMPTS = 5
+ATTEMPTS = 500
+REFUSALS = 5
+"""The attempts end early once another peer has been found to hold the lock this often."""
 ATTEMPT_PAUSE_S = 0.02
 
 
@@ -52,19 +54,25 @@ class FolderLock:
             raise
 
     def _acquire(self) -> None:
-        # Somebody who only looks (`discovery.running_pid`) holds it for a moment.
-        for attempt in range(ATTEMPTS):
+        # A process that only checks the lock shares it briefly, or for longer on a busy machine.
+        refusals = 0
+        for _ in range(ATTEMPTS):
             try:
                 fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                if attempt < ATTEMPTS - 1:
-                    time.sleep(ATTEMPT_PAUSE_S)
+                pid = running_pid(self._folder)
             else:
                 return
-        pid = os.pread(self._descriptor, 32, 0).decode(errors="replace").strip() or "unknown"
+            refusals += pid is not None
+            if refusals == REFUSALS:
+                raise ConfigurationError(
+                    f"process {pid or 'unknown'} already runs a peer in {self._folder}: stop it "
+                    "first (`mesh down`), or use another folder"
+                )
+            time.sleep(ATTEMPT_PAUSE_S)
         raise ConfigurationError(
-            f"process {pid} already runs a peer in {self._folder}: stop it first "
-            "(`mesh down`), or use another folder"
+            f"cannot lock the folder {self._folder}, because another process keeps a shared lock "
+            "on it: a `mesh` command may be paused; resume or end it, and try again"
         )
 
     def release(self) -> None:

@@ -1,14 +1,17 @@
 """The lock on a peer's folder: one process, and it dies with it."""
 
+import fcntl
 import os
 import signal
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from mesh.local.discovery import running_pid
+from mesh.local.discovery import LOCK_FILE, running_pid
+from mesh.storage import lock as lock_module
 from mesh.storage.lock import FolderLock
 from protocols.errors import ConfigurationError
 
@@ -68,3 +71,24 @@ def test_a_folder_without_a_lock_file_runs_nothing(tmp_path: Path) -> None:
 def test_a_missing_folder_is_named(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match=r"cannot lock the folder .*nowhere"):
         FolderLock(tmp_path / "nowhere")
+
+
+@pytest.mark.parametrize("is_stuck", [False, True])
+def test_a_slow_process_that_only_checks_the_lock_is_not_taken_for_a_peer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_stuck: bool
+) -> None:
+    slept = []
+    with (tmp_path / LOCK_FILE).open("wb") as checked:
+        fcntl.flock(checked, fcntl.LOCK_SH)
+
+        def sleep(seconds: float) -> None:
+            slept.append(seconds)
+            if sum(slept) > 2 and not is_stuck:
+                fcntl.flock(checked, fcntl.LOCK_UN)
+
+        monkeypatch.setattr(lock_module, "time", SimpleNamespace(sleep=sleep))
+        if is_stuck:
+            with pytest.raises(ConfigurationError, match="may be paused"):
+                FolderLock(tmp_path)
+        else:
+            FolderLock(tmp_path).release()
