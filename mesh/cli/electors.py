@@ -8,6 +8,7 @@ import typer
 
 from mesh.cli.interrupts import on_interrupt
 from mesh.cli.local_peers import (
+    ASK_S,
     ID_SHOWN,
     ask_peer,
     id_of,
@@ -16,7 +17,7 @@ from mesh.cli.local_peers import (
     some_peer,
 )
 from mesh.cli.options import DirOption, JsonOption
-from mesh.cli.output import TIMED_OUT, fail, print_json, print_table
+from mesh.cli.output import FAILED, TIMED_OUT, fail, print_json, print_table
 
 SETTLE_S = 30.0
 LOOK_S = 0.1
@@ -307,6 +308,7 @@ def take_off(
         Whether it is one no more. It is where the key is not there, no quorum is without it,
         or they have not settled it soon: a revocation does not wait for that.
     """
+    from mesh.local.ask import NoAnswer, QuestionRefused, ask
     from mesh.local.leaving import THERE
     from mesh.storage.electorate import present_root
     from protocols.errors import ConfigurationError
@@ -317,14 +319,21 @@ def take_off(
         root = present_root(folder, root_key)
     except ConfigurationError:
         return False
+    # An earlier command's proposal may be committed at any moment, here or further down.
     told = ask_peer(entry, "electorate", None)
+    if elector not in told["electors"]:
+        return True
     states = {row["id"]: row["state"] for row in ask_peer(entry, "peers", None)}
     others = [each for each in told["electors"] if each != elector]
     if not others or sum(states.get(each) in THERE for each in others) < told["quorum"]:
         return False
     epoch = told["epoch"] + 1
     bundle = make_bundle(root, epoch, tuple(map(peer_of_text, others)))
-    ask_peer(entry, "propose-electorate", {"bundle": bundle})
+    try:
+        ask(Path(entry.socket), "propose-electorate", {"bundle": bundle}, timeout_s=ASK_S)
+    except (NoAnswer, QuestionRefused) as error:
+        if elector in ask_peer(entry, "electorate", None)["electors"]:
+            fail(f"{entry.name}: {error}", FAILED)
     return elector not in _is_epoch(entry, epoch, timeout_s)["electors"]
 
 

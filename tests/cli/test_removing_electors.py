@@ -2,16 +2,20 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from mesh.cli import electors, remove
+from mesh.local.ask import QuestionRefused
 from protocols.identity import text_id
 
 IDS = [text_id(bytes([number]) * 32) for number in range(4)]
+STAYING = SimpleNamespace(name="peer-1", socket="unused")
 
 
 def test_a_removal_waits_for_electors_that_are_slow_to_commit(monkeypatch, capsys):
     slept = []
 
-    def ask_peer(entry, verb, arguments):
+    def ask(socket, verb, arguments, timeout_s):
         if verb == "peers":
             return [{"id": each, "state": "alive"} for each in IDS[:3]]
         is_committed = sum(slept) > 2 * electors.TAKE_OFF_S
@@ -19,10 +23,31 @@ def test_a_removal_waits_for_electors_that_are_slow_to_commit(monkeypatch, capsy
 
     clock = SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append)
     monkeypatch.setattr(electors, "time", clock)
-    monkeypatch.setattr(electors, "ask_peer", ask_peer)
-    monkeypatch.setattr(remove, "ask_peer", ask_peer)
+    monkeypatch.setattr("mesh.local.ask.ask", ask)
     monkeypatch.setattr("mesh.storage.electorate.present_root", lambda *_: None)
     monkeypatch.setattr("protocols.voting.electorate.make_bundle", lambda *_: b"")
     leaving = SimpleNamespace(name="peer-4", id=IDS[3])
-    remove._leave_electorate(None, leaving, None, ["peer-1"])  # noqa: SLF001
+    remove._leave_electorate(None, leaving, None, [STAYING])  # noqa: SLF001
     assert "peer-4 was an elector, which leaves 3" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("looks", [1, 2])
+def test_a_removal_accepts_that_an_earlier_proposal_is_committed_meanwhile(monkeypatch, looks):
+    """`mesh revoke` stops waiting for its proposal, which may be committed at any later moment."""
+    asked = []
+
+    def ask(socket, verb, arguments, timeout_s):
+        asked.append(verb)
+        if verb == "peers":
+            return [{"id": each, "state": "alive"} for each in IDS[:3]]
+        if verb == "propose-electorate":
+            assert looks == 2, "it proposed the list that it had just read"
+            raise QuestionRefused("the mesh is already at epoch 1")
+        is_committed = asked.count(verb) > looks
+        return {"epoch": int(is_committed), "electors": IDS[: 4 - is_committed], "quorum": 3}
+
+    monkeypatch.setattr("mesh.local.ask.ask", ask)
+    monkeypatch.setattr("mesh.storage.electorate.present_root", lambda *_: None)
+    monkeypatch.setattr("protocols.voting.electorate.make_bundle", lambda *_: b"")
+    leaving = SimpleNamespace(name="peer-4", id=IDS[3])
+    remove._leave_electorate(None, leaving, None, [STAYING])  # noqa: SLF001
