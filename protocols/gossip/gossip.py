@@ -123,7 +123,7 @@ class Gossip:
         )
         self._own = OwnRecord(keyring, credential, boot, parameters, self._detector.health, outbox)
         self._statements = Statements(
-            keyring, roster, self._contacts, self._detector, self._rumours, outbox
+            keyring, roster, self._own, self._contacts, self._detector, self._rumours, outbox
         )
         self._anti_entropy = AntiEntropy(
             parameters, rng, roster, self._own, self._detector, self._pinger, outbox

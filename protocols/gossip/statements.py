@@ -11,6 +11,7 @@ from protocols.gossip.dissemination import Dissemination
 from protocols.gossip.events import IssuerAdded, PeerRevoked, RootRotated, StatementsFull
 from protocols.gossip.failure_detector import FailureDetector
 from protocols.gossip.members import Member, Roster
+from protocols.gossip.own_record import OwnRecord
 from protocols.gossip.records import StatementKept
 from protocols.identity import Keyring
 from protocols.machine import Instant
@@ -46,6 +47,7 @@ class Statements:
         self,
         keyring: Keyring,
         roster: Roster,
+        own: OwnRecord,
         contacts: Contacts,
         detector: FailureDetector,
         rumours: Dissemination,
@@ -54,6 +56,7 @@ class Statements:
         self._keyring = keyring
         self._trust = roster.trust
         self._roster = roster
+        self._own = own
         self._contacts = contacts
         self._detector = detector
         self._rumours = rumours
@@ -118,6 +121,8 @@ class Statements:
             if said.subject != self._roster.me:
                 # Other protocols may still be waiting for a peer that gossip forgot long ago.
                 self._outbox.emit(MemberForgotten(said.subject, may_return=False))
+        if said.serial and (own := self._trust.refusal(self._own.credential)) is not None:
+            self._gone(self._roster.me, "", own.kind, said, envelope)
         for member in tuple(self._roster.members.values()):
             refusal = self._trust.refusal(member.record.credential)
             if refusal is not None or member.peer == said.subject:

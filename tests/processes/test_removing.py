@@ -7,8 +7,9 @@ import pytest
 
 from mesh.local.ask import ask
 from mesh.runtime.process import launcher
+from mesh.storage import authorities
 from protocols.credentials import decode_chain
-from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, until, until_done
+from tests.processes.rig import PATIENCE_S, STARTING_S, LocalMesh, local_mesh, until, until_done
 
 FAILED = 1
 
@@ -148,12 +149,13 @@ def test_a_peer_that_was_revoked_while_it_was_down_stops_nobody_and_can_be_repla
         mesh.cli("revoke", "peer-4")
         if is_started:
             mesh.cli("down")
-            started = mesh.cli("up", "--detach")
+            started = mesh.cli("up", "--detach", timeout_s=STARTING_S)
             assert "Run `mesh remove peer-4`" in started.err
             assert [peer["name"] for peer in started.row["peers"]] == mesh.names()[:3]
             until(lambda: not mesh.pid("peer-4"), "the revoked peer to end")
-        mesh.cli("remove", "peer-4")
-        assert mesh.cli("up", "-n", "4", "--detach").row["converged"]
+        # These commands have waits of their own that are as long as `PATIENCE_S`, or longer.
+        mesh.cli("remove", "peer-4", timeout_s=STARTING_S)
+        assert mesh.cli("up", "-n", "4", "--detach", timeout_s=STARTING_S).row["converged"]
         assert mesh.names() == ["peer-1", "peer-2", "peer-3", "peer-5"]
 
 
@@ -184,3 +186,15 @@ def test_removing_the_last_peer_is_refused_before_it_drains(tmp_path: Path) -> N
         mesh.cli("drain", "peer-2", "--wait")
         assert "is not removed" in mesh.cli("remove", "peer-1", expect=FAILED).err
         assert mesh.status("peer-1")["state"] == "alive"
+
+
+@pytest.mark.slow
+def test_a_peer_ends_when_the_serial_of_its_credential_is_revoked(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        serial = decode_chain(mesh.folder.peer_folder("peer-3").credential.read_bytes())[2].serial
+        statement = authorities.root(mesh.folder, None).revocation(b"", serial, "")
+        # With the issuer's key at hand, the peer would renew its credential instead.
+        (mesh.path / "issuer.key").unlink()
+        ask(mesh.socket("peer-1"), "proclaim", {"statement": statement}, timeout_s=PATIENCE_S)
+        until(lambda: not mesh.pid("peer-3"), "it to end")
+        assert "the credential was revoked" in mesh.log("peer-3")

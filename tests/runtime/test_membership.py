@@ -1,8 +1,9 @@
-"""What becomes of links when a root retires, and when this peer's own credential has ended."""
+"""What a peer does when a root retires, and when its own credential has ended or is revoked."""
 
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, cast
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -13,9 +14,12 @@ from mesh.storage.authority import PeerMaterial
 from mesh.storage.folder import PeerFolder
 from mesh.storage.keys import PeerKeys
 from protocols.credentials import CLOCK_TOLERANCE_S, CredentialRefused
+from protocols.gossip.commands import Proclaim
+from protocols.gossip.events import PeerRevoked
 from protocols.identity import Ed25519Keyring
 from protocols.machine import SECOND_NS, Now
-from protocols.statements import RootSucceeded, consent_of
+from protocols.statements import Revocation, RootSucceeded, consent_of
+from protocols.tasks.commands import StopStartingJobs
 from protocols.trust import Verdict
 from protocols.wire import seal
 from tests.core.lone_core import LIFE_S, ROOT, WALL_S, LoneCore, chain
@@ -113,3 +117,26 @@ def test_who_takes_a_credential_after_the_old_one_ended_opens_its_links_anew(
     assert membership.has_ended()
     membership.take(chain(lone.peer, WALL_S, WALL_S + 2 * LIFE_S))
     assert (membership.has_ended(), links.hung_up) == (False, 1)
+
+
+@pytest.mark.parametrize("can_renew", [False, True])
+@pytest.mark.parametrize("what", ["issuer", "serial"])
+def test_a_peer_whose_credential_is_revoked_starts_no_more_work_unless_it_can_renew(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, what: str, can_renew: bool
+) -> None:
+    lone, steps, kill = LoneCore(1), Mock(), Mock()
+    monkeypatch.setattr("os.kill", kill)
+    monkeypatch.setattr(Membership, "_is_replaced", lambda _: can_renew)
+    membership = membership_of(lone, Links(), [lone.now], tmp_path)
+    membership.begin(steps, Mock())
+    root, issuer = (Ed25519Keyring(seed * 32, ROOT) for seed in (b"r", b"i"))
+    subject, serial = (issuer.peer, 0) if what == "issuer" else (b"", 2)
+    lone.core.submit(Proclaim(seal(root, Revocation(subject, serial, "", WALL_S))), lone.now)
+    for record in lone.core.take_records():
+        lone.core.recorded(record.number)
+    outward = [getattr(each, "event", each) for each in lone.core.take_outward()]
+    (revoked,) = [each for each in outward if isinstance(each, PeerRevoked)]
+    membership.notify(revoked)
+    submitted = [call.args[0] for call in steps.submit.call_args_list]
+    assert submitted == ([] if can_renew else [StopStartingJobs()])
+    assert kill.called != can_renew

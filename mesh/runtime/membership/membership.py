@@ -33,6 +33,7 @@ from protocols.identity import Keyring, text_id
 from protocols.machine import SECOND_NS, Now
 from protocols.signals import CredentialRenewed, MemberForgotten
 from protocols.statements import Revocation, decode_statement
+from protocols.tasks.commands import StopStartingJobs
 from protocols.wire import Signed, encode
 
 NEEDS_NEW_KEYS = "it can join again only with new keys, as another peer (`mesh join`)"
@@ -97,6 +98,7 @@ class Membership:
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core; those of others are passed over."""
         assert self._transport is not None, "events come after the beginning"
+        assert self._steps is not None
         match event:
             case PeerRevoked():
                 if event.peer in self._core.trust.outcasts:
@@ -104,6 +106,8 @@ class Membership:
                 self._transport.reconsider()
                 self._look_at_oneself()
                 if self.ended:
+                    # The core cannot tell whether a revoked credential will be replaced.
+                    self._steps.submit(StopStartingJobs())
                     os.kill(os.getpid(), signal.SIGTERM)
             case RootRotated():
                 self._transport.reconsider()
