@@ -88,6 +88,12 @@ class ReplayedStore:
         """Return the recorded rows."""
         return list(self._answers.next(Scanned).rows)
 
+    def inspect(
+        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
+    ) -> list[Row]:
+        """Return the recorded rows."""
+        return self.scan(space, start, end, max_rows, max_bytes)
+
     def spaces(self) -> list[int]:
         """Return the recorded numbers of spaces."""
         return list(self._answers.next(Listed).spaces)

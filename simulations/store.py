@@ -99,6 +99,12 @@ class SimulatedStore:
                 break
         return found
 
+    def inspect(
+        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
+    ) -> list[Row]:
+        """Scan a space that is not in use."""
+        return self.scan(space, start, end, max_rows, max_bytes)
+
     def spaces(self) -> list[int]:
         """Return the numbers of the spaces that hold rows, in ascending order."""
         self._prepare_read(None)

@@ -8,7 +8,7 @@ from mesh.cli.local_peers import ask_peer, open_folder, some_peer
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import FAILED, fail, print_json, print_table, say
 
-ANSWER_S = 60.0
+ANSWER_S = 90.0
 
 
 def recover(
@@ -59,6 +59,12 @@ def _losses(rows: list[dict[str, Any]]) -> list[str]:
             f"the latest changes that were stored only at {', '.join(missing)}: tasks may be "
             "missing, finished tasks and steps may run again, and their keys may be accepted again"
         )
+    if damaged := _damaged(rows):
+        numbers = ", ".join(str(row["partition"]) for row in rows if row.get("damaged"))
+        losses.append(
+            f"the changes to the partitions {numbers} that only {damaged} had: those replicas are "
+            "the most up to date, but they are damaged and cannot be used"
+        )
     if empty := _without_replica(rows):
         losses.append(f"all tasks, keys and schedules of the partitions {empty}")
     return losses
@@ -72,8 +78,9 @@ def _why_not(lost: list[dict[str, Any]], allow_empty: bool) -> str:
                 "no running peer on this side of the split has a replica of the partitions "
                 f"{empty}, but {separate} may have their data: end the split first"
             )
+        replica = "an undamaged replica" if _damaged(lost) else "a replica"
         return (
-            f"no running peer has a replica of the partitions {empty}: start one that has, or give "
+            f"no running peer has {replica} of the partitions {empty}: start one that has, or give "
             "up their data with --allow-empty"
         )
     numbers = ", ".join(str(row["partition"]) for row in lost)
@@ -85,6 +92,10 @@ def _why_not(lost: list[dict[str, Any]], allow_empty: bool) -> str:
 
 def _without_replica(rows: list[dict[str, Any]]) -> str:
     return ", ".join(str(row["partition"]) for row in rows if row["source"] is None)
+
+
+def _damaged(rows: list[dict[str, Any]]) -> str:
+    return ", ".join(sorted({name for row in rows for name in row.get("damaged", ())}))
 
 
 def _separate(rows: list[dict[str, Any]]) -> str:

@@ -143,15 +143,25 @@ class RecordedStore:
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
     ) -> list[Row]:
         """Return the first rows of a range."""
-        rows = self._read(self._store.scan, space, start, end, max_rows, max_bytes)
-        self._record(_SCANNED, tuple(rows), sum([len(row.key) + len(row.value) for row in rows]))
-        return rows
+        return self._scanned(self._read(self._store.scan, space, start, end, max_rows, max_bytes))
+
+    def inspect(
+        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
+    ) -> list[Row]:
+        """Return the first rows of a range in a space that is not in use."""
+        return self._scanned(
+            self._read(self._store.inspect, space, start, end, max_rows, max_bytes)
+        )
 
     def spaces(self) -> list[int]:
         """Return the numbers of the spaces that hold rows."""
         spaces = self._read(self._store.spaces)
         self._record(_LISTED, tuple(spaces), 0)
         return spaces
+
+    def _scanned(self, rows: list[Row]) -> list[Row]:
+        self._record(_SCANNED, tuple(rows), sum([len(row.key) + len(row.value) for row in rows]))
+        return rows
 
     def _read(self, read: Callable[..., T], *arguments: object) -> T:
         try:

@@ -91,11 +91,11 @@ class Recover(msgspec.Struct, frozen=True, tag="partitions.recover"):
 
     This is for an operator whose partition has lost its majority for good. Commits that this
     replica never received are lost. It is refused as ``NoReplica`` if this peer has no complete
-    replica, and as ``HasLeader`` while this peer leads the partition or hears from its leader.
+    and undamaged replica, and as ``HasLeader`` while it leads the partition or hears its leader.
 
     Attributes:
         peer: Whose replica to start from, if not this peer's. Its refusal is not reported.
-        is_empty: Start without rows if that peer has no complete replica.
+        is_empty: Start without rows if that peer has no complete and undamaged replica.
     """
 
     partition: int

@@ -13,10 +13,13 @@ Invariants:
     one-replica-per-partition: a peer runs at most one replica of a partition.
 """
 
+import math
+
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, NEVER, Instant
 from protocols.partitions.events import ReplicaRetired
 from protocols.partitions.layout import PEER_SPACE, Founding, read_replicas
+from protocols.partitions.recovery import Condition
 from protocols.partitions.routes import Generation, Route
 from protocols.partitions.running_replica import RunningReplica
 from protocols.partitions.store import DropSpace
@@ -27,6 +30,8 @@ APPLY_DELAY_NS = 200 * MILLISECOND_NS
 """Committed entries are collected for this long, and then applied in one write. No commit waits
 for that, and applying each with the next write would make every sync slower. A write that is
 made anyway takes them along after half of this time."""
+SURVEY_BYTES = 8 * 1024 * 1024
+"""About this much of the retired replicas is checked for damage with each survey."""
 
 
 class LocalReplicas:
@@ -132,31 +137,42 @@ class LocalReplicas:
         if not stored.is_listed:
             self._delete(stored)
 
-    def recover(self, partition: int, generation: Generation, is_empty: bool) -> None:
+    def inspect_retired(self) -> None:
+        """Check the next part of the retired replicas for damage."""
+        left = SURVEY_BYTES
+        for stored in self.stored.values():
+            if stored.inspection is not None:
+                left -= stored.inspection.advance(left)
+
+    def recover(self, partition: int, generation: Generation, is_empty: bool) -> bool:
         """Start a new generation from the best replica here, or with `is_empty` from nothing.
 
+        Returns:
+            Whether there was a replica to start from.
+
         Raises:
-            Refused: This peer has no complete replica of the partition.
+            Refused: This peer has no complete and undamaged replica of the partition, or the best
+                one has been retired so recently that it cannot be checked yet.
         """
-        complete = [stored for stored in self._of(partition) if stored.is_complete]
-        if not complete and is_empty:
+        best = self._best_readable(partition)
+        if best is None and is_empty:
             for other in self._of(partition):
                 self._delete(other)
             self._start(StoredReplica.create_sole_voter(partition, generation, self._surroundings))
-            return
-        if not complete:
+            return False
+        if best is None:
             raise Refused(
                 "NoReplica",
-                f"this peer has no complete replica of partition {partition}; "
-                "recover it at a peer that has one",
+                f"this peer has no replica of partition {partition} that is complete and not "
+                "damaged; recover it at a peer that has one",
             )
-        best = max(complete, key=lambda stored: stored.progress)
         self._stop(best)
         del self.stored[best.record.replica]
         for other in self._of(partition):
             self.retire(other, "the partition was recovered from a better replica")
         best.recover(generation)
         self._start(best)
+        return True
 
     def tick(self, now: Instant, is_stopping: bool) -> None:
         """Do what is done with every heartbeat."""
@@ -251,6 +267,17 @@ class LocalReplicas:
 
     def _of(self, partition: int) -> list[StoredReplica]:
         return [stored for stored in self.stored.values() if stored.record.partition == partition]
+
+    def _best_readable(self, partition: int) -> StoredReplica | None:
+        complete = [stored for stored in self._of(partition) if stored.is_complete]
+        for stored in sorted(complete, key=lambda stored: stored.progress, reverse=True):
+            if stored.inspection is not None:
+                stored.inspection.advance(math.inf)
+            if stored.condition is Condition.UNCHECKED:
+                raise Refused("Busy", f"the replica of partition {partition} is being written")
+            if stored.condition is Condition.SOUND:
+                return stored
+        return None
 
     def _start(self, stored: StoredReplica) -> None:
         self.stored[stored.record.replica] = stored

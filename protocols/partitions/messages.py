@@ -20,8 +20,8 @@ from protocols.raft.storage import Snapshot
 from protocols.wire import CountField, Message, PeerIdField
 
 ENVELOPES_LIMIT = 256
-SURVEYED_LIMIT = 2 * PARTITIONS_LIMIT
-"""A peer reports at most one running and one retired replica of each partition."""
+SURVEYED_LIMIT = 3 * PARTITIONS_LIMIT
+"""A peer reports at most one running, one retired and one damaged replica of each partition."""
 
 NonceField = Annotated[bytes, msgspec.Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
 

@@ -51,6 +51,7 @@ from protocols.partitions.parameters import (
     PartitionParameters,
 )
 from protocols.partitions.raft_outbox import RaftOutbox
+from protocols.partitions.recovery import Condition, HeldReplica
 from protocols.partitions.reports import Report
 from protocols.partitions.restored_copy import RestoredCopy
 from protocols.partitions.routes import Generation, Route, nonce_of, peer_of
@@ -353,14 +354,20 @@ class Partitions:
             self._evacuations.stop()
 
     def _survey(self, request: int) -> messages.SurveyAnswered:
+        if self._replicas is not None:
+            self._replicas.inspect_retired()
+        return messages.SurveyAnswered(request, self.count, self._held())
+
+    def _held(self) -> tuple[HeldReplica, ...]:
         held = {}
         if self._replicas is not None:
             rafts = {each.raft.id: each.raft for each in self._replicas.running.values()}
             complete = [each for each in self._replicas.stored.values() if each.is_complete]
             for stored in sorted(complete, key=lambda each: each.progress):
                 replica = held_replica(stored, rafts.get(stored.record.replica))
-                held[replica.partition, replica.is_retired] = replica
-        return messages.SurveyAnswered(request, self.count, tuple(held.values()))
+                is_damaged = replica.condition is Condition.DAMAGED
+                held[replica.partition, replica.is_retired, is_damaged] = replica
+        return tuple(held.values())
 
     def _recover(self, partition: int, is_empty: bool, clock: Now) -> None:
         self.require_right()
@@ -382,8 +389,7 @@ class Partitions:
             )
         number = max(self._generation_of(partition).number + 1, clock.wall_ns // SECOND_NS)
         generation = Generation(number, self._surroundings.rng.getrandbits(62))
-        has_rows = any(each.is_complete for each in self.status() if each.partition == partition)
-        replicas.recover(partition, generation, is_empty)
+        has_rows = replicas.recover(partition, generation, is_empty)
         self._outbox.emit(PartitionRecovered(partition, is_empty=not has_rows))
 
     def _on_member_up(self, member: MemberUp, now: Instant) -> None:
@@ -582,7 +588,7 @@ class Partitions:
 
     def _holders(self) -> list[Holders]:
         """Return who holds each partition, as far as this peer knows."""
-        held = sorted(self._survey(0).replicas, key=lambda each: not each.is_retired)
+        held = sorted(self._held(), key=lambda each: (not each.is_retired, each.progress))
         own = {each.partition: each for each in held}
         # Every mesh has a partition 0, even if this peer has not heard of it.
         partitions = range(max(self.count, 1))

@@ -1,5 +1,6 @@
 """Deciding which partitions have lost their majority, and from which replica each is recovered."""
 
+import enum
 from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
@@ -8,6 +9,14 @@ from protocols.partitions.routes import Generation, PartitionField, ReplicaField
 from protocols.raft.configuration import Configuration
 from protocols.raft.quorum import is_quorum
 from protocols.wire import CountField
+
+
+class Condition(enum.Enum):
+    """Whether a replica can be read. One that is not retired counts as sound."""
+
+    SOUND = 0
+    UNCHECKED = 1
+    DAMAGED = 2
 
 
 class HeldReplica(msgspec.Struct, frozen=True, array_like=True):
@@ -24,6 +33,7 @@ class HeldReplica(msgspec.Struct, frozen=True, array_like=True):
     last_index: CountField
     configuration: Configuration
     is_retired: bool
+    condition: Condition = Condition.SOUND
 
     @property
     def progress(self) -> tuple[Generation, int, int]:
@@ -35,13 +45,15 @@ class LostPartition(msgspec.Struct, frozen=True):
     """A partition whose replicas at the peers that answered are no majority.
 
     Attributes:
-        best: The most up-to-date replica, or None if none has survived.
+        best: The most up-to-date replica that is not known to be damaged, if there is one.
         missing: The peers whose voters did not answer, or have been wiped or retired.
+        damaged: The peers whose replicas would be better than that one, but are damaged.
     """
 
     partition: int
     best: HeldReplica | None
     missing: tuple[bytes, ...] = ()
+    damaged: tuple[bytes, ...] = ()
 
 
 def lost_partitions(count: int, replicas: Iterable[HeldReplica]) -> list[LostPartition]:
@@ -52,14 +64,22 @@ def lost_partitions(count: int, replicas: Iterable[HeldReplica]) -> list[LostPar
         if partition not in held:
             lost.append(LostPartition(partition, None))
             continue
-        best = best_of(held[partition])
         running = {each.replica for each in held[partition] if not each.is_retired}
-        configuration = best.configuration
+        configuration = best_of(held[partition]).configuration
         if not is_quorum(configuration, running):
             voters = {*configuration.voters, *configuration.outgoing}
             missing = sorted({peer_of(voter) for voter in voters - running})
-            lost.append(LostPartition(partition, best, tuple(missing)))
+            best, damaged = _best_readable(held[partition])
+            lost.append(LostPartition(partition, best, tuple(missing), damaged))
     return lost
+
+
+def _best_readable(replicas: Sequence[HeldReplica]) -> tuple[HeldReplica | None, tuple[bytes, ...]]:
+    """Return the best replica that is not damaged, and the peers of those that are ahead of it."""
+    readable = [each for each in replicas if each.condition is not Condition.DAMAGED]
+    best = best_of(readable) if readable else None
+    ahead = [each for each in replicas if best is None or each.progress > best.progress]
+    return best, tuple(sorted({peer_of(each.replica) for each in ahead}))
 
 
 def by_partition(replicas: Iterable[HeldReplica]) -> Mapping[int, list[HeldReplica]]:
@@ -73,8 +93,8 @@ def by_partition(replicas: Iterable[HeldReplica]) -> Mapping[int, list[HeldRepli
 def best_of(replicas: Sequence[HeldReplica]) -> HeldReplica:
     """Return the most up-to-date replica.
 
-    Of equal ones it prefers a voter, and then one that is not retired, because the log of a retired
-    replica may be damaged without its peer having noticed.
+    Of equal ones it prefers a voter, and then one that is not retired, because a retired one has
+    to be checked for damage first.
     """
 
     def rank(each: HeldReplica) -> tuple[tuple[Generation, int, int], bool, bool, bytes]:

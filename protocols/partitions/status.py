@@ -80,7 +80,12 @@ def held_replica(stored: StoredReplica, raft: Replica | None) -> HeldReplica:
     """Describe a complete replica for a recovery. `raft` is None unless it is running."""
     record, configuration = stored.record, _configuration_of(stored, raft)
     return HeldReplica(
-        record.partition, record.replica, *stored.progress, configuration, record.is_retired
+        record.partition,
+        record.replica,
+        *stored.progress,
+        configuration,
+        record.is_retired,
+        stored.condition,
     )
 
 

@@ -60,6 +60,11 @@ class Store(Protocol):
         keys and values to `max_bytes` or more. It is empty only if the range is.
         """
 
+    def inspect(
+        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
+    ) -> list[Row]:
+        """Scan a space that is not in use. Damage is raised too, but does not stop the peer."""
+
     def spaces(self) -> list[int]:
         """Return the numbers of the spaces that hold rows, in ascending order."""
 

@@ -9,6 +9,7 @@ import contextlib
 import msgspec
 
 from protocols.errors import StorageCorrupt
+from protocols.partitions.inspection import Inspection
 from protocols.partitions.layout import (
     PAGE_BYTES,
     PEER_SPACE,
@@ -17,6 +18,7 @@ from protocols.partitions.layout import (
     ReplicaRecord,
     new_space,
 )
+from protocols.partitions.recovery import Condition
 from protocols.partitions.routes import NONCE_BYTES, Generation, Route
 from protocols.partitions.store import Change, ChangeRows, DropSpace
 from protocols.partitions.stored_log import StoredLog
@@ -31,6 +33,7 @@ class StoredReplica:
 
     Attributes:
         is_changed: Whether its record has changed since it was saved.
+        inspection: The search for damage, which only a retired replica has.
     """
 
     def __init__(self, record: ReplicaRecord, surroundings: Surroundings) -> None:
@@ -39,6 +42,7 @@ class StoredReplica:
         self._writes = surroundings.writes
         self.log = StoredLog(record.log, surroundings.store, self._writes, surroundings.parameters)
         self.is_changed = False
+        self.inspection = Inspection(record, surroundings, 0) if record.is_retired else None
         self._configurations: list[Entry] = []
         """The unapplied entries that change the configuration. They are kept in memory, because
         the store lacks the entries of a write that has not ended."""
@@ -83,6 +87,11 @@ class StoredReplica:
     def is_complete(self) -> bool:
         """Whether it has a state of the partition. A new replica has none until its snapshot."""
         return self.record.applied.index > 0
+
+    @property
+    def condition(self) -> Condition:
+        """Whether it can be read, as far as that is known."""
+        return Condition.SOUND if self.inspection is None else self.inspection.condition
 
     @property
     def progress(self) -> tuple[Generation, int, int]:
@@ -156,6 +165,7 @@ class StoredReplica:
         """Make sure that it never runs again."""
         self.record.retired_with = self.configuration
         self.record.is_retired = True
+        self.inspection = Inspection(self.record, self._surroundings, self._writes.collecting)
         self._sync()
 
     def recover(self, generation: Generation) -> None:
@@ -164,6 +174,7 @@ class StoredReplica:
         The whole log is kept. Entries that this replica has not seen committed may have been.
         """
         self._save(None)
+        self.inspection = None
         replica = self._surroundings.me + self._surroundings.rng.randbytes(NONCE_BYTES)
         self.record = msgspec.structs.replace(
             self.record, replica=replica, generation=generation, is_retired=False, retired_with=None

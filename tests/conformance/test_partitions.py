@@ -160,8 +160,8 @@ FROZEN = [
             partitions=16,
             replicas=(HeldReplica(2, REPLICA, Generation(3, 4), 5, 6, CONFIGURATION, True),),
         ),
-        "94ba706172746974696f6e732e7375727665792d616e737765726564 0110 9197"
-        "02c428 {P}{N} 920304 0506 9391c428 {P}{N} 9090 c3",
+        "94ba706172746974696f6e732e7375727665792d616e737765726564 0110 9198"
+        "02c428 {P}{N} 920304 0506 9391c428 {P}{N} 9090 c3 00",
     ),
     (
         messages.RecoveryWanted(partition=1, is_empty=False),

@@ -1,6 +1,8 @@
 """Real peers whose disks are wiped, copied or lost for good."""
 
+import contextlib
 import shutil
+import sqlite3
 from pathlib import Path
 
 import pytest
@@ -8,6 +10,9 @@ import pytest
 from mesh.runtime.process import launcher
 from mesh.runtime.process.serve_file import Serving
 from mesh.storage.copied_folder import recover_copied_folder
+from mesh.storage.store.reader import StoreReader
+from mesh.storage.store.tables import prefix_of
+from protocols.partitions.layout import read_replicas
 from tests.processes.keepers import lose, until_ended
 from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, start_serving, until
 
@@ -107,6 +112,34 @@ def test_the_learner_of_two_is_promoted_and_the_old_voter_comes_back_as_its_copy
         mesh.up()
         rows = mesh.cli("partitions").rows
         assert {(row["leader"], len(row["replicas"])) for row in rows} == {(learner, 2)}
+
+
+def damage_rows(path: Path, partition: int) -> None:
+    """Add a row with a wrong checksum to a replica in the store of a stopped peer."""
+    with contextlib.closing(StoreReader(path)) as store:
+        (space,) = [each.rows_space for each in read_replicas(store) if each.partition == partition]
+    with contextlib.closing(sqlite3.connect(path)) as database, database:
+        row = prefix_of(space) + b"damaged", 0, b"value"
+        database.execute("INSERT INTO rows (key, crc, value) VALUES (?, ?, ?)", row)
+
+
+def test_a_damaged_retired_replica_is_named_and_its_peer_stays_up(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 2) as mesh:
+        until_caught_up(mesh)
+        mesh.kill_all()
+        place = mesh.folder.peer_folder("peer-1")
+        damage_rows(place.store, 3)
+        (place.path / "journal.stamp").unlink()
+        launcher.start(mesh.folder, ["peer-1"])
+        mesh.converge(["peer-1"])
+        pid = mesh.pid("peer-1")
+        planned = mesh.cli("recover", "--dry-run").row
+        assert [row["partition"] for row in planned["partitions"] if row["damaged"]] == [3]
+        assert "partitions 3 that only peer-1 had" in planned["may_be_lost"][1]
+        assert "an undamaged replica of the partitions 3" in mesh.cli("recover", expect=FAILED).err
+        assert mesh.cli("recover", "--allow-empty").row["recovered"] == [3]
+        submit_keyed(mesh)
+        assert mesh.pid("peer-1") == pid
 
 
 def test_partitions_without_a_replica_start_empty_only_if_that_is_allowed(tmp_path: Path) -> None:

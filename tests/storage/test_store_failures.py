@@ -72,6 +72,19 @@ def test_a_damaged_value_fails_every_kind_of_read(path: Path) -> None:
             store.apply(Write((ComputeChecksum(1, 1),), sync=False))
 
 
+def test_damage_that_an_inspection_finds_does_not_stop_the_peer(path: Path) -> None:
+    path.write_bytes(path.read_bytes().replace(b"value-123", b"value-321"))
+    with contextlib.closing(OpenedStore(path)) as store:
+        reported = []
+        store.on_failure = reported.append
+        with pytest.raises(StorageCorrupt):
+            store.inspect(1, b"", b"z", UNLIMITED, UNLIMITED)
+        assert reported == []
+        with pytest.raises(StorageCorrupt):
+            store.get(1, b"key-123")
+        assert len(reported) == 1
+
+
 @pytest.mark.parametrize("damaged", [b"aey-123", b"zey-123", b"key-124"])
 def test_a_damaged_key_in_the_index_does_not_hide_rows(path: Path, damaged: bytes) -> None:
     data = path.read_bytes()

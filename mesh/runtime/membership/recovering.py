@@ -19,11 +19,14 @@ from protocols.errors import Refused
 from protocols.partitions.commands import Recover, SurveyReplicas
 from protocols.partitions.events import ReplicasSurveyed
 from protocols.partitions.parameters import DEFAULT_PARTITIONS
-from protocols.partitions.recovery import LostPartition, lost_partitions
+from protocols.partitions.recovery import Condition, LostPartition, lost_partitions
 from protocols.partitions.routes import peer_of
 
 SURVEY_S = 5.0
 """How long a survey waits for the members that are up."""
+INSPECT_S = 20.0
+"""How long the members have to check the retired replicas that would be recovered from."""
+INSPECT_PAUSE_S = 0.02
 RECOVER_S = 30.0
 RETRY_S = 0.25
 
@@ -64,7 +67,7 @@ class Recovering:
 
         Raises:
             Refused: A member that is up did not answer, and may hold a better replica. Or
-                this peer may not hold replicas.
+                a replica is still being checked. Or this peer may not hold replicas.
         """
         wanted = checked(arguments, _Wanted)
         async with self._one_at_a_time:
@@ -87,6 +90,23 @@ class Recovering:
             ]
 
     async def _survey(self) -> list[LostPartition]:
+        """Survey until the best replicas are known to be readable. Each round checks a part."""
+        ends = trio.current_time() + INSPECT_S
+        while True:
+            lost = await self._survey_once()
+            best = [each.best for each in lost if each.best is not None]
+            unchecked = {peer_of(e.replica) for e in best if e.condition is Condition.UNCHECKED}
+            if not unchecked:
+                return lost
+            if trio.current_time() >= ends:
+                raise Refused(
+                    "Unavailable",
+                    f"the replicas at {', '.join(sorted(map(self._name_of, unchecked)))} are still "
+                    "being checked for damage; run the command again to continue",
+                )
+            await trio.sleep(INSPECT_PAUSE_S)
+
+    async def _survey_once(self) -> list[LostPartition]:
         self._request, self._answers, self._answered = next(self._requests), {}, trio.Event()
         self._driver.submit(SurveyReplicas(self._request))
         with trio.move_on_after(SURVEY_S):
@@ -130,5 +150,6 @@ class Recovering:
             "source": best and self._name_of(peer_of(best.replica)),
             "last_index": best and best.last_index,
             "missing": sorted(map(self._name_of, lost.missing)),
+            "damaged": sorted(map(self._name_of, lost.damaged)),
             "separate": sorted(map(self._name_of, self._core.partitions.separate_members)),
         }

@@ -68,6 +68,11 @@ class _EmptyStore:
     ) -> list[Row]:
         return []
 
+    def inspect(
+        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
+    ) -> list[Row]:
+        return []
+
     def spaces(self) -> list[int]:
         return []
 

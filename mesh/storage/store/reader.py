@@ -102,6 +102,16 @@ class StoreReader:
         finally:
             database.unwatch()
 
+    def inspect(
+        self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
+    ) -> list[Row]:
+        """Scan a space that is not in use. `on_failure` is not told of damage to it."""
+        on_failure, self.on_failure = self.on_failure, lambda error: None
+        try:
+            return self.scan(space, start, end, max_rows, max_bytes)
+        finally:
+            self.on_failure = on_failure
+
     def spaces(self) -> list[int]:
         """Return the numbers of the spaces that hold rows, in ascending order."""
         spaces: list[int] = []

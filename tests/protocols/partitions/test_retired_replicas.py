@@ -1,10 +1,14 @@
-"""A retired replica's log is read only if its partition is recovered from it."""
+"""A retired replica's log is read only for a recovery, and its damage stops no peer."""
 
 import msgspec
 import pytest
 
+from protocols.errors import Refused
+from protocols.partitions import inspection, local_replicas
 from protocols.partitions.commands import Recover, RetireReplicas
+from protocols.partitions.events import PartitionRecovered
 from protocols.partitions.layout import PEER_SPACE, REPLICA_PREFIX, log_key, read_replicas
+from protocols.partitions.recovery import Condition
 from protocols.partitions.store import Change, ChangeRows, Write
 from tests.protocols.partitions.cluster import Cluster, id_of, name_of
 from tests.protocols.partitions.test_surveys import survey
@@ -78,3 +82,79 @@ def test_a_recovery_prefers_a_running_replica_to_an_equal_retired_one():
     cluster.submit("e", RetireReplicas())
     (lost,) = survey(cluster, "d")
     assert name_of(lost.best.replica) == "d"
+
+
+def with_a_damaged_best_replica(value=b"no entry"):
+    """Return a mesh of which d and e are left. Only the damaged replica of e has the last row."""
+    cluster = Cluster("abcde", replication=5)
+    cluster.commit({b"key": b"value"})
+    cluster.run(1)
+    cluster.isolate("d")
+    cluster.commit({b"late": b"value"})
+    cluster.run(1)
+    cluster.submit("e", RetireReplicas())
+    for name in "abc":
+        cluster.kill(name)
+    cluster.heal()
+    cluster.run(1)
+    cluster.kill("e")
+    (record,) = read_replicas(cluster["e"].store)
+    last = record.log.start_index + sum(each.entries for each in record.log.segments)
+    damage = ChangeRows(record.log.space, (Change(log_key(last), value),))
+    cluster["e"].store.apply(Write((damage,), True))
+    cluster.start("e")
+    cluster.run(8)
+    return cluster
+
+
+@pytest.mark.parametrize("value", [b"no entry", None])
+def test_a_recovery_passes_over_a_damaged_replica_and_names_its_peer(value):
+    cluster = with_a_damaged_best_replica(value)
+    (lost,) = survey(cluster, "d")
+    assert name_of(lost.best.replica) == "d"
+    assert lost.damaged == (id_of("e"),)
+    cluster.submit("d", Recover(0))
+    cluster.until(lambda: cluster.learners() == "e")
+    cluster.run(5)
+    assert cluster["d"].rows() == cluster["e"].rows() == {b"key": b"value"}
+    assert survey(cluster, "d") == []
+
+
+def test_a_peer_refuses_to_recover_from_a_damaged_replica_but_can_start_empty():
+    cluster = with_a_damaged_best_replica()
+    cluster.kill("d")
+    with pytest.raises(Refused, match="damaged"):
+        cluster.submit("e", Recover(0))
+    (lost,) = survey(cluster, "e")
+    assert (lost.best, lost.damaged) == (None, (id_of("e"),))
+    cluster.submit("e", Recover(0, is_empty=True))
+    cluster.commit({})
+    assert cluster["e"].rows() == {}
+    assert cluster["e"].saw(PartitionRecovered) == [PartitionRecovered(0, is_empty=True)]
+
+
+def test_each_survey_checks_a_limited_part_of_a_retired_replica(monkeypatch):
+    monkeypatch.setattr(local_replicas, "SURVEY_BYTES", 1000)
+    monkeypatch.setattr(inspection, "PAGE_ROWS", 2)
+    cluster = Cluster("a")
+    cluster.fill(20)
+    cluster.run(1)
+    cluster.submit("a", RetireReplicas())
+    conditions = [survey(cluster, "a")[0].best.condition for _ in range(20)]
+    assert conditions[:4] == [Condition.UNCHECKED] * 4
+    assert conditions[-1] is Condition.SOUND
+
+
+def test_a_replica_is_not_checked_before_its_last_write_has_ended():
+    cluster = Cluster("a")
+    cluster["a"].holds_writes = True
+    cluster.propose("a", {b"key": b"value"})
+    cluster.run(0.1)
+    cluster.submit("a", RetireReplicas())
+    cluster.run(8)
+    assert survey(cluster, "a")[0].best.condition is Condition.UNCHECKED
+    with pytest.raises(Refused, match="being written"):
+        cluster.submit("a", Recover(0))
+    cluster.release_writes("a")
+    cluster.run(0.1)
+    assert survey(cluster, "a")[0].best.condition is Condition.SOUND
