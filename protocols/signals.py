@@ -193,6 +193,9 @@ class SlotsWanted(msgspec.Struct, frozen=True, tag="tasks.slots-wanted"):
     requests: int = 0
     """How often a task is expected to ask this peer to record steps. At any other peer, each of
     these requests costs a round trip."""
+    own_share: int = 1_000_000
+    """The millionths of a task's duration in which it does not wait for those requests. Only that
+    part depends on the speed of the peer that runs it."""
 
 
 class SlotsReturned(msgspec.Struct, frozen=True, tag="tasks.slots-returned"):

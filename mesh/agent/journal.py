@@ -71,6 +71,7 @@ class Journal:
         abandoned: the places of the steps that this attempt has stopped waiting for.
         abandoned_functions: those of them that are functions.
         revived: the places of withdrawn steps that the handler has waited for in vain.
+        recording_s: how long the handler has done nothing but wait for steps to be recorded.
         may_be_undone: whether the workflow has announced undo steps.
         on_stuck: called when a handler that only replays has nothing left to go on with.
         on_ends: called when more of the history has been read.
@@ -106,6 +107,7 @@ class Journal:
         self.revived: list[str] = []
         self.on_stuck: Callable[[], None] = _nothing
         self.on_ends: Callable[[], None] = _nothing
+        self.recording_s = 0.0
         self.may_be_undone = False
         self._timeouts = LoopTimeouts(self._limit_began)
         self._outer_deadline = math.inf
@@ -424,6 +426,7 @@ class Journal:
             raise self.scheduler.error
         place, kind, label, fingerprint, _ = request
         known = self.history.steps.get(place)
+        began = self.host.clock()
         try:
             step = await self.children.keep(
                 self.job,
@@ -436,6 +439,9 @@ class Journal:
         except Refused as error:
             await self.refused(wait, error)
             raise
+        # Beside other branches or tasks, the handler may have been working in the meantime.
+        if kind in (NOTE, BEGIN) and self.scheduler.current is self.scheduler.root:
+            self.recording_s += self.host.clock() - began
         if not self.has_ended(place):
             self.history.steps[place] = step
         wait.needs_order = wait.needs_order or step.is_withdrawn

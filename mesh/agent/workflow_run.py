@@ -140,8 +140,9 @@ class WorkflowRun:
         journal = self._journal
         causes = journal.revived or self._causes
         return WorkflowReport(
-            journal.history.warnings, causes, self._objection, self._is_compensating
-        )
+            journal.history.warnings, causes, self._objection, self._is_compensating,
+            recording_us=int(journal.recording_s * 1_000_000),
+        )  # fmt: skip
 
     # Undo steps.
 

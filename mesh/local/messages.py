@@ -359,6 +359,7 @@ class WorkflowReport(msgspec.Struct, frozen=True, omit_defaults=True):
     version: str = ""
     first_part: int = 0
     parts: msgspec.Raw = NIL
+    recording_us: int = 0
 
 
 class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

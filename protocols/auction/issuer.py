@@ -13,7 +13,7 @@ import msgspec
 
 from protocols.auction import events, messages
 from protocols.auction.candidates import Candidates
-from protocols.auction.clearing import SEED_BYTES, clear, delays_of, multipliers_of, opens
+from protocols.auction.clearing import MILLION, SEED_BYTES, clear, delays_of, multipliers_of, opens
 from protocols.auction.lots import (
     AWARDED,
     COMMITTING,
@@ -113,7 +113,7 @@ class Issuer:
             demand = self._demands[key] = Demand(key)
         demand.units = command.units
         demand.estimate_us = command.estimate_us
-        demand.requests = command.requests
+        demand.requests, demand.own_share = command.requests, command.own_share
         demand.trace = command.trace
         demand.avoid = command.avoid
         demand.avoid_until = now.monotonic_ns + AVOID_NS
@@ -249,9 +249,10 @@ class Issuer:
         return (demand.avoid, ()) if is_choosy else ((),)
 
     def _candidate(self, peer: bytes, demand: Demand) -> messages.Candidate:
-        round_trips = 0 if peer == self._me else 1 + demand.requests
+        remote_us = self._parameters.link_us + demand.requests * self._parameters.request_us
         multiplier = self.reputations.of(peer).multiplier(demand.skill)
-        return messages.Candidate(peer, multiplier, round_trips * self._parameters.link_us)
+        multiplier = multiplier * demand.own_share // MILLION
+        return messages.Candidate(peer, multiplier, 0 if peer == self._me else remote_us)
 
     def _ask_others(self, lot: Lot, seal: bytes) -> None:
         """The issuer's own half of a pair is settled: now the other one is asked."""

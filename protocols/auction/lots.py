@@ -32,6 +32,7 @@ class Demand:
     Attributes:
         key: (skill, version, required labels); version "" for any.
         requests: how often a task is expected to ask the issuer to record steps.
+        own_share: the millionths of a task's duration in which it does not wait for that.
         failures: lots in a row that fell short.
         retry_at: no lot is opened before this instant; None if one may be.
         last_attempt: when the last lot ended.
@@ -48,6 +49,7 @@ class Demand:
         "key",
         "last_attempt",
         "lot",
+        "own_share",
         "requests",
         "retry_at",
         "trace",
@@ -59,6 +61,7 @@ class Demand:
         self.units = 0
         self.estimate_us = 0
         self.requests = 0
+        self.own_share = 1_000_000
         self.trace = ""
         self.lot: Lot | None = None
         self.failures = 0

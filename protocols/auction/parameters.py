@@ -82,6 +82,9 @@ class AuctionParameters(msgspec.Struct, frozen=True, kw_only=True):
     """The pause after a lot that fell short, doubling from the one to the other."""
     link_us: int = 500
     """What the way to another peer and back is taken to cost a task."""
+    request_us: int = 1_000
+    """What a workflow's step is taken to cost more at another peer than at its leader's. Beside
+    the way there and back, that is the processor time of both peers for two messages."""
     pair_us: int = 4_000
     """A single slot for tasks that last no longer is not worth more than one other bidder."""
     vacancy_pause_ns: int = 5 * MILLISECOND_NS

@@ -77,6 +77,7 @@ class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
         version: the version that it continues as, with `ANEW`; empty for the same.
         first_part: the number of the first of `parts`.
         parts: the parts of its stream that the custodian does not have, as an encoded list.
+        recording_us: how long the attempt did nothing but wait for its steps to be recorded.
     """
 
     warnings: Annotated[tuple[TextField, ...], msgspec.Meta(max_length=WARNINGS_LIMIT)] = ()
@@ -86,6 +87,7 @@ class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
     version: VersionField = ""
     first_part: CountField = 0
     parts: msgspec.Raw = NIL
+    recording_us: CountField = 0
 
 
 class Job(msgspec.Struct, frozen=True, array_like=True):

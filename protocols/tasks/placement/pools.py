@@ -278,7 +278,7 @@ class Pools:
             trace = first.envelope.traceparent if first is not None else ""
         wanted = SlotsWanted(
             pool.skill, pool.version, units, pool.estimate_us(), trace[3:35], avoid, pool.requires,
-            round(pool.requests),
+            round(pool.recording.requests), pool.recording.own_share,
         )  # fmt: skip
         self._outbox.emit(wanted)
 

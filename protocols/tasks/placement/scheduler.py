@@ -33,6 +33,8 @@ PLENTY = 2
 """A long task is sent ahead only while the slot can expect more than this many further tasks."""
 HANDING_US = 200.0
 """The assumed maximum time to hand a job to a worker process and get its outcome back."""
+OWN_SHARE_LEAST = 1 / 64
+"""However little a handler does itself, a peer that is very much slower still loses the work."""
 
 
 class Pace:
@@ -103,6 +105,32 @@ class Pace:
             return 1
         ahead = 2 + int(self.round_trip_us * 8 / service_us)
         return min(ahead, AHEAD_MOST, max(2, int(left / 2)))
+
+
+class Recording:
+    """What the recent attempts at a skill have spent on having steps recorded, as moving averages.
+
+    Attributes:
+        requests: How often an attempt had new steps recorded.
+    """
+
+    __slots__ = ("_elapsed_us", "_own_us", "requests")
+
+    def __init__(self) -> None:
+        self.requests = self._elapsed_us = self._own_us = 0.0
+
+    def observe(self, requests: int, elapsed_us: int, recording_us: int) -> None:
+        """Record an attempt that has ended, and how much of its time it waited for recording."""
+        weight = 1 / 8 if self.requests else 1.0
+        self.requests += (requests - self.requests) * weight
+        self._elapsed_us += (elapsed_us - self._elapsed_us) * weight
+        self._own_us += (max(0, elapsed_us - recording_us) - self._own_us) * weight
+
+    @property
+    def own_share(self) -> int:
+        """The part of an attempt's duration that is its handler's own, in millionths."""
+        share = self._own_us / self._elapsed_us if self._elapsed_us >= 1 else 1.0
+        return round(max(share, OWN_SHARE_LEAST) * 1_000_000)
 
 
 TAIL_PER_SLOT = 4
@@ -221,8 +249,7 @@ class Pool:
         self.avoiding = 0
         """Idle slots that the queued tasks avoid. Other slots are requested in addition."""
         self.asked = 0
-        self.requests = 0.0
-        """A moving average of how often an attempt has had new steps recorded."""
+        self.recording = Recording()
         self.known: KnownSkill | None = None
         """The skill as it was when a task was last accepted, or None after a restart."""
         self.check_at = NEVER
@@ -342,10 +369,6 @@ class Pool:
         """Return the expected duration of a task, averaged over peers, or 0 if it is not known."""
         known = [pace.mean_us for pace in self.paces.values() if pace.samples]
         return int(sum(known) / len(known)) if known else 0
-
-    def observe_requests(self, count: int) -> None:
-        """Record how often an attempt that has ended had new steps recorded."""
-        self.requests += (count - self.requests) / 8 if self.requests else count
 
     # Binding.
 

@@ -59,6 +59,19 @@ def test_a_faster_peer_loses_what_would_ask_the_issuer_often(requests: int, winn
     assert sum(mesh[winner].granted.values()) == 1
 
 
+@pytest.mark.parametrize(("own_us", "at_issuer"), [(300, 10), (5_000, 6)])
+def test_only_workflows_of_very_short_steps_stay_with_the_issuer(own_us, at_issuer):
+    steps, recording_us = 200, 3_000
+    duration_us, own_share = steps * (own_us + recording_us), own_us / (own_us + recording_us)
+    mesh = Mesh("a", "b")
+    mesh.host(16, "a", "b")
+    wanted = SlotsWanted(*SKILL, 10, duration_us, requests=steps, own_share=int(own_share * 1e6))
+    mesh.submit("a", wanted)
+    mesh.settle()
+    granted = [sum(mesh[name].granted.values()) for name in "ab"]
+    assert granted == [at_issuer, 10 - at_issuer]
+
+
 def test_a_pair_takes_one_trip_and_back_and_the_award() -> None:
     mesh = Mesh("a", "b")
     mesh.host(2, "a", "b")

@@ -59,6 +59,18 @@ def test_a_demand_for_slots_says_how_often_attempts_had_steps_recorded() -> None
     assert made["a"].seen(SlotsWanted)[-1].requests == 3
 
 
+@pytest.mark.parametrize(
+    ("recording_us", "own_share"), [(0, 1_000_000), (750, 250_000), (10**9, 15_625)]
+)
+def test_a_demand_for_slots_says_how_much_of_the_time_was_the_handlers_own(recording_us, own_share):
+    made, handler = begin(workflow())
+    handler.keep(note("1"))
+    handler.end(workflow=WorkflowReport(recording_us=recording_us))  # It took 1,000 µs.
+    made.run(10 * SECOND_NS)
+    made["a"].submit(spec("flow"))
+    assert made["a"].seen(SlotsWanted)[-1].own_share == own_share
+
+
 def test_asking_again_for_a_place_is_the_same_step() -> None:
     made, handler = begin()
     first = handler.keep(call("~x.1"), note("~n.1"))
