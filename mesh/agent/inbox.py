@@ -4,6 +4,10 @@ That is a thread of its own, the reader. But waking a second thread for a short 
 than the job, so a handler's thread that has just run one may read in the reader's place, and run
 the next one itself. The reader looks every `LENT_S` whether that goes on: where a job turns out
 long, it reads again after twice that time at most.
+
+If a worker has only coroutine handlers, every message is meant for its event loop. An asyncio loop
+then reads for itself, and the reader takes over only while a handler blocks the loop, so that the
+peer's buffer does not fill up and the end of the connection is noticed.
 """
 
 import os
@@ -19,6 +23,9 @@ from mesh.agent import process
 from mesh.local.codec import RECEIVE_BYTES, ProtocolError, for_local
 
 LENT_S = 0.002
+BLOCKED_S = 0.02
+"""The reader takes over from an event loop that has left a message unread for about this long."""
+_DO_NOT_WAIT = int(socket.MSG_DONTWAIT)
 
 
 class Inbox:
@@ -38,12 +45,20 @@ class Inbox:
         self._receive = receive
         self._unpacker = for_local()
         self._turn = threading.Lock()
-        self._is_lent = False
+        self._is_lent = self._loop_has_read = False
         self._pid = os.getpid()
 
-    def start(self) -> None:
-        """Starts the reader."""
-        threading.Thread(target=self._run, name="mesh-reader", daemon=True).start()
+    def start(self, *, behind_loop: bool = False) -> None:
+        """Start the reader. With `behind_loop`, it leaves the reading to `read_on_loop`."""
+        run = self._run_behind_loop if behind_loop else self._run
+        threading.Thread(target=run, name="mesh-reader", daemon=True).start()
+
+    def read_on_loop(self) -> None:
+        """Hand on the messages that have come. The event loop calls this when there are any."""
+        if os.getpid() == self._pid:
+            self._loop_has_read = True
+            with self._turn:
+                self._read_ready()
 
     def lend(self) -> None:
         """The message at hand is a short job: whoever runs it may read the next one."""
@@ -71,10 +86,25 @@ class Inbox:
                 self._is_lent = False
                 time.sleep(LENT_S)
 
-    def _read(self) -> None:
-        try:
+    def _run_behind_loop(self) -> None:
+        while True:
             self._readable.poll()
-            data = self._sock.recv(RECEIVE_BYTES)
+            if self._loop_has_read:
+                self._loop_has_read = False
+                time.sleep(BLOCKED_S)
+            else:
+                with self._turn:
+                    self._read_ready()
+
+    def _read(self) -> None:
+        self._readable.poll()
+        self._read_ready()
+
+    def _read_ready(self) -> None:
+        try:
+            data = self._sock.recv(RECEIVE_BYTES, _DO_NOT_WAIT)
+        except BlockingIOError:
+            return
         except OSError:
             data = b""
         if not data:

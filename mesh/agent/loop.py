@@ -36,6 +36,7 @@ class LoopHost:
         self._arrived: Any = None
         self._thread = 0
         self._event_type: Callable[[], Event] = _not_running
+        self._watched: tuple[int, Callable[[], None]] | None = None
 
     @property
     def runs_here(self) -> bool:
@@ -50,6 +51,15 @@ class LoopHost:
         import anyio
 
         return anyio.Event()
+
+    def watch(self, descriptor: int, read: Callable[[], None]) -> bool:
+        """Have the loop call `read` whenever a descriptor is readable. Call this before `run`.
+
+        Returns:
+            Whether it will. Trio has no callbacks, and a task would save nothing over a thread.
+        """
+        self._watched = (descriptor, read)
+        return self._backend == "asyncio"
 
     def run(self) -> None:
         """Blocks for ever: waits until the loop is wanted, then runs it."""
@@ -74,6 +84,13 @@ class LoopHost:
         if not self._poked:
             self._poked = True
             self._call_threadsafe(self._poke)
+
+    def post_or_call(self, function: Callable[..., Any], *arguments: Any) -> None:
+        """As `post`, but call at once if the order allows it. The function must not use anyio."""
+        if self._calls or not self.runs_here:
+            self.post(function, *arguments)
+        else:
+            function(*arguments)
 
     def spawn(
         self, function: Callable[..., Coroutine[Any, Any, Any]], *arguments: Any
@@ -114,6 +131,9 @@ class LoopHost:
         self._call_threadsafe = loop.call_soon_threadsafe
         self._spawn = spawn
         serving = loop.create_task(self._serve_calls())
+        if self._watched is not None:
+            # After the task's first turn, for which the reading thread may be waiting.
+            loop.call_soon(loop.add_reader, *self._watched)
         while not loop.is_closed():
             # `sys.exit()` in any task of a handler breaks out of asyncio's loop, and so do
             # `loop.stop()` and cancelling all tasks. The others have lost nothing, and go on.

@@ -687,14 +687,12 @@ class Steps(Shared):
         self, call: Callable[[], Any], function: Callable[..., Any], start: Callable[[], bool]
     ) -> Any:
         """Runs a function that is a step, on the loop or in a thread, if `start` says so then."""
-        import anyio
-
-        from mesh.agent.step_threads import step_threads
-
-        seconds = self._options.timeout or math.inf
-        if self._in_thread is not None and not inspect.iscoroutinefunction(function):
+        seconds, is_async = self._options.timeout or math.inf, inspect.iscoroutinefunction(function)
+        if self._in_thread is not None and not is_async:
             call = partial(self._in_thread, call)
-        elif not inspect.iscoroutinefunction(function):
+        elif not is_async:
+            from mesh.agent.step_threads import step_threads
+
             threads, key = step_threads(), self.idempotency_key
             if not await threads.is_free_within(key, seconds):
                 raise Timeout("its earlier try is still running, so it was not started again")
@@ -707,6 +705,8 @@ class Steps(Shared):
             return NOT_STARTED
         if seconds == math.inf:
             return await call()
+        import anyio
+
         with anyio.move_on_after(seconds):
             value = await call()
             return await value if inspect.isawaitable(value) else value

@@ -2,8 +2,8 @@
 
 Threads: the reader takes messages off the socket and hands jobs out (`inbox`); plain
 handlers run in threads of their skill (`threads`); coroutines run on the loop
-in the main thread (`coroutines`), where also children are awaited. The process
-ends with its peer's socket.
+in the main thread (`coroutines`), where also children are awaited. If there are only
+coroutines, the loop also does the reading. The process ends with its peer's socket.
 
 It is written for anyio, so that handlers may want asyncio or trio. A coroutine function
 does not tell which, so all agents of one file say so, and share a loop.
@@ -77,6 +77,7 @@ class Worker:
     ) -> None:
         self._may_inline = may_inline
         self._agents = agents
+        self._descriptor = sock.fileno()
         self._inbox = Inbox(sock, self._receive)
         self._outbox = Sender(sock)
         self._loop = LoopHost(loop)
@@ -112,7 +113,11 @@ class Worker:
             threading.Thread(target=self._register, args=(askings,), daemon=True).start()
         else:
             self._register(askings)
-        self._inbox.start()
+        has_threads = any(isinstance(runner, ThreadRunner) for runner in self._runners.values())
+        loop_reads = not has_threads and self._loop.watch(
+            self._descriptor, self._inbox.read_on_loop
+        )
+        self._inbox.start(behind_loop=loop_reads)
         self._loop.run()
 
     def _register(self, askings: list[Asking]) -> None:
@@ -246,10 +251,13 @@ class Worker:
     def _context(self, job: LocalJob) -> Context:
         return Context(job, self)
 
-    # What the peer says, on the thread that reads.
+    # What the peer says, on the thread that reads, which may be the loop's.
 
     def _receive(self, message: object) -> None:
         match message:
+            case Kept():
+                self._loop.want()
+                self._loop.post_or_call(self._tell_children, message)
             case Run():
                 self._start(message.jobs)
             case Stop():
@@ -266,7 +274,7 @@ class Worker:
             case Refused() if message.request == 0:
                 print(f"the peer refused: {message.kind}: {message.message}", file=sys.stderr)
                 process.leave(EXIT_REFUSED)
-            case Kept() | Accepted() | Settled() | Refused() | Answer():
+            case Accepted() | Settled() | Refused() | Answer():
                 self._loop.want()
                 self._loop.post(self._tell_children, message)
             case Welcome():
@@ -307,7 +315,7 @@ class Worker:
         else:
             self._on_loop.update({job.job: job for job in jobs})
             self._loop.want()
-            self._loop.post(runner.start, jobs)
+            self._loop.post_or_call(runner.start, jobs)
 
     def _give_back(self, jobs: list[int]) -> None:
         by_runner: dict[Runner, list[int]] = {}

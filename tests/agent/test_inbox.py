@@ -1,8 +1,10 @@
-"""A handler's thread reads in the reader's place, and nothing waits for that."""
+"""A handler's thread or the event loop reads in the reader's place, and nothing waits for that."""
 
+import contextlib
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -47,6 +49,32 @@ def work(ctx: Context, how: str = "") -> list[str]:
 async def other() -> list[str]:
     return []
 """
+COROUTINES = """
+import pathlib, threading, time
+from mesh import Agent
+from mesh.agent import inbox
+
+agent = Agent("coroutines")
+readers = []
+read = inbox.Inbox._read_ready
+
+
+def noting(self):
+    readers.append(threading.current_thread().name)
+    read(self)
+
+
+inbox.Inbox._read_ready = noting
+
+
+@agent.skill
+async def work(padding: str = "", blocks_until: str = "") -> list[str]:
+    if blocks_until:
+        pathlib.Path(blocks_until + ".begun").touch()
+    while blocks_until and not pathlib.Path(blocks_until).exists():
+        time.sleep(0.001)
+    return [threading.current_thread().name, readers[-1]]
+"""
 
 
 class Peer:
@@ -80,6 +108,10 @@ class Peer:
                     self._ends.update((end.job, end) for end in message.ends)
         return self._ends[job.job]
 
+    @property
+    def ended(self) -> list[int]:
+        return list(self._ends)
+
     def until_a_handler_reads(self) -> None:
         for _ in range(5000):
             self.run(job := self.job())
@@ -89,10 +121,9 @@ class Peer:
         raise AssertionError("no handler's thread has read its own job")
 
 
-@pytest.fixture(scope="module")
-def peer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Peer]:
-    folder: Path = tmp_path_factory.mktemp("i")
-    (folder / "short.py").write_text(AGENT)
+@contextlib.contextmanager
+def worker_of(agent: str, folder: Path) -> Iterator[Peer]:
+    (folder / "short.py").write_text(agent)
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(folder / "s"))
         listener.listen()
@@ -100,9 +131,15 @@ def peer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Peer]:
         words = ["-m", "mesh.agent.worker", "--socket", str(folder / "s"), str(folder / "short.py")]
         with subprocess.Popen([sys.executable, *words]) as worker:
             with listener.accept()[0] as sock:
-                yield (played := Peer(sock))
-                played.until_a_handler_reads()
+                yield Peer(sock)
             assert worker.wait(30) == 0, "it ends with its connection, whoever reads"
+
+
+@pytest.fixture(scope="module")
+def peer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Peer]:
+    with worker_of(AGENT, tmp_path_factory.mktemp("i")) as played:
+        yield played
+        played.until_a_handler_reads()
 
 
 def test_a_job_that_turns_out_long_is_stopped_and_others_run_beside_it(peer: Peer) -> None:
@@ -121,3 +158,30 @@ def test_jobs_that_come_together_take_all_slots(peer: Peer) -> None:
         peer.until_a_handler_reads()
         peer.run(*(jobs := [peer.job(how="meet"), peer.job(how="meet")]))
         assert [peer.end_of(job).status for job in jobs] == ["ok", "ok"]
+
+
+def block_the_loop(peer: Peer, until: Path) -> LocalJob:
+    peer.until_a_handler_reads()
+    peer.run(job := peer.job(blocks_until=str(until)))
+    while not Path(f"{until}.begun").exists():
+        time.sleep(0.001)
+    return job
+
+
+def test_what_comes_while_a_coroutine_blocks_the_loop_is_read_and_stays_in_order(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("i")
+    with worker_of(COROUTINES, folder) as peer:
+        blocking = block_the_loop(peer, folder / "go")
+        # This is far more than the socket holds, so it is sent only if somebody reads.
+        peer.run(*(jobs := [peer.job(padding="x" * 500_000) for _ in range(8)]))
+        (folder / "go").touch()
+        peer.run(*(later := [peer.job() for _ in range(8)]))
+        assert {peer.end_of(job).status for job in (blocking, *jobs, *later)} == {"ok"}
+        assert peer.ended == sorted(peer.ended)
+        peer.until_a_handler_reads()
+
+
+def test_a_worker_whose_loop_is_blocked_still_ends_with_its_connection(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("i")
+    with worker_of(COROUTINES, folder) as peer:
+        block_the_loop(peer, folder / "never")
