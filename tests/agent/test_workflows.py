@@ -582,3 +582,19 @@ async def test_a_nested_gather_that_never_waits_is_not_overtaken_by_the_next_bra
 
     await Custody(nested).value()
     assert order == ["inner", "first", "second"]
+
+
+@pytest.mark.parametrize("is_sequential", [True, False])
+async def test_waiting_for_a_record_is_reported_only_if_nothing_else_could_run(is_sequential):
+    async def one() -> int:
+        return 1
+
+    async def flow(ctx: Context) -> None:
+        if is_sequential:
+            await ctx.step(one)
+        else:
+            await ctx.gather(ctx.step(one), ctx.step(one))
+
+    end = await Custody(flow).attempt()
+    assert end.status == "ok"
+    assert (0 < end.workflow.recording_us <= end.elapsed_us) == is_sequential
