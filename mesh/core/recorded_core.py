@@ -4,7 +4,7 @@
 not: whatever goes wrong with the recording ends the recording for a while, and is told.
 
 What it costs: an entry is a tuple in a list, which is encoded as a whole when a block
-is closed; what left is encoded and hashed. An image (`image.py`) stalls the peer while
+is closed; what left is encoded and hashed then, too. An image (`image.py`) stalls the peer while
 it is made, for some 20 µs a task that the core remembers. So segments are long where
 images are large.
 """
@@ -301,7 +301,10 @@ class RecordedCore:
         tape = self._tape
         if tape.entries is not None:
             tape.entries.append((_TOOK,))
-            self._guard(self._end_round, outward)
+            if outward:
+                self._chain.sent(outward)
+            if self._now.monotonic_ns - self._closed_at >= BLOCK_NS or tape.size >= BLOCK_BYTES:
+                self._guard(self._end_block)
         elif self._now.monotonic_ns >= self._resumes_at and self._begin():
             self._told("")
         return outward
@@ -328,10 +331,10 @@ class RecordedCore:
         self._chain = Chain(self._chain.link)  # without the block that a failure left unfinished
         return self._guard(self._begin_segment)
 
-    def _guard(self, action: Callable[..., None], *arguments: object) -> bool:
+    def _guard(self, action: Callable[[], None]) -> bool:
         """Whatever fails here ends the recording for a while, and never the peer."""
         try:
-            action(*arguments)
+            action()
             reason = self._sink.failure
         except Exception as error:  # noqa: BLE001  # told by `told`, whatever it is
             reason = f"{type(error).__name__}: {error}"
@@ -341,14 +344,10 @@ class RecordedCore:
             self._told(reason)
         return not reason
 
-    def _end_round(self, outward: list[Outward]) -> None:
-        if outward:
-            self._chain.sent(outward)
-        passed = self._now.monotonic_ns - self._closed_at
-        if passed >= BLOCK_NS or self._tape.size >= BLOCK_BYTES:
-            self._close_block()
-            if self._segment_bytes >= self._segment_limit:
-                self._begin_segment()
+    def _end_block(self) -> None:
+        self._close_block()
+        if self._segment_bytes >= self._segment_limit:
+            self._begin_segment()
 
     def _close_block(self) -> None:
         tape = self._tape

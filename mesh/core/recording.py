@@ -207,24 +207,31 @@ def read_blocks(data: memoryview) -> Iterator[Block]:
 
 
 class Chain:
-    """The hash chain over all that a core writes and sends."""
+    """The hash chain over all that a core writes and sends.
+
+    A block is hashed when it is closed. That is cheaper than hashing its parts one by one, and no
+    message has to wait for it.
+    """
 
     def __init__(self, link: bytes) -> None:
         """Goes on from a link."""
-        self._hash = hashlib.blake2b(link, digest_size=LINK_BYTES)
+        self._parts: list[bytes | list[Outward]] = []
         self.link = link
 
     def wrote(self, records: Iterable[StepRecord]) -> None:
         """These records are durable."""
         for record in records:
-            self._hash.update(record.data)
+            self._parts.append(record.data)
 
     def sent(self, outward: list[Outward]) -> None:
-        """All this left."""
-        self._hash.update(encode(outward))
+        """All this left. Nobody may change it afterwards."""
+        self._parts.append(outward)
 
     def close(self) -> bytes:
         """Makes the next link, and gives it."""
-        self.link = self._hash.digest()
-        self._hash = hashlib.blake2b(self.link, digest_size=LINK_BYTES)
+        parts, self._parts = self._parts, []
+        digest = hashlib.blake2b(self.link, digest_size=LINK_BYTES)
+        for part in parts:
+            digest.update(part if isinstance(part, bytes) else encode(part))
+        self.link = digest.digest()
         return self.link

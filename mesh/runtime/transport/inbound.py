@@ -9,7 +9,8 @@ comes to an end, `InboundLimits` sees to that.
 
 The loop drains until nothing is left, hands over in batches, and lets other tasks run after each
 batch. A batch is limited in time as well as in frames, because one frame may hold many signatures
-to check, and clients leave a peer that does not answer their pings.
+to check, and clients leave a peer that does not answer their pings. While frames come one at a
+time, each is answered before the socket is asked for another, because finding it empty is slow.
 """
 
 import contextlib
@@ -60,6 +61,7 @@ class Inbound:
             sockets, self._socket, SOCKET_MESSAGE_LIMIT, self._wake, self._dismiss
         )
         self._port = 0
+        self._last_batch_frames = 0
 
     def bind(self, host: str, port: int) -> int:
         """Listens, and returns the port.
@@ -113,7 +115,8 @@ class Inbound:
         """Takes a batch of frames; whether there were no more."""
         counters, receive, limits = self._counters, self._receiver.receive, self._limits
         hear, ends = limits.hear, time.monotonic() + TURN_S
-        for _ in range(FRAMES_PER_TURN):
+        expects_one, self._last_batch_frames = self._last_batch_frames == 1, 0
+        for taken in range(1, FRAMES_PER_TURN + 1):
             try:
                 frame = recv(NOBLOCK, copy=False)
             except zmq.Again:
@@ -137,6 +140,9 @@ class Inbound:
             counters.frames += 1
             counters.bytes += len(data)
             receive(peer, data)
+            self._last_batch_frames = taken
+            if expects_one and taken == 1:
+                self._receiver.flush()
             if time.monotonic() >= ends:
                 break
         return False

@@ -168,7 +168,7 @@ class StoreWriter:
             self._commit(statements, write.sync)
         if completes_retirement:
             self.is_copy = False
-        if any(isinstance(operation, DropSpace) for operation in write.operations):
+        if DropSpace in map(type, write.operations):
             self.has_dropped_rows = True
 
     def _keep_copy(self) -> None:
