@@ -83,6 +83,15 @@ class DepartureLearned(msgspec.Struct, frozen=True, tag="gossip.departure-learne
     peer: bytes
 
 
+class DrainsKnown(msgspec.Struct, frozen=True, tag="gossip.drains-known"):
+    """The latest peers that were drained, each with the boot in which it handed everything over.
+
+    It replaces the previous list.
+    """
+
+    boots: tuple[tuple[bytes, int], ...]
+
+
 class MembersRemembered(msgspec.Struct, frozen=True, tag="gossip.members-remembered"):
     """The ids and names of the peers that were members before this peer restarted."""
 

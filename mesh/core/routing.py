@@ -35,6 +35,7 @@ from protocols.signals import (
     CompletionObserved,
     CredentialRenewed,
     DepartureLearned,
+    DrainsKnown,
     LoadChanged,
     MemberDown,
     MemberForgotten,
@@ -167,6 +168,7 @@ TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     MemberDown: (AUCTION, TASKS, BLOBS, BOARD, VOTING, LOG, PARTITIONS),
     MembersRemembered: (TASKS,),
     DepartureLearned: (BOARD, TASKS),
+    DrainsKnown: (TASKS,),
     MemberForgotten: (AUCTION, TASKS, BOARD, VOTING, LOG),
     LoadChanged: (AUCTION, TASKS),
     CredentialRenewed: (BOARD, PARTITIONS),
@@ -223,6 +225,7 @@ INTERNAL = frozenset(
     (
         AnsweredIndirectly,
         DepartureLearned,
+        DrainsKnown,
         LoadChanged,
         MembersRemembered,
         SlotsRecalled,

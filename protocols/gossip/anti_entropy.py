@@ -7,9 +7,10 @@ that are taken for dead of their death, so that the living among them refute.
 import random
 from collections.abc import Iterable
 
+from protocols.gossip.drains import Drains
 from protocols.gossip.failure_detector import FailureDetector, Pinger
 from protocols.gossip.members import ALIVE, DEAD, LEFT, SUSPECT, Member, Roster
-from protocols.gossip.messages import Digest, MemberVersion
+from protocols.gossip.messages import Digest, DrainedPeers, MemberVersion
 from protocols.gossip.own_record import OwnRecord
 from protocols.gossip.parameters import DELTA_BYTES_LIMIT, LINK_MEMORY_LIMIT, GossipParameters
 from protocols.machine import Instant
@@ -30,6 +31,7 @@ class AntiEntropy:
         own: OwnRecord,
         detector: FailureDetector,
         pinger: Pinger,
+        drains: Drains,
         outbox: Outbox,
     ) -> None:
         self._parameters = parameters
@@ -38,6 +40,7 @@ class AntiEntropy:
         self._own = own
         self._detector = detector
         self._pinger = pinger
+        self._drains = drains
         self._outbox = outbox
         self._answered_at: dict[tuple[str, bytes], Instant] = {}
         self._next_at: Instant | None = None
@@ -60,7 +63,8 @@ class AntiEntropy:
             state = LEFT if mine.leaving else ALIVE
             versions.append(MemberVersion(mine.peer, mine.incarnation, int(state)))
         versions += [MemberVersion(peer, 0, int(DEAD)) for peer in self._roster.unmet()]
-        return Digest(tuple(versions), reply_wanted, tuple(self._roster.trust.statements))
+        statements = tuple(self._roster.trust.statements)
+        return Digest(tuple(versions), reply_wanted, statements, self._drains.checksum)
 
     def introduce(self, peer: bytes) -> None:
         """Sends one's record and digest to a peer that may not know us."""
@@ -160,9 +164,12 @@ class AntiEntropy:
         mine = self.digest(reply_wanted=False)
         theirs = {version.peer: version for version in digest.members}
         is_same = theirs == {version.peer: version for version in mine.members}
-        if is_same and sorted(digest.statements) == sorted(mine.statements):
+        has_same_drains = digest.drains == mine.drains
+        if is_same and has_same_drains and sorted(digest.statements) == sorted(mine.statements):
             return
         self._compare_oneself(link, theirs.get(self._roster.me), now)
+        if self._drains.entries and not has_same_drains:
+            self._outbox.send(link, DrainedPeers(self._drains.entries))
         budget = DELTA_BYTES_LIMIT
         for envelope in self._roster.trust.lacking(digest.statements):
             if budget <= 0:

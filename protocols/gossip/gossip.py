@@ -4,7 +4,7 @@ See `docs/protocols/gossip.md` for the rules.
 What happens where: `members` has everybody's state, `failure_detector` pings, accuses
 and concludes, `dissemination` spreads rumours, `anti_entropy` compares, `own_record`
 speaks for this peer, `contacts` are whom it turns to when it is alone, `statements` are
-those of authorities.
+those of authorities, `drains` remembers who was drained.
 
 Deviations from SWIM: helpers are observers of the target, whose word counts; there is no message
 "confirm"; rumours travel in messages of their own, not only on probes. From Lifeguard: a timer
@@ -28,6 +28,7 @@ Invariants:
     gossip-members-bounded: the roster has a limit.
     gossip-acquaintances-bounded: the members remembered over a restart have a limit.
     gossip-contacts-bounded: the contacts to join by have a limit.
+    gossip-drains-bounded: the drained peers that are remembered have a limit.
     gossip-rumours-bounded: the rumours on their way have a limit.
     gossip-relays-bounded: the probes made for others have a limit.
     gossip-watches-bounded: no more members are watched than there are.
@@ -55,6 +56,7 @@ from protocols.gossip.commands import (
 )
 from protocols.gossip.contacts import Contacts, KnownDoor, door_of
 from protocols.gossip.dissemination import Dissemination
+from protocols.gossip.drains import Drains
 from protocols.gossip.failure_detector import FailureDetector, Pinger
 from protocols.gossip.members import (
     ALIVE,
@@ -72,6 +74,7 @@ from protocols.gossip.messages import (
     Accusation,
     Ack,
     Digest,
+    DrainedPeers,
     MemberRecord,
     Nack,
     Ping,
@@ -82,6 +85,7 @@ from protocols.gossip.parameters import INCARNATION_LIMIT, VIEW_BYTES, GossipPar
 from protocols.gossip.records import (
     AcquaintanceLost,
     AcquaintanceMade,
+    DrainsKept,
     IncarnationsReserved,
     StatementKept,
 )
@@ -125,8 +129,9 @@ class Gossip:
         self._statements = Statements(
             keyring, roster, self._contacts, self._detector, self._rumours, outbox
         )
+        self._drains = Drains(outbox)
         self._anti_entropy = AntiEntropy(
-            parameters, rng, roster, self._own, self._detector, self._pinger, outbox
+            parameters, rng, roster, self._own, self._detector, self._pinger, self._drains, outbox
         )
         self._spread: Signed | None = None
         self._late = False
@@ -216,6 +221,7 @@ class Gossip:
                 unwanted = (self._me, *self.trust.outcasts)
                 self._contacts.add(c for c in command.contacts if c.peer not in unwanted)
                 self._contacts.begin(at)
+                self._drains.report()
                 self._attempt_to_join(at)
             case Advertise():
                 if self._own.advertise(command):
@@ -245,6 +251,8 @@ class Gossip:
         if self._own.left:
             return
         self._own.leave(for_good)
+        if for_good and self._own.record is not None:
+            self._drains.note(self._me, self._own.record.boot)
         self._contacts.wanted = False
         self._detector.stop()
         if self._own.envelope is not None:
@@ -280,6 +288,9 @@ class Gossip:
                 self._take_ping_request(link, message, at)
             case Digest():
                 self._anti_entropy.answer(link, message, at)
+            case DrainedPeers():
+                if self.may_hold_replicas(link):
+                    self._drains.merge(message.entries)
             case _:
                 self._outbox.blame(link, "gossip-unexpected-message")
         return self._end(link, at)
@@ -352,6 +363,8 @@ class Gossip:
         if self._roster.merge(record, envelope, at) is not Merge.NEWER:
             return
         self._rumours.add_record(record.peer, envelope, link, at)
+        if record.leaving and record.for_good:
+            self._drains.note(record.peer, record.boot)
         is_new = was not in PRESENT and not record.leaving
         self._detector.announced(record.peer, is_new, at)
         if was in (DEAD, LEFT) and not record.leaving:
@@ -485,13 +498,15 @@ class Gossip:
     # Disk
 
     def snapshot(self) -> Iterator[msgspec.Struct]:
-        """The reserved incarnations, what authorities stated, and whom to turn to."""
+        """The reserved incarnations, what authorities stated, whom to turn to, and the drains."""
         if self._own.incarnations.reserved:
             yield IncarnationsReserved(self._own.incarnations.reserved)
         for envelope in self.trust.statements.values():
             yield StatementKept(envelope)
         for envelope in self._contacts.on_disk().values():
             yield AcquaintanceMade(envelope)
+        if self._drains.entries:
+            yield DrainsKept(self._drains.entries)
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
         """Takes back what was on disk.
@@ -509,6 +524,8 @@ class Gossip:
                     self._contacts.forget_member(record.peer, restoring=True)
                 case StatementKept():
                     self.trust.restore(_stated(record.envelope), record.envelope)
+                case DrainsKept():
+                    self._drains.restore(record.entries)
                 case _:
                     raise StorageCorrupt(f"gossip wrote no {type(record).__name__}")
 
@@ -520,6 +537,7 @@ class Gossip:
         self._rumours.check()
         self._anti_entropy.check()
         self._contacts.check()
+        self._drains.check()
         self._statements.check()
         assert self._is_due_old or self._due == self._soonest(), "deadlines-are-known: gossip"
 

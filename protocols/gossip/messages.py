@@ -16,6 +16,8 @@ from protocols.wire import CountField, Message, NameField, PeerIdField
 CREDENTIAL_LIMIT = 2048
 SKILLS_PER_PEER_LIMIT = 128
 DIGEST_LIMIT = 8192
+DRAINS_LIMIT = 256
+"""The most drained peers that are remembered."""
 LABELS_PER_PEER_LIMIT = 64
 LABEL_LIMIT = 64
 
@@ -118,6 +120,22 @@ class Digest(Message, frozen=True, array_like=True, tag="gossip.digest"):
         tuple[StatementIdField, ...], msgspec.Meta(max_length=STATEMENTS_LIMIT)
     ] = ()
     """The ids of the statements that I keep."""
+    drains: CountField = 0
+    """A checksum of the drained peers that I remember; 0 if there are none."""
 
 
-KINDS = (MemberRecord, Accusation, Ping, Ack, PingRequest, Nack, Digest, *STATEMENTS)
+class DrainedPeer(msgspec.Struct, frozen=True, array_like=True):
+    """A peer that handed everything over in this boot. Later drains have higher numbers."""
+
+    peer: PeerIdField
+    boot: CountField
+    number: CountField
+
+
+class DrainedPeers(Message, frozen=True, array_like=True, tag="gossip.drained"):
+    """The drained peers that the sender remembers, in answer to a digest with another checksum."""
+
+    entries: Annotated[tuple[DrainedPeer, ...], msgspec.Meta(max_length=DRAINS_LIMIT)]
+
+
+KINDS = (MemberRecord, Accusation, Ping, Ack, PingRequest, Nack, Digest, DrainedPeers, *STATEMENTS)

@@ -2,6 +2,7 @@
 
 import msgspec
 
+from protocols.gossip.messages import DrainedPeer
 from protocols.wire import PeerIdField, Signed
 
 
@@ -33,5 +34,11 @@ class StatementKept(msgspec.Struct, frozen=True, array_like=True, tag="gossip.st
     envelope: Signed
 
 
-Record = IncarnationsReserved | AcquaintanceMade | AcquaintanceLost | StatementKept
-RECORDS = (IncarnationsReserved, AcquaintanceMade, AcquaintanceLost, StatementKept)
+class DrainsKept(msgspec.Struct, frozen=True, array_like=True, tag="gossip.drains-kept"):
+    """Entries for the table of drained peers (`drains.py`)."""
+
+    entries: tuple[DrainedPeer, ...]
+
+
+Record = IncarnationsReserved | AcquaintanceMade | AcquaintanceLost | StatementKept | DrainsKept
+RECORDS = (IncarnationsReserved, AcquaintanceMade, AcquaintanceLost, StatementKept, DrainsKept)

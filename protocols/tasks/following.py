@@ -5,7 +5,7 @@ after it has denied having the task, the leader of the task's partition is asked
 not know the task either, the keepers that its id names are asked for their local stores, and then
 the other members. After each search the leader is asked once more, because the task may have been
 imported meanwhile. Only then is it unknown. A task with a local id is awaited for as long as its
-keeper is away, even if this peer has never met that one.
+keeper is away, even if this peer has never met that one, unless the keeper is known to be drained.
 
 Questions carry a round number. A leader's "unknown" counts only if it was asked for after the last
 thing that was learnt about the task.
@@ -298,6 +298,8 @@ class Following:
 
     def _may_come_back(self, task: str, followed: _Followed) -> bool:
         """Return whether a peer that is away may have a task in its local store."""
+        if self._leaders.has_drained_keeper(task):
+            return False
         if followed.peer and followed.peer not in self._outbox.forsaken:
             return True
         if self._leaders.has_unknown_keeper(task):
@@ -322,6 +324,12 @@ class Following:
             is_there = not followed.peer or followed.peer == peer
             if is_there or self._partition(task, followed) == partition:
                 self._to_ask[task] = self._unanswered[task] = None
+
+    def keepers_drained(self) -> None:
+        """Ask anew for the tasks that a drained keeper may have handed over since the last time."""
+        for task, followed in self._tasks.items():
+            if self._leaders.has_drained_keeper(task):
+                self._ask_anew(task, followed)
 
     def moved(self, tasks: Iterable[str], peer: bytes) -> None:
         """Ask a peer for tasks that it has, such as the children of a job that it has adopted."""

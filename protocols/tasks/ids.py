@@ -17,7 +17,8 @@ for an unknown task while that peer is away.
 
 The last kind is a *local hint*, and an id that ends with one is a *local id*. Local ids are longer
 than all others, so no hash is one by chance. A local id therefore shows that its keeper exists or
-has existed, even to a peer that has never met it.
+has existed, even to a peer that has never met it. It also shows in which boot of the keeper it was
+made, because a peer that was drained may come back and accept more work.
 """
 
 import hashlib
@@ -35,6 +36,8 @@ HINT_LENGTH, LOCAL_HINT_LENGTH = 3, 9
 TAG_LENGTH = 2
 LOCAL_MARK = "77"
 """Stands before the hint of work that was accepted while no partition was reachable."""
+LAST_BOOT = 1023
+"""The highest boot number that a local hint can show. It also stands for all later ones."""
 
 _ALPHABET = "abcdefghijklmnopqrstuvwxyz234567"
 _BASE32 = bytes(ord(_ALPHABET[index & 31]) for index in range(256))
@@ -107,10 +110,26 @@ def peer_tag(peer: bytes) -> str:
     return _ALPHABET[number >> 5] + _ALPHABET[number & 31]
 
 
-def local_hint_of(peer: bytes) -> str:
-    """Return the hint for work that a peer accepts while no partition is reachable."""
-    start = peer[2:6].translate(_BASE32).decode()
-    return start + LOCAL_MARK + hint_for(int.from_bytes(peer[:2], "big"))
+def local_hint_of(peer: bytes, boot: int = 0) -> str:
+    """Return the hint for work that a peer accepts while no partition is reachable.
+
+    The first two characters are those of the peer's id, XORed with the boot number.
+    """
+    boot = min(boot, LAST_BOOT)
+    start = bytes((peer[2] ^ boot >> 5, peer[3] ^ boot & 31, *peer[4:6])).translate(_BASE32)
+    return start.decode() + LOCAL_MARK + hint_for(int.from_bytes(peer[:2], "big"))
+
+
+def keeper_in(hint: str) -> str:
+    """Return the characters of a local hint that are the same in every boot of its peer."""
+    return hint[2:]
+
+
+def boot_in(hint: str, peer: bytes) -> int | None:
+    """Return the boot in which a peer made a local hint, or None if that is another peer's."""
+    if keeper_in(hint) != keeper_in(local_hint_of(peer)):
+        return None
+    return (_DIGITS[hint[0]] ^ peer[2] & 31) << 5 | _DIGITS[hint[1]] ^ peer[3] & 31
 
 
 def local_hint_in(task: str) -> str:

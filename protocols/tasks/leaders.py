@@ -10,10 +10,13 @@ from protocols.signals import PartitionLed, PartitionRouted
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.ids import (
     HINT_LENGTH,
+    LAST_BOOT,
     LOCAL,
     LOCAL_MARK,
     TAG_LENGTH,
+    boot_in,
     hint_for,
+    keeper_in,
     local_hint_in,
     local_hint_of,
     partition_of,
@@ -41,8 +44,11 @@ class Leaders:
         terms: The partitions that this peer leads, with the term that their attempts carry.
     """
 
-    def __init__(self, me: bytes, catalogue: Catalogue, is_standalone: bool) -> None:
+    def __init__(self, me: bytes, boot: int, catalogue: Catalogue, is_standalone: bool) -> None:
         self._me = me
+        self._boot = boot
+        self._drained: dict[str, tuple[bytes, int]] = {}
+        """The peers that were drained and their last boots, by their part of a local hint."""
         self._catalogue = catalogue
         self.is_standalone = is_standalone
         self.count = 0
@@ -99,6 +105,14 @@ class Leaders:
         """Drop what is known about a peer that gossip has forgotten."""
         self._heard_at.pop(peer, None)
 
+    def drained(self, boots: Iterable[tuple[bytes, int]]) -> None:
+        """Replace the list of drained peers."""
+        self._drained = {keeper_in(local_hint_of(peer)): (peer, boot) for peer, boot in boots}
+        for peer, boot in self._drained.values():
+            if peer == self._me:
+                # The boot counter repeats where a disk is replaced by an older copy.
+                self._boot = max(self._boot, boot + 1)
+
     def member_up(self, peer: bytes) -> None:
         """Ask a member that is back again for the partitions that it led."""
         for partition, route in self._routes.items():
@@ -150,7 +164,7 @@ class Leaders:
     def absent_keepers(self, task: str) -> list[bytes]:
         """Return the absent peers that have to answer before a task is reported as unknown."""
         if self.is_standalone or not self._may_roam(task):
-            return [peer for peer in self.away() if self._is_named(peer, task)]
+            return self._named_and_away(task)
         replicas = self.replicas(self.partition_of(task))
         return [
             peer
@@ -167,8 +181,13 @@ class Leaders:
         in an orderly way has handed its tasks over if it could.
         """
         if local_hint_in(question):
-            return [peer for peer in self.away() if self._is_named(peer, question)]
+            return self._named_and_away(question)
         return [peer for peer in self.away() if not self._catalogue.has_departed(peer)]
+
+    def _named_and_away(self, task: str) -> list[bytes]:
+        if self.has_drained_keeper(task):
+            return []
+        return [peer for peer in self.away() if self._is_named(peer, task)]
 
     def known_peers(self) -> set[bytes]:
         """Return the peers that are here, are away or have been revoked."""
@@ -177,11 +196,26 @@ class Leaders:
     def has_unknown_keeper(self, task: str) -> bool:
         """Return whether a local id names a peer of which this peer knows nothing.
 
-        That peer may never have reached the others, and still have the task. Or it was drained
-        long ago. Drained peers leave no record, so the two cases cannot be told apart.
+        That peer may never have reached the others, and still have the task. Or it was drained so
+        long ago that gossip no longer lists it. The two cases cannot be told apart.
         """
         hint = local_hint_in(task)
-        return bool(hint) and hint not in map(local_hint_of, self.known_peers())
+        if not hint or self.has_drained_keeper(task):
+            return False
+        return all(boot_in(hint, peer) is None for peer in self.known_peers())
+
+    def has_drained_keeper(self, task: str) -> bool:
+        """Return whether the keeper of a local id has handed everything over since it made the id.
+
+        The task is then in its partition, or has been forgotten. A denial by the partition proves
+        the latter only if it was asked for after this became true.
+        """
+        hint = local_hint_in(task)
+        if (drained := self._drained.get(keeper_in(hint))) is None:
+            return False
+        peer, last_boot = drained
+        boot = boot_in(hint, peer)
+        return boot is not None and boot <= last_boot and boot != LAST_BOOT
 
     def _is_named(self, peer: bytes, task: str) -> bool:
         """Return whether an id names a peer as a keeper of its task."""
@@ -268,7 +302,7 @@ class Leaders:
 
     def local_hint(self) -> str:
         """Return the hint for work that this peer accepts while no partition is reachable."""
-        return local_hint_of(self._me)
+        return local_hint_of(self._me, self._boot)
 
 
 def generation_of(term: int) -> int:

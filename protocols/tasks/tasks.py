@@ -17,6 +17,7 @@ from protocols.identity import Keyring
 from protocols.machine import Instant, Now
 from protocols.signals import (
     DepartureLearned,
+    DrainsKnown,
     LoadChanged,
     MemberDown,
     MemberForgotten,
@@ -99,7 +100,7 @@ class Tasks:
         self._me = me = keyring.peer
         self._outbox = outbox = TaskOutbox(boot)
         self._catalogue = catalogue = Catalogue(me, parameters, compile_schema, outbox, trust)
-        self._leaders = leaders = Leaders(me, catalogue, is_standalone=rows is None)
+        self._leaders = leaders = Leaders(me, boot, catalogue, is_standalone=rows is None)
         self._following = following = Following(parameters, catalogue, leaders, outbox)
         self._errands = Errands(boot, parameters, outbox, following)
         self._worker = Worker(me, boot, parameters, outbox, self._errands)
@@ -422,6 +423,10 @@ class Tasks:
         if not command.may_return or command.peer not in self._leaders.away():
             self._catalogue.forget(command.peer)
 
+    def _on_drains_known(self, command: DrainsKnown, now: Now) -> None:
+        self._leaders.drained(command.boots)
+        self._following.keepers_drained()
+
     def _on_described(self, link: bytes, message: messages.SkillDescribed, now: Now) -> None:
         if self._catalogue.described(link, message):
             self._specs_changed(now)
@@ -542,6 +547,7 @@ class Tasks:
         MemberDown: _on_member_down,
         MembersRemembered: lambda self, command, now: self._catalogue.remember(command.peers),
         DepartureLearned: lambda self, command, now: self._catalogue.departed(command.peer),
+        DrainsKnown: _on_drains_known,
         MemberForgotten: _on_member_forgotten,
         LoadChanged: _on_member_load,
         commands.HostSkills: _on_host_skills,

@@ -208,6 +208,7 @@ def test_ids_and_their_partitions_are_frozen():
     assert ids.keyed_id("default", f"k{DRAWN_MARK}bbccabc").endswith("bbccabc")
     peer = bytes([0xFF, 0xBF]) + bytes(30)
     assert (ids.peer_tag(peer), ids.local_hint_of(peer)) == ("76", "aaaa77757")
+    assert ids.local_hint_of(peer, boot=34) == "bcaa77757"
     assert ids.keyed_id("default", f"k{DRAWN_MARK}77757")[15:] == "77757"
     assert ids.keyed_id("default", f"k{DRAWN_MARK}aaaa77757")[15:] == "aaaa77757"
     assert (DRAWN_MARK, ids.LOCAL_MARK, ids.hint_for(255)) == ("/~p~", "77", "ah7")

@@ -5,9 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from mesh.client import Refused
 from mesh.local.ask import ask
 from mesh.runtime.process import launcher
 from protocols.credentials import decode_chain
+from protocols.identity import peer_of_text
+from protocols.tasks.ids import local_hint_of
 from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, until, until_done
 
 FAILED = 1
@@ -184,3 +187,23 @@ def test_removing_the_last_peer_is_refused_before_it_drains(tmp_path: Path) -> N
         mesh.cli("drain", "peer-2", "--wait")
         assert "is not removed" in mesh.cli("remove", "peer-1", expect=FAILED).err
         assert mesh.status("peer-1")["state"] == "alive"
+
+
+@pytest.mark.slow
+def test_a_local_id_is_unknown_if_its_keeper_has_been_removed_since_it_was_made(
+    tmp_path: Path,
+) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        mesh.cli("up", "-n", "5", "--detach")
+        keeper = peer_of_text(mesh.folder.peer("peer-4").id)
+        forgotten, later = ("a" * 15 + local_hint_of(keeper, boot) for boot in (1, 2))
+        mesh.cli("remove", "peer-4")
+        mesh.cli("task", forgotten, expect=FAILED)
+        mesh.cli("down")
+        mesh.cli("up", "-n", "6", "--detach")
+        mesh.cli("down", "peer-4")
+        with mesh.client("peer-6") as newcomer:
+            for task, kind in ((forgotten, "UnknownTask"), (later, "Unavailable")):
+                with pytest.raises(Refused) as refused:
+                    newcomer.task(task)
+                assert refused.value.kind == kind

@@ -17,7 +17,8 @@ from protocols.gossip.commands import Leave
 from protocols.gossip.parameters import GossipParameters
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.parameters import PartitionParameters
-from protocols.tasks.commands import Drain, SubmitTasks, TaskSpec
+from protocols.tasks.commands import Drain, LookUpTask, SubmitTasks, TaskSpec
+from protocols.tasks.events import TaskLookedUp
 from protocols.tasks.parameters import TaskParameters
 from protocols.voting.ledger import Transact
 from simulations.agents import Behaviour, ModelledSkill
@@ -61,6 +62,8 @@ KEPT_OF_THE_LOST = {
     *("Blackboard._collector", "journal MemberMet", "journal FrontierHeard", *CREDENTIALS),
 }
 """The places that may mention a peer that could still return."""
+DRAINS = {"Gossip._drains", "Leaders._drained", "journal DrainsKept"}
+"""The table of the latest drained peers. `gossip/test_drains.py` shows that it is bounded."""
 REVOCATIONS = {
     *("PeerCore.trust", "journal StatementKept", "TaskOutbox.forsaken"),
     # A revocation is heard again from other peers after it has emptied this cache.
@@ -75,13 +78,24 @@ LATEST_ONLY = {
 """The places that may mention one departed peer, which the next one replaces."""
 
 
+class Lookups:
+    hears = (TaskLookedUp,)
+
+    def __init__(self):
+        self.answers = []
+
+    def event(self, world, peer, event):
+        self.answers.append(event)
+
+
 class Turnover:
     """A mesh in which three peers stay, while others join, work and go."""
 
     def __init__(self, passing):
         self.evacuations = Evacuations()
         self.voters = VotingClients(VotingLoad(), random.Random(1))
-        checkers = (self.evacuations, self.voters, NobodyHonestIsBlamed())
+        self.lookups = Lookups()
+        checkers = (self.evacuations, self.voters, self.lookups, NobodyHonestIsBlamed())
         self.world = world = World(
             1, STAYING + passing, SETTINGS, checkers=checkers, layout=Layout(2, founders=STAYING)
         )
@@ -173,10 +187,10 @@ def texts_of(world, peer):
             yield (f"store {key[:1]}",), key + value
 
 
-def test_drained_peers_leave_nothing_behind():
+def test_drained_peers_leave_only_their_entries_in_the_table_of_drains():
     mesh = Turnover(3)
     mesh.pass_through(mesh.drain)
-    assert mesh.left_behind(KEPT) == {}
+    assert mesh.left_behind(KEPT | DRAINS) == {}
 
 
 def test_revoked_peers_leave_only_their_revocations():
@@ -218,7 +232,7 @@ def test_a_drained_peer_is_not_missed_by_a_peer_that_was_down_meanwhile():
     mesh.world.run(4 * SECOND_NS)
     home.start((SKILL,))
     mesh.let_time_pass()
-    assert mesh.left_behind(KEPT) == {}
+    assert mesh.left_behind(KEPT | DRAINS) == {}
 
 
 def test_a_restarted_peer_misses_a_peer_that_has_stopped():
@@ -231,3 +245,17 @@ def test_a_restarted_peer_misses_a_peer_that_has_stopped():
     home.start((SKILL,))
     mesh.world.run(3 * SECOND_NS)
     assert peer.peer in home.core.tasks._leaders.away()  # noqa: SLF001
+
+
+def test_a_peer_that_joins_later_does_not_wait_for_a_drained_keeper():
+    mesh = Turnover(2)
+    keeper, newcomer = mesh.passing
+    mesh.join_and_work(keeper)
+    task = "a" * 15 + keeper.core.tasks.local_hint()
+    mesh.drain(keeper)
+    mesh.let_time_pass()
+    mesh.join_and_work(newcomer)
+    for peer in (mesh.staying[0], newcomer):
+        peer.submit(LookUpTask(1, task))
+    mesh.world.run(2 * SECOND_NS)
+    assert mesh.lookups.answers == [TaskLookedUp(1, None)] * 2

@@ -8,14 +8,14 @@ unknown only if all of them have said so; otherwise it is unavailable. The id of
 in no local store, so the leader's answer is final.
 
 This peer may never have met a keeper. A local id shows by itself that one is missing, and a task
-with such an id is unavailable until its keeper has answered or has been revoked. The tags of other
-ids do not show that, so each peer that lacks the task names the keepers that it knows.
+with such an id is unavailable until its keeper has answered, or was drained or revoked. The tags of
+other ids do not show that, so each peer that lacks the task names the keepers that it knows.
 
 Messages may be lost, so each is sent again. All of these requests can be repeated safely.
 """
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -48,7 +48,7 @@ HERE, LEADER, KEEPERS, OTHERS, LEADER_AGAIN = range(5)
 LOCAL_STORES = (KEEPERS, OTHERS)
 UNKNOWN_KEEPER = (
     "it began in the local store of a peer that is not known here; either that peer is away and "
-    "still has it, or that peer was drained and the task has been forgotten"
+    "still has it, or that peer was drained long ago and the task has been forgotten"
 )
 
 Command = (
@@ -75,11 +75,12 @@ class _Lookup:
         absent: The keepers that were away when the others were asked.
         reported: The keepers that the asked peers have named.
         silent: The peers that have not said yet whether their local stores have the task.
+        was_drained: The keeper was known to have been drained when this phase began.
     """
 
     __slots__ = (
         "absent", "again_at", "asked", "claimed_by", "command", "due", "leader", "message",
-        "numbers", "phase", "phase_ends", "reported", "searched", "silent", "task",
+        "numbers", "phase", "phase_ends", "reported", "searched", "silent", "task", "was_drained",
     )  # fmt: skip
 
     def __init__(self, command: Command, task: str, message: AboutOne, due: int) -> None:
@@ -96,6 +97,7 @@ class _Lookup:
         self.absent: list[bytes] = []
         self.reported: set[bytes] = set()
         self.silent: dict[bytes, None] = {}
+        self.was_drained = False
         self.again_at, self.phase_ends = 0, NEVER
 
 
@@ -196,6 +198,7 @@ class Lookups:
     def _enter(self, lookup: _Lookup, phase: int, now: int, pause: int = 0) -> None:
         self._renumber(lookup, b"")
         lookup.phase, lookup.phase_ends, lookup.again_at = phase, NEVER, now + pause
+        lookup.was_drained = self._leaders.has_drained_keeper(lookup.task)
         if phase == KEEPERS:
             lookup.silent = dict.fromkeys(self._leaders.keepers(lookup.task))
             lookup.searched.update(lookup.silent)
@@ -275,8 +278,10 @@ class Lookups:
             self._enter(lookup, lookup.phase, now)
         elif self._has_stores_to_search(lookup):
             self._enter(lookup, KEEPERS, now)
+        elif self._leaders.has_drained_keeper(lookup.task) and not lookup.was_drained:
+            self._enter(lookup, lookup.phase, now)  # It may have been imported since this answer.
         else:
-            self._fail(lookup, self._why_unsure(lookup))
+            self._not_found(lookup)
 
     def _has_stores_to_search(self, lookup: _Lookup) -> bool:
         """Return whether local stores are yet to be asked, also that of a keeper that just came."""
@@ -285,18 +290,23 @@ class Lookups:
             return bool(keepers or self._leaders.others(lookup.task))
         return not lookup.searched.issuperset(keepers)
 
-    def _why_unsure(self, lookup: _Lookup) -> str:
-        """Return why a task that its partition does not have may exist all the same."""
-        missing = [*lookup.silent, *lookup.absent]
+    def _not_found(self, lookup: _Lookup) -> None:
+        """End the request for a task that its partition does not have, but a keeper may have."""
+        task = lookup.task
+        missing = [*lookup.silent, *lookup.absent, *self._leaders.absent_keepers(task)]
         if lookup.reported:
             missing += sorted(lookup.reported - self._leaders.known_peers())
-        return self.why_out_of_reach(lookup.task, missing)
+        has_unknown_keeper = not missing and self._leaders.has_unknown_keeper(task)
+        self._fail(lookup, self._why_unsure(missing, has_unknown_keeper), has_unknown_keeper)
 
-    def why_out_of_reach(self, task: str, silent: Iterable[bytes] = ()) -> str:
+    def why_out_of_reach(self, task: str) -> str:
         """Return which local store may have a task that was not found, or an empty string."""
-        missing = [*silent, *self._leaders.absent_keepers(task)]
+        leaders = self._leaders
+        return self._why_unsure(leaders.absent_keepers(task), leaders.has_unknown_keeper(task))
+
+    def _why_unsure(self, missing: Sequence[bytes], has_unknown_keeper: bool) -> str:
         if not missing:
-            return UNKNOWN_KEEPER if self._leaders.has_unknown_keeper(task) else ""
+            return UNKNOWN_KEEPER if has_unknown_keeper else ""
         names = " or ".join(map(self._catalogue.name_of, dict.fromkeys(missing)))
         return f"it may be in the local store of {names}, which does not answer"
 
@@ -330,12 +340,12 @@ class Lookups:
 
     # The end.
 
-    def _fail(self, lookup: _Lookup, unavailable: str) -> None:
+    def _fail(self, lookup: _Lookup, unavailable: str, has_unknown_keeper: bool = False) -> None:
         """Say that a task is unknown, or why nobody can say whether it is."""
         command, request, task = lookup.command, lookup.command.request, lookup.task
         event: msgspec.Struct
         if isinstance(command, commands.LookUpTask):
-            event = events.TaskLookedUp(request, None, unavailable, unavailable == UNKNOWN_KEEPER)
+            event = events.TaskLookedUp(request, None, unavailable, has_unknown_keeper)
         elif isinstance(command, commands.CancelTasks):
             event = events.CancelAnswered(request, task, "", unavailable)
         elif isinstance(command, commands.AskAboutRun):

@@ -252,7 +252,8 @@ class ClientSubmissions:
         if any(task in self._store.tasks or task in self._store.frozen for task in ids):
             return None
         if command.is_local:
-            return leaders.local_hint()
+            # Nobody would wait for this peer if a client's key is from before it was drained.
+            return None if any(map(leaders.has_drained_keeper, ids)) else leaders.local_hint()
         hint = "" if all(ids) else self._hint(command, now)
         partitions = {
             leaders.partition_of(end) for end in {(task or hint)[-HINT_LENGTH:] for task in ids}

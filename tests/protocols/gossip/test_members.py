@@ -14,7 +14,12 @@ from protocols.gossip.messages import (
     PingRequest,
 )
 from protocols.gossip.parameters import INCARNATION_LIMIT, MEMBERS_LIMIT, GossipParameters
-from protocols.gossip.records import AcquaintanceLost, AcquaintanceMade, IncarnationsReserved
+from protocols.gossip.records import (
+    AcquaintanceLost,
+    AcquaintanceMade,
+    DrainsKept,
+    IncarnationsReserved,
+)
 from protocols.machine import SECOND_NS
 from protocols.signals import (
     DepartureLearned,
@@ -254,7 +259,8 @@ def test_members_are_remembered_on_disk_once_and_again_at_a_new_door() -> None:
     moved = one.hear(1, record(1, 3, door="tcp://moved:1"))
     assert len([e for e in moved if isinstance(e, Persist)]) == 1
     gone = one.hear(1, record(1, 4, leaving=True, for_good=True))
-    assert [e.record for e in gone if isinstance(e, Persist)] == [AcquaintanceLost(peer_id(1))]
+    lost, drain = (e.record for e in gone if isinstance(e, Persist))
+    assert (lost, type(drain)) == (AcquaintanceLost(peer_id(1)), DrainsKept)
 
 
 def test_a_foreign_record_on_disk_stops_the_peer() -> None:
