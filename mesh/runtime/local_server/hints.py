@@ -7,7 +7,13 @@ the partitions that this peer leads, and is told its hint again when a leader ha
 import itertools
 from typing import Protocol
 
+import trio
+
 from mesh.runtime.local_server.connection import Link
+
+ROUTES_S = 1.0
+"""How long a peer that has just started waits to hear of the partitions before it says it is up."""
+CHECK_EVERY_S = 0.005
 
 
 class Hints(Protocol):
@@ -18,6 +24,16 @@ class Hints(Protocol):
 
     def local_hint(self) -> str:
         """The hint for work that is to be accepted in its local store."""
+
+
+async def until_partitions_are_known(hints: Hints) -> None:
+    """Wait briefly until clients get the hint of a partition instead of the local hint.
+
+    A client keeps its first hint until a submission is answered, however much later that is.
+    """
+    with trio.move_on_after(ROUTES_S):
+        while hints.hint(0) == hints.local_hint():  # noqa: ASYNC110 - routes are no event here
+            await trio.sleep(CHECK_EVERY_S)
 
 
 class ConnectionHints:

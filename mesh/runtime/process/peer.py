@@ -53,6 +53,7 @@ from mesh.runtime.installed import installed_version
 from mesh.runtime.local_server.ballots import BallotService
 from mesh.runtime.local_server.blobs import BlobService
 from mesh.runtime.local_server.board import BoardService
+from mesh.runtime.local_server.hints import until_partitions_are_known
 from mesh.runtime.local_server.partitions import PartitionService
 from mesh.runtime.local_server.queries import QueryService
 from mesh.runtime.local_server.questions import QuestionService
@@ -403,12 +404,16 @@ class PeerProcess:
                 nursery.start_soon(self._teller.run)
                 nursery.start_soon(self._ballots.run, self._folder, lambda: self._status()["ready"])
                 if self._serving.in_foreground:
-                    tell_ready(self._card())
+                    nursery.start_soon(self._tell_ready)
                 patience = trio.CancelScope()
                 nursery.start_soon(self._hear, signals, patience)
                 await self._is_to_stop.wait()
                 await self._stop(patience)
                 nursery.cancel_scope.cancel()
+
+    async def _tell_ready(self) -> None:
+        await until_partitions_are_known(self._core.tasks)
+        tell_ready(self._card())
 
     def _move(self, socket: Path) -> None:
         """Has clients and workers find this peer at another socket."""
