@@ -5,10 +5,13 @@ from pathlib import Path
 
 import pytest
 
+from mesh.client import Refused
 from mesh.local.ask import ask
 from mesh.runtime.process import launcher
 from mesh.storage import authorities
 from protocols.credentials import decode_chain
+from protocols.identity import peer_of_text
+from protocols.tasks.ids import local_hint_of
 from tests.processes.rig import PATIENCE_S, STARTING_S, LocalMesh, local_mesh, until, until_done
 
 FAILED = 1
@@ -198,3 +201,23 @@ def test_a_peer_ends_when_the_serial_of_its_credential_is_revoked(tmp_path: Path
         ask(mesh.socket("peer-1"), "proclaim", {"statement": statement}, timeout_s=PATIENCE_S)
         until(lambda: not mesh.pid("peer-3"), "it to end")
         assert "the credential was revoked" in mesh.log("peer-3")
+
+
+@pytest.mark.slow
+def test_a_local_id_is_unknown_if_its_keeper_has_been_removed_since_it_was_made(
+    tmp_path: Path,
+) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        mesh.cli("up", "-n", "5", "--detach")
+        keeper = peer_of_text(mesh.folder.peer("peer-4").id)
+        forgotten, later = ("a" * 15 + local_hint_of(keeper, boot) for boot in (1, 2))
+        mesh.cli("remove", "peer-4")
+        mesh.cli("task", forgotten, expect=FAILED)
+        mesh.cli("down")
+        mesh.cli("up", "-n", "6", "--detach")
+        mesh.cli("down", "peer-4")
+        with mesh.client("peer-6") as newcomer:
+            for task, kind in ((forgotten, "UnknownTask"), (later, "Unavailable")):
+                with pytest.raises(Refused) as refused:
+                    newcomer.task(task)
+                assert refused.value.kind == kind
