@@ -41,7 +41,7 @@ from protocols.tasks.limits.gatekeeper import Gatekeeper
 from protocols.tasks.limits.register_rows import RegisterRows
 from protocols.tasks.limits.registers import Registers
 from protocols.tasks.limits.schedule_control import ScheduleControl
-from protocols.tasks.limits.schedule_firing import Firing
+from protocols.tasks.limits.schedule_firing import ScheduleFiring
 from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.messages import (
     ASK,
@@ -79,8 +79,8 @@ from protocols.tasks.workflows.key_claims import KeyClaims
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.run_requests import RunRequests
 from protocols.tasks.workflows.shared_children import SharedChildren
-from protocols.tasks.workflows.step_replies import Telling
-from protocols.tasks.workflows.step_requests import UNREPLICATED, Keeping
+from protocols.tasks.workflows.step_replies import StepReplies
+from protocols.tasks.workflows.step_requests import UNREPLICATED, StepRequests
 from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.trust import Trust
 
@@ -147,9 +147,9 @@ class Custodian:
         self.redrives = Redrives(
             store, pools, gate, exclusion, outcomes, self.submissions, promotion, catalogue, outbox
         )
-        self.telling = telling = Telling(self.followers, promotion, outbox)
+        self.replies = replies = StepReplies(self.followers, promotion, outbox)
         self.open_steps = open_steps = OpenSteps(
-            parameters, store, outcomes, self.attempts, self.questions, telling, promotion, outbox
+            parameters, store, outcomes, self.attempts, self.questions, replies, promotion, outbox
         )
         self.stopping = Stopping(parameters, store, self.attempts, self.followers)
         withdrawals = Withdrawals(store, self.attempts, open_steps, self.stopping, outbox)
@@ -159,7 +159,7 @@ class Custodian:
         self.register_rows = RegisterRows(leaders, partitions, outbox)
         self.settlements = UncommittedSettlements(outbox)
         registers = Registers(leaders, rng, outbox)
-        firing = Firing(store, gate, registers, self.submissions, outcomes)
+        firing = ScheduleFiring(store, gate, registers, self.submissions, outcomes)
         self.schedules = ScheduleControl(
             gate, firing, self.submissions.checks, catalogue, outcomes, outbox
         )
@@ -175,13 +175,13 @@ class Custodian:
             catalogue, leaders, store, partitions, promotion, self.claims, self.submissions, outbox,
             may_submit,
         )  # fmt: skip
-        self.keeping = Keeping(
+        self.step_requests = StepRequests(
             parameters,
             store,
             self.submissions,
             open_steps,
             withdrawals,
-            telling,
+            replies,
             leaders,
             self.claims,
             promotion,
@@ -295,7 +295,7 @@ class Custodian:
                 why = f"its deadline passed {_meanwhile(task)}"
                 self.attempts.stop(task, EXPIRED, "Expired", why, now)
         self.open_steps.wake(now)
-        self.keeping.wake(now)
+        self.step_requests.wake(now)
         self.register_rows.sweep(now)
         self.attempts.wake_leases(now)
         if mono - self._sweep_at > LATE_NS:
@@ -317,7 +317,7 @@ class Custodian:
         while self.promotion.has_moved:
             has_frozen = has_frozen or bool(frozen)
             self.leave(frozen)
-            self.keeping.keys_changed((UNREPLICATED,), now)
+            self.step_requests.keys_changed((UNREPLICATED,), now)
             self._settle(now)
             if self.partitions.has_changes:
                 self.partitions.end_step()
@@ -337,13 +337,13 @@ class Custodian:
         attempts = self.attempts
         if self.claims.news:
             news, self.claims.news = self.claims.news, set()
-            self.keeping.keys_changed(news, now)
+            self.step_requests.keys_changed(news, now)
         self.shared.end_step(now)
         self.consequences.follow(now)
         if self.gate.touched or self.settlements.ready or self.gatekeeper.due <= mono:
             self._hold_to_bounds(now)
         self.open_steps.looked(now)
-        self.telling.end_step()
+        self.replies.end_step()
         if self.outcomes.has_ended:
             self._tell_ended()
         if self.breakers.changed:
@@ -407,7 +407,7 @@ class Custodian:
         least = min(
             self._sweep_at, self.timers.next(), self.pools.deadline(),
             self.breakers.deadline(), self.exclusion.due, self.claims.deadline(),
-            self.open_steps.deadline(), self.stopping.deadline(), self.keeping.deadline(),
+            self.open_steps.deadline(), self.stopping.deadline(), self.step_requests.deadline(),
             self.promotion.deadline(), self.register_rows.due,
             0 if self.gate.touched or self.settlements.ready else self.gatekeeper.due,
         )  # fmt: skip
@@ -424,10 +424,10 @@ class Custodian:
         self.breakers.check()
         self.exclusion.check()
         self.gatekeeper.check()
-        self.telling.check()
+        self.replies.check()
         self.open_steps.check()
         self.stopping.check()
-        self.keeping.check()
+        self.step_requests.check()
         self.questions.check()
         self._outbox.check()
         self.promotion.check()

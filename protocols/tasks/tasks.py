@@ -57,9 +57,9 @@ from protocols.tasks.requests.surveys import Surveys
 from protocols.tasks.skills import Compile, SkillSpec, fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.task import UNDECIDED
-from protocols.tasks.worker.board_claims import Claiming
+from protocols.tasks.worker.board_claims import BoardClaims
 from protocols.tasks.worker.jobs import HeldJob, Occupancy
-from protocols.tasks.worker.step_client import STOPPED, Errands
+from protocols.tasks.worker.step_client import STOPPED, StepClient
 from protocols.tasks.worker.streams import Streams
 from protocols.tasks.worker.worker import Worker
 from protocols.trust import Trust
@@ -102,8 +102,8 @@ class Tasks:
         self._catalogue = catalogue = Catalogue(me, parameters, compile_schema, outbox, trust)
         self._leaders = leaders = Leaders(me, boot, catalogue, is_standalone=rows is None)
         self._following = following = Following(parameters, catalogue, leaders, outbox)
-        self._errands = Errands(boot, parameters, outbox, following)
-        self._worker = Worker(me, boot, parameters, outbox, self._errands)
+        self._step_client = StepClient(boot, parameters, outbox, following)
+        self._worker = Worker(me, boot, parameters, outbox, self._step_client)
         self._cache = Cache(me, boot, catalogue, outbox)
         self._custodian = custodian = Custodian(
             keyring, trust, boot, parameters, catalogue, leaders, following, self._cache,
@@ -123,7 +123,7 @@ class Tasks:
         self._lookups = Lookups(keyring, parameters, catalogue, leaders, store, outbox)
         self._surveys = Surveys(me, parameters, catalogue, leaders, self._lookups, outbox)
         self._streams = Streams(me, catalogue, self._worker, store, outbox)
-        self._claiming = Claiming(me, parameters, catalogue, self._worker, outbox, rng)
+        self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
         self._has_told_drained = False
         self._stepped_at = 0
 
@@ -170,9 +170,9 @@ class Tasks:
         self._catalogue.wake(now.monotonic_ns)
         self._worker.wake(now)
         self._custodian.wake(now)
-        self._claiming.wake(now.monotonic_ns)
+        self._board_claims.wake(now.monotonic_ns)
         self._following.wake(now.monotonic_ns)
-        self._errands.wake(now.monotonic_ns)
+        self._step_client.wake(now.monotonic_ns)
         self._lookups.wake(now.monotonic_ns)
         self._surveys.wake(now.monotonic_ns)
         self._cache.wake(now.monotonic_ns)
@@ -183,7 +183,7 @@ class Tasks:
         """Return when to call `wake`."""
         least = min(
             self._custodian.deadline(), self._worker.deadline(), self._catalogue.deadline(),
-            self._claiming.deadline(), self._following.deadline(), self._errands.deadline(),
+            self._board_claims.deadline(), self._following.deadline(), self._step_client.deadline(),
             self._lookups.deadline(), self._surveys.deadline(), self._submissions.deadline(),
             self._imports.deadline(), self._cache.deadline(), self._streams.due,
         )  # fmt: skip
@@ -217,7 +217,7 @@ class Tasks:
         self._worker.check()
         self._following.check()
         self._submissions.check()
-        self._claiming.check()
+        self._board_claims.check()
         self._cache.check()
         self._streams.check()
 
@@ -315,9 +315,9 @@ class Tasks:
         if first is not None and first.parent:
             job = self._worker.running(first.parent, first.attempt)
             if job is not None:
-                self._errands.submit(job, command, now.monotonic_ns)
+                self._step_client.submit(job, command, now.monotonic_ns)
                 return
-            if self._errands.is_over(first.parent, first.attempt):
+            if self._step_client.is_over(first.parent, first.attempt):
                 raise Refused(STOPPED, "the attempt that submits it was stopped, or has failed")
         self._submissions.submit(command, now)
 
@@ -332,11 +332,11 @@ class Tasks:
 
     def _on_keep(self, command: commands.KeepStep, now: Now) -> None:
         job = self._asking(command.task, command.attempt)
-        self._errands.keep(job, command, now.monotonic_ns)
+        self._step_client.keep(job, command, now.monotonic_ns)
 
     def _on_recall(self, command: commands.RecallSteps, now: Now) -> None:
         job = self._asking(command.task, command.attempt)
-        self._errands.recall(job, command, now.monotonic_ns)
+        self._step_client.recall(job, command, now.monotonic_ns)
 
     def _asking(self, task: str, attempt: int) -> HeldJob:
         """Return the running attempt that makes a step request, or refuse the request."""
@@ -364,7 +364,7 @@ class Tasks:
         self._custodian.attempts.suspect(command.peer, now)
 
     def _on_claim_seen(self, command: commands.ClaimSeen, now: Now) -> None:
-        self._claiming.claimed(command)
+        self._board_claims.claimed(command)
         if command.custodian == self._me:
             pool = self._custodian.pools.claimed(command, now.monotonic_ns)
             if pool is not None:
@@ -372,7 +372,7 @@ class Tasks:
 
     def _on_assign(self, link: bytes, message: messages.Assign, now: Now) -> None:
         self._worker.assign(link, message, now)
-        self._claiming.assigned(link, message)
+        self._board_claims.assigned(link, message)
 
     def _on_host_skills(self, command: commands.HostSkills, now: Now) -> None:
         self._catalogue.host(command)
@@ -392,7 +392,7 @@ class Tasks:
         self._custodian.attempts.cleared(peer)
         # The peer may have missed everything that was sent to it so far.
         self._worker.custodian_up(peer, now)
-        self._errands.custodian_up(peer, mono)
+        self._step_client.custodian_up(peer, mono)
         self._leaders.member_up(peer)
         if may_have_moved:
             self._leaders_changed(now, peer)
@@ -404,7 +404,7 @@ class Tasks:
         self._catalogue.down(command.peer)
         self._cache.member_changed(command.peer)
         self._custodian.peer_down(command, now)
-        self._claiming.peer_down(command.peer)
+        self._board_claims.peer_down(command.peer)
         if command.reason == "left":
             self._catalogue.departed(command.peer)
         if command.reason == "revoked":
@@ -433,7 +433,7 @@ class Tasks:
 
     def _specs_changed(self, now: Now) -> None:
         self._submissions.specs_changed()
-        self._custodian.keeping.specs_changed(now)
+        self._custodian.step_requests.specs_changed(now)
         self._custodian.versions.follow_hosts(now)
 
     def _on_redirect(self, link: bytes, message: messages.Redirect, now: Now) -> None:
@@ -503,7 +503,7 @@ class Tasks:
         """Close a step. `kept` holds the custodian's effects, if it took part in the step."""
         self._stepped_at = now.monotonic_ns
         self._worker.end_step(now)
-        self._claiming.look(now.monotonic_ns)
+        self._board_claims.look(now.monotonic_ns)
         self._following.end_step(now.monotonic_ns)
         own = self._outbox.take()
         if self._worker.is_draining and not self._has_told_drained:
@@ -528,8 +528,8 @@ class Tasks:
         SlotsWon: _on_slots_held,
         SlotsLost: _on_slots_gone,
         SlotsRecalled: _on_slots_recalled,
-        commands.OfferSeen: lambda self, command, now: self._claiming.offered(command, now),
-        commands.OfferGone: lambda self, command, now: self._claiming.gone(command),
+        commands.OfferSeen: lambda self, command, now: self._board_claims.offered(command, now),
+        commands.OfferGone: lambda self, command, now: self._board_claims.gone(command),
         commands.ClaimSeen: _on_claim_seen,
         SlotsGranted: lambda self, command, now: self._worker.lent(command),
         commands.LeaseTold: lambda self, command, now: self._custodian.attempts.lease_told(
@@ -580,8 +580,10 @@ class Tasks:
         messages.Beat: lambda of, link, message, now: of.beat(link, message, now),
         messages.Parked: lambda of, link, message, now: of.attempts.parked(link, message, now),
         messages.Progress: lambda of, link, message, now: of.attempts.progress(link, message),
-        messages.StepsWanted: lambda of, link, message, now: of.keeping.wanted(link, message, now),
-        messages.HistoryWanted: lambda of, link, message, now: of.keeping.history(
+        messages.StepsWanted: lambda of, link, message, now: of.step_requests.wanted(
+            link, message, now
+        ),
+        messages.HistoryWanted: lambda of, link, message, now: of.step_requests.history(
             link, message, now
         ),
         messages.FollowTasks: lambda of, link, message, now: of.followers.asked(link, message),
@@ -657,7 +659,7 @@ class Tasks:
         messages.ImportProgress: lambda self, link, message, now: self._imports.progress(
             link, message, now.monotonic_ns
         ),
-        messages.StepsTold: lambda self, link, message, now: self._errands.told(
+        messages.StepsTold: lambda self, link, message, now: self._step_client.told(
             link, message, now.monotonic_ns
         ),
         messages.TasksEnded: lambda self, link, message, now: self._following.told(

@@ -19,7 +19,7 @@ from protocols.tasks.workflows import open_steps
 from protocols.tasks.workflows.answers import Answers
 from protocols.tasks.workflows.consequences import Consequences
 from protocols.tasks.workflows.open_steps import OpenSteps
-from protocols.tasks.workflows.step_requests import Keeping
+from protocols.tasks.workflows.step_requests import StepRequests
 from simulations.mutants.patches import Mutant, Patch, nothing
 
 
@@ -28,7 +28,7 @@ def _any_attempt() -> Patch:
         task: Task | None = self._store.tasks.get(task_id)
         return task if task is not None and task.current is not None else None
 
-    return patch.object(Keeping, "_current", any_of)
+    return patch.object(StepRequests, "_current", any_of)
 
 
 def _told_before_the_disk() -> Patch:

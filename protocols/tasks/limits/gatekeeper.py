@@ -17,7 +17,7 @@ from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.limits.cache import Cache, Cached
 from protocols.tasks.limits.rates import Rates
 from protocols.tasks.limits.registers import Registers
-from protocols.tasks.limits.schedule_firing import Firing
+from protocols.tasks.limits.schedule_firing import ScheduleFiring
 from protocols.tasks.messages import DONE, SwapAnswer
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.placement.exclusive import is_between_steps
@@ -49,7 +49,7 @@ class Gatekeeper:
         outcomes: Outcomes,
         registers: Registers,
         budgets: Budgets,
-        firing: Firing,
+        firing: ScheduleFiring,
         cache: Cache,
     ) -> None:
         self._store = store

@@ -23,7 +23,7 @@ from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import Checks
-from protocols.tasks.limits.schedule_firing import Firing
+from protocols.tasks.limits.schedule_firing import ScheduleFiring
 from protocols.tasks.messages import ANSWER_LIMIT, GivenTaken, MessageGiven
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -42,7 +42,7 @@ class ScheduleControl:
     def __init__(
         self,
         gate: Gate,
-        firing: Firing,
+        firing: ScheduleFiring,
         checks: Checks,
         catalogue: Catalogue,
         outcomes: Outcomes,

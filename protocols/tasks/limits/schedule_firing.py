@@ -72,7 +72,7 @@ class _Name(Register):
         self.why = why
 
 
-class Firing:
+class ScheduleFiring:
     """Fires the schedules of one custodian."""
 
     def __init__(

@@ -55,7 +55,7 @@ def key_of(seen: OfferSeen) -> tuple[str, str]:
     return seen.skill, seen.version
 
 
-class Claiming:
+class BoardClaims:
     """The offers that this peer has seen, and its claims."""
 
     def __init__(

@@ -1,11 +1,11 @@
 """Asks leaders to record the children and other steps of this peer's jobs.
 
-An errand is one request to the leader of a job's task. It is repeated until it is answered. That is
+A request goes to the leader of the job's task, and is repeated until it is answered. That is
 safe, because each place in a task's history holds one step, however often it is requested. Nothing
 here is stored on disk: a new attempt requests the same places again. See docs/protocols/runs.md.
 
 Invariants:
-    errands-end-with-their-attempt: no request is sent, and no answer is awaited, for an attempt
+    requests-end-with-their-attempt: no request is sent, and no answer is awaited, for an attempt
         that has ended or is being stopped.
 """
 
@@ -64,9 +64,9 @@ from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.worker.jobs import HeldJob
 from protocols.wire import CountField, encode
 
-ERRANDS_LIMIT = 8192
+REQUESTS_LIMIT = 8192
 """The maximum number of unanswered requests, over all attempts at this peer."""
-ERRANDS_BYTES = 64 * 1024 * 1024
+REQUESTS_BYTES = 64 * 1024 * 1024
 """The maximum total size of the requests."""
 SUBMITTED_BYTES = 12 * 1024 * 1024
 """The maximum size of the inputs in one request, which is sent as one message."""
@@ -100,21 +100,21 @@ _BODIES: dict[str, msgspec.msgpack.Decoder[Any]] = {
 _step = msgspec.msgpack.Decoder(Step)
 
 
-class _Errand:
-    """A request to a leader, made for the local `command` with the number `request`."""
+class _Request:
+    """A request to a leader, made for the local `command` with the number `command_number`."""
 
-    __slots__ = ("command", "counted", "message", "next_at", "pause", "request", "size")
+    __slots__ = ("command", "command_number", "counted", "message", "next_at", "pause", "size")
 
     def __init__(
         self,
         command: type[msgspec.Struct],
-        request: int,
+        command_number: int,
         message: StepsWanted | HistoryWanted,
         size: int,
         counted: tuple[tuple[str, int], ...],
     ) -> None:
         self.command = command
-        self.request = request
+        self.command_number = command_number
         self.message = message
         self.size = size
         self.counted = counted
@@ -123,7 +123,7 @@ class _Errand:
         self.pause = 0
 
 
-class _Asker:
+class _Attempt:
     """One attempt at this peer, and its requests to its leader."""
 
     __slots__ = (
@@ -134,8 +134,8 @@ class _Asker:
     def __init__(self, job: HeldJob) -> None:
         self.custodian, self.origin = job.custodian, job.origin
         self.key = job.key
-        self.asked: dict[int, _Errand] = {}
-        self.waiting: dict[str, list[_Errand]] = {}
+        self.asked: dict[int, _Request] = {}
+        self.waiting: dict[str, list[_Request]] = {}
         """The places of recorded steps that are open, with the requests that await their end."""
         self.children: list[tuple[str, int]] = []
         """The children that had not ended when the leader accepted them, with their serials."""
@@ -147,7 +147,7 @@ class _Asker:
         self.pause = 0
 
 
-class Errands:
+class StepClient:
     """The requests that the attempts at this peer send to their leaders."""
 
     def __init__(
@@ -158,7 +158,7 @@ class Errands:
         self._following = following
         # Numbers keep growing over restarts, so that a late answer matches no new request.
         self._counter = boot << 32
-        self._askers: dict[tuple[bytes, str, int], _Asker] = {}
+        self._attempts: dict[tuple[bytes, str, int], _Attempt] = {}
         self._over: OrderedDict[tuple[str, int], None] = OrderedDict()
         self._count = 0
         self._bytes = 0
@@ -195,7 +195,7 @@ class Errands:
                 BUSY_RETRY_NS,
             )
         calls = [_call_of(index, spec) for index, spec in enumerate(specs)]
-        asker = self._asker(job)
+        attempt = self._attempt_of(job)
         steps: list[Step] = []
         counted: list[tuple[str, int]] = []
         for spec, call in zip(specs, calls, strict=True):
@@ -203,14 +203,14 @@ class Errands:
             if not place:
                 # Fresh calls are counted separately, or they would take the numbers of others.
                 stem = _likeness(f"{CALL}!" if spec.fresh else CALL, spec.skill, call)
-                number = _count(asker, stem)
+                number = _count(attempt, stem)
                 counted.append((stem, number))
                 place = f"~{stem}.{number}"
             if spec.fresh:
                 place += f"!{job.key[1]}"
             body = msgspec.Raw(encode(call))
             steps.append(Step(place, CALL, spec.skill, body, spec.fingerprint))
-        self._want(asker, SubmitTasks, command.request, tuple(steps), size, tuple(counted), now)
+        self._want(attempt, SubmitTasks, command.request, tuple(steps), size, tuple(counted), now)
 
     def keep(self, job: HeldJob, command: KeepStep, now: int) -> None:
         """Ask a job's leader to record a step that is not a call. The answer is `StepAnswered`.
@@ -220,8 +220,8 @@ class Errands:
         """
         step = _checked(command.step)
         self._check_room(job, len(step.body))
-        asker = self._asker(job)
-        if len(asker.waiting) >= WAITING_LIMIT:
+        attempt = self._attempt_of(job)
+        if len(attempt.waiting) >= WAITING_LIMIT:
             raise Refused(
                 "TooLong",
                 f"this task already has {WAITING_LIMIT} waiting steps, which is the limit",
@@ -229,9 +229,9 @@ class Errands:
         counted: tuple[tuple[str, int], ...] = ()
         if not step.place:
             stem = _likeness(step.kind, step.label, step.body)
-            counted = ((stem, _count(asker, stem)),)
+            counted = ((stem, _count(attempt, stem)),)
             step = msgspec.structs.replace(step, place=f"~{stem}.{counted[0][1]}")
-        self._want(asker, KeepStep, command.request, (step,), len(step.body), counted, now)
+        self._want(attempt, KeepStep, command.request, (step,), len(step.body), counted, now)
 
     def recall(self, job: HeldJob, command: RecallSteps, now: int) -> None:
         """Ask a job's leader for the recorded steps. The answer is `StepsRecalled`.
@@ -240,143 +240,145 @@ class Errands:
             Refused: Too many requests are pending, or the attempt is being stopped.
         """
         self._check_room(job, 0)
-        asker = self._asker(job)
+        attempt = self._attempt_of(job)
         self._counter += 1
         message = HistoryWanted(*job.key, self._counter, max(0, command.after), command.only_ended)
-        self._send(asker, _Errand(RecallSteps, command.request, message, 0, ()), now)
+        self._send(attempt, _Request(RecallSteps, command.request, message, 0, ()), now)
 
     def _check_room(self, job: HeldJob, size: int) -> None:
         if job.is_stopped:
             raise Refused(STOPPED, "the handler that made this request is being stopped")
-        if self._count >= ERRANDS_LIMIT or self._bytes + size > ERRANDS_BYTES:
+        if self._count >= REQUESTS_LIMIT or self._bytes + size > REQUESTS_BYTES:
             text = f"{self._count} requests to other peers are already waiting for an answer"
             raise Refused("Busy", text, BUSY_RETRY_NS)
 
-    def _asker(self, job: HeldJob) -> _Asker:
+    def _attempt_of(self, job: HeldJob) -> _Attempt:
         key = (job.custodian, *job.key)
-        asker = self._askers.get(key)
-        if asker is None:
-            asker = self._askers[key] = _Asker(job)
-        return asker
+        attempt = self._attempts.get(key)
+        if attempt is None:
+            attempt = self._attempts[key] = _Attempt(job)
+        return attempt
 
     def _want(
         self,
-        asker: _Asker,
+        attempt: _Attempt,
         command: type[msgspec.Struct],
-        request: int,
+        command_number: int,
         steps: tuple[Step, ...],
         size: int,
         counted: tuple[tuple[str, int], ...],
         now: int,
     ) -> None:
         self._counter += 1
-        message = StepsWanted(*asker.key, self._counter, steps)
-        self._send(asker, _Errand(command, request, message, size, counted), now)
+        message = StepsWanted(*attempt.key, self._counter, steps)
+        self._send(attempt, _Request(command, command_number, message, size, counted), now)
 
-    def _send(self, asker: _Asker, errand: _Errand, now: int) -> None:
-        asker.asked[errand.message.number] = errand
+    def _send(self, attempt: _Attempt, request: _Request, now: int) -> None:
+        attempt.asked[request.message.number] = request
         self._count += 1
-        self._bytes += errand.size
-        errand.pause = self._parameters.resend_first_ns
-        errand.next_at = now + errand.pause
-        self._due = min(self._due, errand.next_at)
+        self._bytes += request.size
+        request.pause = self._parameters.resend_first_ns
+        request.next_at = now + request.pause
+        self._due = min(self._due, request.next_at)
         # The request depends on no record of this peer, so it need not wait for the disk.
-        self._outbox.send(asker.custodian, errand.message, prompt=True)
+        self._outbox.send(attempt.custodian, request.message, prompt=True)
 
     # Answers from leaders.
 
     def told(self, link: bytes, message: StepsTold, now: int) -> None:
         """Handle a leader's answer, or its notice that steps have ended."""
-        asker = self._askers.get((link, message.task, message.attempt))
-        if asker is None:
+        attempt = self._attempts.get((link, message.task, message.attempt))
+        if attempt is None:
             return
         if not message.number:
-            self._ended(asker, message.steps)
+            self._ended(attempt, message.steps)
             if message.refusal == UNKNOWN_STEP:
-                self._say_whole(asker, now)
+                self._say_whole(attempt, now)
             return
-        errand = asker.asked.pop(message.number, None)
-        if errand is None:
+        request = attempt.asked.pop(message.number, None)
+        if request is None:
             return
-        self._forget(errand)
+        self._forget(request)
         if message.refusal:
-            for stem, number in errand.counted:
-                heappush(asker.spare.setdefault(stem, []), number)
-            self._refuse(errand, message)
-        elif errand.command is RecallSteps:
-            self._outbox.emit(StepsRecalled(errand.request, message.steps, message.left))
+            for stem, number in request.counted:
+                heappush(attempt.spare.setdefault(stem, []), number)
+            self._refuse(request, message)
+        elif request.command is RecallSteps:
+            self._outbox.emit(StepsRecalled(request.command_number, message.steps, message.left))
         else:
-            assert isinstance(errand.message, StepsWanted), "only a history is asked for otherwise"
-            self._answer(asker, errand, errand.message, message, now)
+            assert isinstance(request.message, StepsWanted), "only a history is asked for otherwise"
+            self._answer(attempt, request, request.message, message, now)
 
     def _answer(
-        self, asker: _Asker, errand: _Errand, asked: StepsWanted, told: StepsTold, now: int
+        self, attempt: _Attempt, request: _Request, asked: StepsWanted, told: StepsTold, now: int
     ) -> None:
         by_place = {step.place: step for step in told.steps}
         steps = [by_place.get(step.place) for step in asked.steps]
         answered = [step for step in steps if step is not None]
         is_whole = len(answered) == len(steps)
-        if errand.command is SubmitTasks:
+        if request.command is SubmitTasks:
             is_whole = is_whole and all(step.task for step in answered)
         if not is_whole:
-            self._outbox.blame(asker.custodian, "an answer without the steps that were asked for")
+            self._outbox.blame(attempt.custodian, "an answer without the steps that were asked for")
             missing = msgspec.structs.replace(
                 told,
                 refusal="BadAnswer",
                 message=("the task's leader did not report the outcome of the step"),
             )
-            self._refuse(errand, missing)
-        elif errand.command is SubmitTasks:
-            self._accepted(asker, errand, answered, now)
+            self._refuse(request, missing)
+        elif request.command is SubmitTasks:
+            self._accepted(attempt, request, answered, now)
         else:
             (step,) = answered
             if step.state == OPEN and asked.steps[0].kind != BEGIN:
-                asker.waiting.setdefault(step.place, []).append(errand)
-                self._bytes += errand.size
-                self._look_later(asker, now, self._parameters.resend_most_ns)
+                attempt.waiting.setdefault(step.place, []).append(request)
+                self._bytes += request.size
+                self._look_later(attempt, now, self._parameters.resend_most_ns)
             else:
-                self._outbox.emit(StepAnswered(errand.request, step))
+                self._outbox.emit(StepAnswered(request.command_number, step))
 
-    def _accepted(self, asker: _Asker, errand: _Errand, steps: list[StepTold], now: int) -> None:
+    def _accepted(
+        self, attempt: _Attempt, request: _Request, steps: list[StepTold], now: int
+    ) -> None:
         tasks = tuple([step.task for step in steps])
-        self._outbox.emit(ChildrenAccepted(errand.request, tasks, asker.origin))
+        self._outbox.emit(ChildrenAccepted(request.command_number, tasks, attempt.origin))
         is_open = [step.task for step in steps if step.state == OPEN]
         if is_open:
-            self._following.add(asker.origin, is_open, asker.custodian, now, is_known=True)
-            asker.children += self._following.with_serials(is_open)
+            self._following.add(attempt.origin, is_open, attempt.custodian, now, is_known=True)
+            attempt.children += self._following.with_serials(is_open)
         if len(is_open) < len(steps):
             ended = [child_of(step) for step in steps if step.state != OPEN]
-            self._outbox.emit(ChildrenSettled(tuple(ended), asker.origin))
+            self._outbox.emit(ChildrenSettled(tuple(ended), attempt.origin))
 
-    def _ended(self, asker: _Asker, steps: tuple[StepTold, ...]) -> None:
+    def _ended(self, attempt: _Attempt, steps: tuple[StepTold, ...]) -> None:
         for step in steps:
             if step.state != OPEN:
-                for errand in asker.waiting.pop(step.place, ()):
-                    self._bytes -= errand.size
-                    self._outbox.emit(StepAnswered(errand.request, step))
-        if not asker.waiting:
-            asker.look_at = NEVER
+                for request in attempt.waiting.pop(step.place, ()):
+                    self._bytes -= request.size
+                    self._outbox.emit(StepAnswered(request.command_number, step))
+        if not attempt.waiting:
+            attempt.look_at = NEVER
 
-    def _say_whole(self, asker: _Asker, now: int) -> None:
+    def _say_whole(self, attempt: _Attempt, now: int) -> None:
         """Request all open steps again, because the leader has lost steps that it had recorded."""
-        waiting, asker.waiting, asker.look_at = asker.waiting, {}, NEVER
-        for errands in waiting.values():
-            for errand in errands:
-                self._bytes -= errand.size
+        waiting, attempt.waiting, attempt.look_at = attempt.waiting, {}, NEVER
+        for requests in waiting.values():
+            for request in requests:
+                self._bytes -= request.size
                 self._counter += 1
-                errand.message = msgspec.structs.replace(errand.message, number=self._counter)
-                self._send(asker, errand, now)
+                request.message = msgspec.structs.replace(request.message, number=self._counter)
+                self._send(attempt, request, now)
 
-    def _refuse(self, errand: _Errand, told: StepsTold) -> None:
+    def _refuse(self, request: _Request, told: StepsTold) -> None:
         kind, text, retry_ms = told.refusal, told.message, told.retry_ms
-        if errand.command is SubmitTasks:
+        if request.command is SubmitTasks:
             retry_ns = max(1, retry_ms) * MILLISECOND_NS if retry_ms >= 0 else 0
-            refused = SubmissionRefused(errand.request, kind, text, retry_ns, told.index)
+            refused = SubmissionRefused(request.command_number, kind, text, retry_ns, told.index)
             self._outbox.emit(refused)
-        elif errand.command is KeepStep:
-            self._outbox.emit(StepAnswered(errand.request, None, kind, text, retry_ms))
-        elif errand.command is RecallSteps:
-            self._outbox.emit(StepsRecalled(errand.request, (), 0, kind, text))
+        elif request.command is KeepStep:
+            self._outbox.emit(StepAnswered(request.command_number, None, kind, text, retry_ms))
+        elif request.command is RecallSteps:
+            self._outbox.emit(StepsRecalled(request.command_number, (), 0, kind, text))
 
     # Ends of attempts, failover and timers.
 
@@ -389,102 +391,104 @@ class Errands:
             self._over[job.key] = None
             if len(self._over) > OVER_LIMIT:
                 self._over.popitem(last=False)
-        asker = self._askers.pop((job.custodian, *job.key), None) if self._askers else None
-        if asker is None:
+        attempt = self._attempts.pop((job.custodian, *job.key), None) if self._attempts else None
+        if attempt is None:
             return
         if status != "ok":
-            self._following.drop(asker.origin, asker.children)
+            self._following.drop(attempt.origin, attempt.children)
         text = "the attempt that asked has ended; its leader may have carried out the request"
         why = StepsTold(*job.key, 0, refusal=STOPPED, message=text)
-        for errand in asker.asked.values():
-            self._forget(errand)
-            self._refuse(errand, why)
-        for errands in asker.waiting.values():
-            for errand in errands:
-                self._bytes -= errand.size
-                self._refuse(errand, why)
+        for request in attempt.asked.values():
+            self._forget(request)
+            self._refuse(request, why)
+        for requests in attempt.waiting.values():
+            for request in requests:
+                self._bytes -= request.size
+                self._refuse(request, why)
 
     def is_over(self, task: str, attempt: int) -> bool:
         """Return whether an attempt at this peer was recently stopped or has recently failed."""
         return (task, attempt) in self._over
 
-    def _forget(self, errand: _Errand) -> None:
+    def _forget(self, request: _Request) -> None:
         self._count -= 1
-        self._bytes -= errand.size
+        self._bytes -= request.size
 
     def custodian_up(self, peer: bytes, now: int) -> None:
         """Repeat at once the pending requests to a leader that is back, and poll its open steps."""
-        for asker in self._askers.values():
-            if asker.custodian == peer:
-                self._hurry(asker, now)
+        for attempt in self._attempts.values():
+            if attempt.custodian == peer:
+                self._hurry(attempt, now)
 
     def adopted(self, job: HeldJob, before: bytes, now: int) -> None:
         """Move an adopted job's pending requests to its new leader, and repeat them at once."""
-        asker = self._askers.pop((before, *job.key), None)
-        if asker is not None:
-            self._askers[job.custodian, *job.key] = asker
-            asker.custodian = job.custodian
-            self._following.moved([task for task, _ in asker.children], job.custodian)
-            self._hurry(asker, now)
+        attempt = self._attempts.pop((before, *job.key), None)
+        if attempt is not None:
+            self._attempts[job.custodian, *job.key] = attempt
+            attempt.custodian = job.custodian
+            self._following.moved([task for task, _ in attempt.children], job.custodian)
+            self._hurry(attempt, now)
 
-    def _hurry(self, asker: _Asker, now: int) -> None:
-        for errand in asker.asked.values():
-            errand.pause = self._parameters.resend_first_ns
-            errand.next_at = self._due = now
-        if asker.waiting:
-            self._look_later(asker, now, 0)
+    def _hurry(self, attempt: _Attempt, now: int) -> None:
+        for request in attempt.asked.values():
+            request.pause = self._parameters.resend_first_ns
+            request.next_at = self._due = now
+        if attempt.waiting:
+            self._look_later(attempt, now, 0)
 
-    def _look_later(self, asker: _Asker, now: int, pause: int) -> None:
-        asker.pause = pause
-        asker.look_at = now + pause
-        self._due = min(self._due, asker.look_at)
+    def _look_later(self, attempt: _Attempt, now: int, pause: int) -> None:
+        attempt.pause = pause
+        attempt.look_at = now + pause
+        self._due = min(self._due, attempt.look_at)
 
     def wake(self, now: int) -> None:
         """Repeat the requests that are due."""
         if self._due > now:
             return
         self._due = NEVER
-        for asker in self._askers.values():
-            for errand in asker.asked.values():
-                if errand.next_at <= now:
-                    errand.pause = min(errand.pause * 2, self._parameters.resend_most_ns)
-                    errand.next_at = now + errand.pause
-                    self._outbox.send(asker.custodian, errand.message)
-                self._due = min(self._due, errand.next_at)
-            if asker.look_at <= now:
-                self._look(asker, now)
-            self._due = min(self._due, asker.look_at)
+        for attempt in self._attempts.values():
+            for request in attempt.asked.values():
+                if request.next_at <= now:
+                    request.pause = min(request.pause * 2, self._parameters.resend_most_ns)
+                    request.next_at = now + request.pause
+                    self._outbox.send(attempt.custodian, request.message)
+                self._due = min(self._due, request.next_at)
+            if attempt.look_at <= now:
+                self._look(attempt, now)
+            self._due = min(self._due, attempt.look_at)
 
-    def _look(self, asker: _Asker, now: int) -> None:
+    def _look(self, attempt: _Attempt, now: int) -> None:
         """Poll for the ends of open steps. The poll is periodic, so it is not tracked."""
         most = self._parameters.resend_most_ns
-        asker.pause = min(max(asker.pause * 2, most), LOOK_MOST_NS)
-        asker.look_at = now + asker.pause
-        places = tuple(asker.waiting)
+        attempt.pause = min(max(attempt.pause * 2, most), LOOK_MOST_NS)
+        attempt.look_at = now + attempt.pause
+        places = tuple(attempt.waiting)
         for at in range(0, len(places), BATCH_LIMIT):
             steps = tuple([Step(place, "", "") for place in places[at : at + BATCH_LIMIT]])
-            self._outbox.send(asker.custodian, StepsWanted(*asker.key, 0, steps))
+            self._outbox.send(attempt.custodian, StepsWanted(*attempt.key, 0, steps))
 
     def deadline(self) -> int:
         """Return when `wake` should be called next."""
-        return self._due if self._askers else NEVER
+        return self._due if self._attempts else NEVER
 
     def check(self, running: set[tuple[bytes, str, int]]) -> None:
         """Check the module's invariant, given the running attempts that are not being stopped."""
-        for key, asker in self._askers.items():
-            assert key in running or not (asker.asked or asker.waiting), (
-                "errands-end-with-their-attempt: one is left"
+        for key, attempt in self._attempts.items():
+            assert key in running or not (attempt.asked or attempt.waiting), (
+                "requests-end-with-their-attempt: one is left"
             )
-        errands = [errand for asker in self._askers.values() for errand in asker.asked.values()]
-        assert self._count == len(errands), "errands-end-with-their-attempt: the count is wrong"
-        errands += [
-            errand
-            for asker in self._askers.values()
-            for waiting in asker.waiting.values()
-            for errand in waiting
+        requests = [
+            request for attempt in self._attempts.values() for request in attempt.asked.values()
         ]
-        assert self._bytes == sum([errand.size for errand in errands]), (
-            "errands-end-with-their-attempt: the bytes are wrong"
+        assert self._count == len(requests), "requests-end-with-their-attempt: the count is wrong"
+        requests += [
+            request
+            for attempt in self._attempts.values()
+            for waiting in attempt.waiting.values()
+            for request in waiting
+        ]
+        assert self._bytes == sum([request.size for request in requests]), (
+            "requests-end-with-their-attempt: the bytes are wrong"
         )
 
 
@@ -555,16 +559,16 @@ def _likeness(kind: str, name: str, body: Call | msgspec.Raw) -> str:
     return hashlib.blake2b(encode(what), digest_size=LIKENESS_BYTES).hexdigest()
 
 
-def _count(asker: _Asker, stem: str) -> int:
+def _count(attempt: _Attempt, stem: str) -> int:
     """Return the next number for a step among the equal steps of an attempt."""
-    spare = asker.spare.get(stem)
+    spare = attempt.spare.get(stem)
     if spare:
         number = heappop(spare)
         if not spare:
-            del asker.spare[stem]
+            del attempt.spare[stem]
         return number
-    number = asker.counts.get(stem, 0)
-    asker.counts[stem] = number + 1
+    number = attempt.counts.get(stem, 0)
+    attempt.counts[stem] = number + 1
     return number
 
 

@@ -76,8 +76,8 @@ from protocols.tasks.worker.jobs import (
     lease_left_ns,
     lease_until,
 )
-from protocols.tasks.worker.step_client import Errands
-from protocols.tasks.worker.workload import Observing, OwnLoad
+from protocols.tasks.worker.step_client import StepClient
+from protocols.tasks.worker.workload import OwnLoad, SkillWorkloads
 from protocols.trace_context import is_sampled
 
 TRACE_AT = slice(3, 35)
@@ -97,10 +97,10 @@ class Worker:
         boot: int,
         parameters: TaskParameters,
         outbox: TaskOutbox,
-        errands: Errands,
+        step_client: StepClient,
     ) -> None:
         self._me = me
-        self._errands = errands
+        self._step_client = step_client
         self._boot = boot
         self._parameters = parameters
         self._outbox = outbox
@@ -111,7 +111,7 @@ class Worker:
         self._bytes = 0
         self._beat_at = NEVER
         self._touched: dict[Hosted, None] = {}
-        self._observing = Observing(parameters, outbox)
+        self._workloads = SkillWorkloads(parameters, outbox)
         self._load = OwnLoad(me, parameters, outbox, self._hosted)
         self._spending = Spending(outbox)
         self._answers: dict[bytes, list[Outcome]] = {}
@@ -358,7 +358,7 @@ class Worker:
             self._parkings.setdefault((custodian, True), []).append(key_of(job))
         if job.progress is not None:
             self._outbox.send(custodian, job.progress, prompt=True)
-        self._errands.adopted(job, before, now)
+        self._step_client.adopted(job, before, now)
 
     def extended(self, link: bytes, message: Extended, now: Now) -> None:
         """Apply the lease renewals that a leader has sent."""
@@ -413,7 +413,7 @@ class Worker:
         # Refuse pending steps only after the stop, or a handler might take the refusal for an
         # answer and continue.
         for job in jobs:
-            self._errands.over(job, "")
+            self._step_client.over(job, "")
 
     def acknowledged(self, link: bytes, message: ResultsAck) -> None:
         """Forget the jobs whose results a leader has acknowledged."""
@@ -470,7 +470,7 @@ class Worker:
 
     def _end(self, job: HeldJob, outcome: Outcome) -> None:
         job.hosted.leave(job)
-        self._errands.over(job, outcome.status)
+        self._step_client.over(job, outcome.status)
         self._spending.ended(job, outcome)
         job.job = None
         if self._adopted:
@@ -520,7 +520,7 @@ class Worker:
                 self._let_go(custodian, [outcome])
         if self._touched:
             for hosted in self._touched:
-                self._observing.look(hosted, mono)
+                self._workloads.look(hosted, mono)
             self._load.look(mono)
             self._touched.clear()
 
@@ -564,7 +564,7 @@ class Worker:
         if self._beat_at <= mono:
             self._beat(mono)
         self._delivery.wake(mono)
-        self._observing.wake(mono)
+        self._workloads.wake(mono)
         self._load.wake(mono)
 
     def _beat(self, now: int) -> None:
@@ -575,7 +575,7 @@ class Worker:
     def deadline(self) -> int:
         """Return when `wake` should be called next."""
         least = min(
-            self._beat_at, self._delivery.deadline(), self._observing.deadline(), self._load.due
+            self._beat_at, self._delivery.deadline(), self._workloads.deadline(), self._load.due
         )
         for hosted in self._hosted.values():
             if hosted.due < least:
@@ -585,7 +585,7 @@ class Worker:
     def check(self) -> None:
         """Check the invariants of the worker and its parts."""
         check_held(self._jobs, self._hosted.values(), self._bytes)
-        self._errands.check(
+        self._step_client.check(
             {
                 (job.custodian, *job.key)
                 for jobs in self._jobs.values()

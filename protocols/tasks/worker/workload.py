@@ -19,7 +19,7 @@ from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.worker.jobs import Hosted
 
 
-class Observing:
+class SkillWorkloads:
     """Reports the workload of each skill to the auction."""
 
     def __init__(self, parameters: TaskParameters, outbox: TaskOutbox) -> None:

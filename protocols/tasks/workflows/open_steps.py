@@ -29,7 +29,7 @@ from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.steps import MAIL, Body, body_of, busy, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import FAILED, UNDECIDED, WAITING, Task
-from protocols.tasks.workflows.step_replies import Telling
+from protocols.tasks.workflows.step_replies import StepReplies
 
 MESSAGE_ID_LIMIT = 64
 NAME_LIMIT = 128
@@ -45,7 +45,7 @@ class OpenSteps:
         outcomes: Outcomes,
         attempts: Attempts,
         questions: Questions,
-        telling: Telling,
+        replies: StepReplies,
         promotion: Promotion,
         outbox: CustodianOutbox,
     ) -> None:
@@ -54,7 +54,7 @@ class OpenSteps:
         self._outcomes = outcomes
         self._attempts = attempts
         self._questions = questions
-        self._telling = telling
+        self._replies = replies
         self._promotion = promotion
         self._outbox = outbox
         self._clock: list[tuple[int, int, Task, str]] = []
@@ -127,7 +127,7 @@ class OpenSteps:
             steps.asked.discard(step.place)
             # The end of a child is reported to its followers instead.
             if not step.child:
-                self._telling.add(task, step.place)
+                self._replies.add(task, step.place)
         if task.state == WAITING and step.place in steps.awaited:
             if task.envelope.skill == PEOPLE:
                 steps.awaited = ()

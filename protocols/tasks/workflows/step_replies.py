@@ -16,7 +16,7 @@ from protocols.tasks.state.steps import told_bytes, told_of
 from protocols.tasks.state.task import Task
 
 
-class Telling:
+class StepReplies:
     """Sends one custodian's replies about steps."""
 
     def __init__(self, followers: Followers, promotion: Promotion, outbox: CustodianOutbox) -> None:

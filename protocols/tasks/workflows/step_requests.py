@@ -67,7 +67,7 @@ from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, Task
 from protocols.tasks.workflows.key_claims import Claim, KeyClaims
 from protocols.tasks.workflows.open_steps import OpenSteps
-from protocols.tasks.workflows.step_replies import Telling
+from protocols.tasks.workflows.step_replies import StepReplies
 from protocols.tasks.workflows.withdrawals import Withdrawals
 
 DRAINING_MS = 1_000
@@ -84,7 +84,7 @@ class _KeysUndecided(Exception):
         self.child = child
 
 
-class Keeping:
+class StepRequests:
     """Records the steps that attempts request from this custodian."""
 
     def __init__(
@@ -94,7 +94,7 @@ class Keeping:
         submissions: Submissions,
         open_steps: OpenSteps,
         withdrawals: Withdrawals,
-        telling: Telling,
+        replies: StepReplies,
         leaders: Leaders,
         claims: KeyClaims,
         promotion: Promotion,
@@ -106,7 +106,7 @@ class Keeping:
         self._submissions = submissions
         self._open_steps = open_steps
         self._withdrawals = withdrawals
-        self._telling = telling
+        self._replies = replies
         self._leaders = leaders
         self._claims = claims
         self._promotion = promotion
@@ -150,7 +150,7 @@ class Keeping:
             self._outbox.blame(link, f"a step that nobody keeps: {error}")
             self._refuse(task, link, message, Refused("InvalidStep", str(error)), -1)
         else:
-            self._telling.answer(task, link, message.number, places)
+            self._replies.answer(task, link, message.number, places)
         self._parked.pop(key, None)
 
     def history(self, link: bytes, message: HistoryWanted, now: Now) -> None:
@@ -172,7 +172,7 @@ class Keeping:
             told.append(told_of(step))
         left = count - len(told)
         page = StepsTold(message.task, message.attempt, message.number, tuple(told), left=left)
-        self._telling.send(task, link, page)
+        self._replies.send(task, link, page)
 
     def _current(self, link: bytes, task_id: str, number: int) -> Task | None:
         """Return the task if this is its current attempt at that peer, and otherwise None."""
@@ -211,7 +211,7 @@ class Keeping:
         if task is None:
             self._outbox.send(link, told)
         else:
-            self._telling.send(task, link, told)
+            self._replies.send(task, link, told)
 
     def _park(self, key: Wanted, message: StepsWanted, now: Now) -> None:
         """Hold a request until the spec of its skill arrives.

@@ -39,7 +39,7 @@ from protocols.tasks.messages import (
     TasksEnded,
 )
 from protocols.tasks.options import Call
-from protocols.tasks.worker import step_client as errands
+from protocols.tasks.worker import step_client
 from protocols.wire import encode
 from tests.protocols.members import up
 from tests.protocols.tasks.mesh import Mesh, hanging, peer_id, raw, skill, spec
@@ -192,7 +192,7 @@ def test_a_refusal_for_good_says_which_input_it_is_about():
     assert (refused.kind, refused.retry_after_ns, refused.index) == ("InvalidInput", 0, 0)
 
 
-def test_an_errand_is_sent_again_until_it_is_answered():
+def test_a_request_is_sent_again_until_it_is_answered():
     made, peer = working()
     call(peer, child())
     begun, times = made.now, []
@@ -417,8 +417,8 @@ def test_nobody_else_answers_for_a_custodian():
 # Limits.
 
 
-def test_more_errands_than_the_limit_are_refused_for_now(monkeypatch):
-    monkeypatch.setattr(errands, "ERRANDS_LIMIT", 2)
+def test_more_requests_than_the_limit_are_refused_for_now(monkeypatch):
+    monkeypatch.setattr(step_client, "REQUESTS_LIMIT", 2)
     made, peer = working()
     for request in (1, 2):
         call(peer, child(), request=request)
@@ -430,7 +430,7 @@ def test_more_errands_than_the_limit_are_refused_for_now(monkeypatch):
 
 
 def test_more_bytes_than_the_limit_are_refused_for_now(monkeypatch):
-    monkeypatch.setattr(errands, "ERRANDS_BYTES", 100)
+    monkeypatch.setattr(step_client, "REQUESTS_BYTES", 100)
     _, peer = working()
     call(peer, child("x" * 80))
     with pytest.raises(Refused, match="waiting for an answer"):
@@ -441,13 +441,13 @@ def test_what_does_not_travel_as_one_message_is_refused(monkeypatch):
     _, peer = working()
     with pytest.raises(Refused, match="submit at most 2048"):
         call(peer, *[child()] * 2049)
-    monkeypatch.setattr(errands, "SUBMITTED_BYTES", 100)
+    monkeypatch.setattr(step_client, "SUBMITTED_BYTES", 100)
     with pytest.raises(Refused, match="submit fewer together"):
         call(peer, child("x" * 60), child("x" * 60))
 
 
 def test_an_attempt_waits_for_so_many_steps_at_most(monkeypatch):
-    monkeypatch.setattr(errands, "WAITING_LIMIT", 1)
+    monkeypatch.setattr(step_client, "WAITING_LIMIT", 1)
     made, peer = working()
     keep(peer, Step("1", SLEEP, "", raw(60_000)))
     answer(peer, wanted(made)[0], OPEN)
@@ -465,7 +465,7 @@ def test_when_too_much_is_awaited_nothing_more_is_submitted(monkeypatch):
 
 
 def test_of_stopped_attempts_the_oldest_are_forgotten(monkeypatch):
-    monkeypatch.setattr(errands, "OVER_LIMIT", 1)
+    monkeypatch.setattr(step_client, "OVER_LIMIT", 1)
     made, peer = working()
     assign(peer, "other")
     for task in ("parent", "other"):
