@@ -9,6 +9,7 @@ always leave each partition a majority of its disks. There are only two exceptio
 - A task in a peer's local store depends on that peer's journal. If the journal loses writes before
   the task is recorded, the task may run twice, and it may vanish if they include its acceptance.
   It may also run twice if the journal is rolled back to a time at which the task was still there.
+  Revoking the peer gives up its journal, so from then on the task may be denied.
 
 What such a task has called is no better covered than the task itself.
 """
@@ -84,9 +85,12 @@ class Promises:
         return bool(self._losable) and not self._losable.isdisjoint(self.lineage(task))
 
     def may_be_hidden(self, world: "World", task: str, peer: SimulatedPeer) -> bool:
-        """Return whether faults may hide a call on one peer's fast path from another peer."""
+        """Return whether a peer may deny a task that only another peer's local store has."""
+        holders = self._alone.get(task, {})
+        if holders and all(each.peer in world.revoked for each in holders):
+            return task.encode() not in committed_keys(world.peers)
         have_met = world.is_at_peace and world.now > world.peace_at + MEETING_NS
-        if have_met or peer in self._alone.get(task, ()):
+        if have_met or peer in holders:
             return False
         is_fast = any(each in self._fast for each in self.lineage(task))
         return is_fast and task.encode() not in committed_keys(world.peers)

@@ -168,6 +168,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("partitions-recovery", 99170436),
     # An evacuated peer restarts and gets a learner again before it leaves for good.
     ("partitions-growing", 211123791),
+    # A task is looked up that only the local store of a revoked peer has.
+    ("custody", 8123413),
     # A task is in the local store of a peer that the asked peer has never met.
     ("custody", 38464590),
     ("custody", 38464622),

@@ -81,8 +81,7 @@ def test_a_callers_key_is_never_excused(is_awaited):
     assert not world.promises.may_be_lost(task)
 
 
-@pytest.mark.parametrize("is_imported", [False, True])
-def test_a_local_task_is_lost_with_its_disk_only_until_it_is_imported(is_imported):
+def accepted_while_cut_off(is_imported):
     world = mesh()
     peer, *others = world.peers
     for other in others:
@@ -94,6 +93,21 @@ def test_a_local_task_is_lost_with_its_disk_only_until_it_is_imported(is_importe
     if is_imported:
         world.network.heal()
         world.run(20 * SECOND_NS)
+    return world, peer, task
+
+
+@pytest.mark.parametrize("is_imported", [False, True])
+def test_a_local_task_may_be_denied_once_its_peer_is_revoked_unless_it_is_imported(is_imported):
+    world, peer, task = accepted_while_cut_off(is_imported)
+    other = world.peers[1]
+    assert not world.promises.may_be_hidden(world, task, other)
+    assert world.revoke(other, peer)
+    assert world.promises.may_be_hidden(world, task, other) != is_imported
+
+
+@pytest.mark.parametrize("is_imported", [False, True])
+def test_a_local_task_is_lost_with_its_disk_only_until_it_is_imported(is_imported):
+    world, peer, task = accepted_while_cut_off(is_imported)
     peer.is_gone = True
     peer.stop()
     peer.forgot(0)
