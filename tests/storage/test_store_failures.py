@@ -85,6 +85,21 @@ def test_damage_that_an_inspection_finds_does_not_stop_the_peer(path: Path) -> N
         assert len(reported) == 1
 
 
+def test_a_disk_that_refuses_an_inspection_stops_the_peer(path: Path, monkeypatch) -> None:
+    def refuse(*arguments):
+        error = sqlite3.OperationalError("disk I/O error")
+        error.sqlite_errorcode = sqlite3.SQLITE_IOERR
+        raise error
+
+    with contextlib.closing(OpenedStore(path)) as store, monkeypatch.context() as patch:
+        reported = []
+        store.on_failure = reported.append
+        patch.setattr("mesh.storage.database.Database.execute", refuse)
+        with pytest.raises(StorageCorrupt, match="disk I/O error") as caught:
+            store.inspect(1, b"", b"z", UNLIMITED, UNLIMITED)
+        assert reported == [caught.value]
+
+
 @pytest.mark.parametrize("damaged", [b"aey-123", b"zey-123", b"key-124"])
 def test_a_damaged_key_in_the_index_does_not_hide_rows(path: Path, damaged: bytes) -> None:
     data = path.read_bytes()

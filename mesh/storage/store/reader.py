@@ -12,6 +12,7 @@ from contextlib import closing
 from pathlib import Path
 
 from mesh.storage.database import Database
+from mesh.storage.errors import StorageFailed
 from mesh.storage.store.tables import SPACE_BYTES, STORE, crc_of, prefix_of, space_of
 from mesh.storage.watchdog import Watchdog
 from protocols.errors import StorageCorrupt
@@ -50,6 +51,7 @@ class StoreReader:
         """
         self._database = Database(path, STORE, watchdog)
         self.on_failure: Callable[[StorageCorrupt], None] = lambda error: None
+        self._is_inspecting = False
 
     def get(self, space: int, key: bytes) -> bytes | None:
         """Return the value of one row, or None if there is no such row."""
@@ -105,12 +107,15 @@ class StoreReader:
     def inspect(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
     ) -> list[Row]:
-        """Scan a space that is not in use. `on_failure` is not told of damage to it."""
-        on_failure, self.on_failure = self.on_failure, lambda error: None
+        """Scan a space that is not in use. `on_failure` is not told of damage to it.
+
+        It is told if the disk refuses the read. That may pass, so nothing must be given up for it.
+        """
+        self._is_inspecting = True
         try:
             return self.scan(space, start, end, max_rows, max_bytes)
         finally:
-            self.on_failure = on_failure
+            self._is_inspecting = False
 
     def spaces(self) -> list[int]:
         """Return the numbers of the spaces that hold rows, in ascending order."""
@@ -158,8 +163,10 @@ class StoreReader:
         return self._reported(self._database.damaged(finding))
 
     def _unreadable(self, error: sqlite3.Error) -> StorageCorrupt:
-        return self._reported(StorageCorrupt(str(self._database.judge("read", error))))
+        return self._reported(self._database.judge("read", error))
 
-    def _reported(self, error: StorageCorrupt) -> StorageCorrupt:
-        self.on_failure(error)
+    def _reported(self, cause: StorageCorrupt | StorageFailed) -> StorageCorrupt:
+        error = cause if isinstance(cause, StorageCorrupt) else StorageCorrupt(str(cause))
+        if error is not cause or not self._is_inspecting:
+            self.on_failure(error)
         return error
