@@ -39,6 +39,8 @@ class Inbox:
         """Takes what is called for each message, in their order, by one thread at a time."""
         self.stand_in: object = None
         self._sock = sock
+        # An agent may have set a default timeout. With one, `recv` waits despite `_DO_NOT_WAIT`.
+        sock.settimeout(None)
         # A thread that waits in `recv` is woken, too, whenever the peer has read something.
         self._readable = select.poll()
         self._readable.register(sock, select.POLLIN)
@@ -55,10 +57,12 @@ class Inbox:
 
     def read_on_loop(self) -> None:
         """Hand on the messages that have come. The event loop calls this when there are any."""
-        if os.getpid() == self._pid:
-            self._loop_has_read = True
-            with self._turn:
-                self._read_ready()
+        if os.getpid() != self._pid:
+            # A handler's forked child has returned to the loop. It must not read, and would spin.
+            process.leave(0)
+        self._loop_has_read = True
+        with self._turn:
+            self._read_ready()
 
     def lend(self) -> None:
         """The message at hand is a short job: whoever runs it may read the next one."""

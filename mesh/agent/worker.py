@@ -327,7 +327,7 @@ class Worker:
             if isinstance(runner, ThreadRunner):
                 runner.give_back(mine)
             else:
-                self._loop.post(runner.give_back, mine)
+                self._loop.post_or_call(runner.give_back, mine)
 
     def _stop(self, job: int, reason: str) -> None:
         runner = self._runner_of.get(job)
@@ -336,7 +336,7 @@ class Worker:
             if self._scopes.get(job):
                 self._loop.post(self._cancel_waits, job)
         elif runner is not None:
-            self._loop.post(runner.stop, job, reason)
+            self._loop.post_or_call(runner.stop, job, reason)
 
     # On the loop.
 

@@ -1,6 +1,9 @@
 """A handler's thread or the event loop reads in the reader's place, and nothing waits for that."""
 
 import contextlib
+import os
+import select
+import signal
 import socket
 import subprocess
 import sys
@@ -12,7 +15,7 @@ import msgspec
 import pytest
 
 from mesh.local.codec import for_peer, pack
-from mesh.local.messages import Ended, LocalJob, Run, Stop
+from mesh.local.messages import Ended, LocalJob, Return, Run, Stop
 
 pytestmark = pytest.mark.processes
 
@@ -74,6 +77,31 @@ async def work(padding: str = "", blocks_until: str = "") -> list[str]:
     while blocks_until and not pathlib.Path(blocks_until).exists():
         time.sleep(0.001)
     return [threading.current_thread().name, readers[-1]]
+"""
+SETS_A_DEFAULT_TIMEOUT = """
+import socket
+
+socket.setdefaulttimeout(0.01)
+
+
+def reading_twice(self):
+    noting(self)
+    read(self)  # A message wakes both the loop and the reader, and the second one finds nothing.
+
+
+inbox.Inbox._read_ready = reading_twice
+"""
+FORKS = """
+import os, sys
+
+
+@agent.skill
+async def fork(holds: str) -> None:
+    descriptor = os.open(holds, os.O_WRONLY)
+    if os.fork() == 0:
+        os.write(descriptor, b"%d" % os.getpid())
+        sys.exit()  # This only ends the handler, so the child goes on with the worker's loop.
+    os.close(descriptor)
 """
 
 
@@ -185,3 +213,39 @@ def test_a_worker_whose_loop_is_blocked_still_ends_with_its_connection(tmp_path_
     folder = tmp_path_factory.mktemp("i")
     with worker_of(COROUTINES, folder) as peer:
         block_the_loop(peer, folder / "never")
+
+
+def test_a_default_socket_timeout_of_an_agent_does_not_end_its_worker(tmp_path_factory):
+    with worker_of(COROUTINES + SETS_A_DEFAULT_TIMEOUT, tmp_path_factory.mktemp("i")) as peer:
+        for _ in range(3):
+            peer.run(job := peer.job())
+            assert peer.end_of(job).status == "ok"
+            time.sleep(0.05)
+
+
+def test_a_forked_child_that_runs_the_loop_ends_with_the_connection(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("i")
+    os.mkfifo(fifo := folder / "fifo")
+    with open(os.open(fifo, os.O_RDONLY | os.O_NONBLOCK), "rb") as held_by_child:
+        with worker_of(COROUTINES + FORKS, folder) as peer:
+            peer.run(job := peer.job("fork", holds=str(fifo)))
+            peer.end_of(job)
+            select.select([held_by_child], [], [], 30)
+            child = int(os.read(held_by_child.fileno(), 32))
+        has_ended = select.select([held_by_child], [], [], 10)[0]
+        if not has_ended:
+            os.kill(child, signal.SIGKILL)
+        assert has_ended, "its loop finds the closed socket readable at every turn, for ever"
+
+
+def test_a_job_does_not_begin_if_it_was_taken_back_in_the_same_read(tmp_path_factory):
+    agent = COROUTINES.replace("@agent.skill", "@agent.skill(slots=1)") + "inbox.BLOCKED_S = 999"
+    with worker_of(agent, tmp_path_factory.mktemp("i")) as peer:
+        for _ in range(3):  # After that the reader sleeps, and only the loop reads.
+            peer.until_a_handler_reads()
+        stopped, first, queued = peer.job(), peer.job(), peer.job()
+        stop = Stop(jobs=[stopped.job], reason="cancelled")
+        peer.sock.sendall(pack(Run(jobs=[stopped])) + pack(stop))
+        assert peer.end_of(stopped).status == "cancelled"
+        peer.sock.sendall(pack(Run(jobs=[first, queued])) + pack(Return(jobs=[queued.job])))
+        assert [peer.end_of(job).status for job in (first, queued)] == ["ok", "returned"]
