@@ -102,7 +102,7 @@ class SimulatedStore:
     def inspect(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
     ) -> list[Row]:
-        """Scan a space that is not in use."""
+        """Scan a space to check it."""
         return self.scan(space, start, end, max_rows, max_bytes)
 
     def spaces(self) -> list[int]:

@@ -1,8 +1,8 @@
-"""Reading a retired replica from end to end, before a partition is recovered from it.
+"""Reading a replica from end to end, before a partition is recovered from it.
 
-Nothing else reads a retired replica, so its peer would not know of any damage. A recovered replica
-is in use again, and damage to it would stop the peer at every start. The reading is done in parts,
-so that a large replica does not keep its peer from answering.
+Only a leader reads its rows, so the peer of any other replica would not know of damage. A recovered
+replica leads, and damage to it would stop the peer at every start. The reading is done in parts, so
+that a large replica does not keep its peer from answering.
 """
 
 from protocols.errors import StorageCorrupt
@@ -18,7 +18,7 @@ ROW_COST_BYTES = 128
 
 
 class Inspection:
-    """How far the log and then the rows of one retired replica have been read."""
+    """How far the log and then the rows of one replica have been read. A change outdates it."""
 
     def __init__(self, record: ReplicaRecord, surroundings: Surroundings, write: int) -> None:
         """`write` is the number of the last write that may change the replica."""

@@ -31,7 +31,7 @@ APPLY_DELAY_NS = 200 * MILLISECOND_NS
 for that, and applying each with the next write would make every sync slower. A write that is
 made anyway takes them along after half of this time."""
 SURVEY_BYTES = 8 * 1024 * 1024
-"""About this much of the retired replicas is checked for damage with each survey."""
+"""About this much of the replicas is checked for damage with each survey."""
 
 
 class LocalReplicas:
@@ -137,12 +137,14 @@ class LocalReplicas:
         if not stored.is_listed:
             self._delete(stored)
 
-    def inspect_retired(self) -> None:
-        """Check the next part of the retired replicas for damage."""
+    def inspect(self, now: Instant) -> None:
+        """Check the next part of the replicas that are retired or have no leader for damage."""
         left = SURVEY_BYTES
         for stored in self.stored.values():
-            if stored.inspection is not None:
-                left -= stored.inspection.advance(left)
+            if stored.record.is_retired or not self.has_leader(stored.record.partition, now):
+                left -= stored.inspect(left)
+            else:
+                stored.inspection = None
 
     def recover(self, partition: int, generation: Generation, is_empty: bool) -> bool:
         """Start a new generation from the best replica here, or with `is_empty` from nothing.
@@ -152,7 +154,7 @@ class LocalReplicas:
 
         Raises:
             Refused: This peer has no complete and undamaged replica of the partition, or the best
-                one has been retired so recently that it cannot be checked yet.
+                one has changed so recently that it cannot be checked yet.
         """
         best = self._best_readable(partition)
         if best is None and is_empty:
@@ -271,8 +273,7 @@ class LocalReplicas:
     def _best_readable(self, partition: int) -> StoredReplica | None:
         complete = [stored for stored in self._of(partition) if stored.is_complete]
         for stored in sorted(complete, key=lambda stored: stored.progress, reverse=True):
-            if stored.inspection is not None:
-                stored.inspection.advance(math.inf)
+            stored.inspect(math.inf)
             if stored.condition is Condition.UNCHECKED:
                 raise Refused("Busy", f"the replica of partition {partition} is being written")
             if stored.condition is Condition.SOUND:

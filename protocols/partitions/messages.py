@@ -21,7 +21,7 @@ from protocols.wire import CountField, Message, PeerIdField
 
 ENVELOPES_LIMIT = 256
 SURVEYED_LIMIT = 3 * PARTITIONS_LIMIT
-"""A peer reports at most one running, one retired and one damaged replica of each partition."""
+"""Of each partition, a peer reports its running replica, and a sound and a damaged retired one."""
 
 NonceField = Annotated[bytes, msgspec.Meta(min_length=NONCE_BYTES, max_length=NONCE_BYTES)]
 

@@ -332,7 +332,7 @@ class Partitions:
             case commands.SurveyReplicas():
                 self.require_right()
                 self._outbox.broadcast(messages.SurveyWanted(command.request))
-                self._on_recovery(self._me, self._survey(command.request), clock)
+                self._on_recovery(self._me, self._survey(command.request, now), clock)
             case commands.Recover() if command.peer not in (b"", self._me):
                 self.require_right()
                 recovery = messages.RecoveryWanted(command.partition, command.is_empty)
@@ -353,9 +353,9 @@ class Partitions:
             self._retire_all("its peer may no longer hold replicas")
             self._evacuations.stop()
 
-    def _survey(self, request: int) -> messages.SurveyAnswered:
+    def _survey(self, request: int, now: Instant) -> messages.SurveyAnswered:
         if self._replicas is not None:
-            self._replicas.inspect_retired()
+            self._replicas.inspect(now)
         return messages.SurveyAnswered(request, self.count, self._held())
 
     def _held(self) -> tuple[HeldReplica, ...]:
@@ -512,7 +512,7 @@ class Partitions:
     def _on_recovery(self, link: bytes, message: msgspec.Struct, now: Now) -> None:
         match message:
             case messages.SurveyWanted() if not self.lacks_right(self._me):
-                self._outbox.send(link, self._survey(message.request))
+                self._outbox.send(link, self._survey(message.request, now.monotonic_ns))
             case messages.SurveyAnswered(request, partitions, replicas):
                 usable = () if link in self._separate else replicas
                 own = tuple([each for each in usable if peer_of(each.replica) == link])

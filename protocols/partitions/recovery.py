@@ -12,7 +12,7 @@ from protocols.wire import CountField
 
 
 class Condition(enum.Enum):
-    """Whether a replica can be read. One that is not retired counts as sound."""
+    """Whether a replica can be read. One that has a leader is not checked, and counts as sound."""
 
     SOUND = 0
     UNCHECKED = 1
@@ -69,12 +69,12 @@ def lost_partitions(count: int, replicas: Iterable[HeldReplica]) -> list[LostPar
         if not is_quorum(configuration, running):
             voters = {*configuration.voters, *configuration.outgoing}
             missing = sorted({peer_of(voter) for voter in voters - running})
-            best, damaged = _best_readable(held[partition])
+            best, damaged = best_readable(held[partition])
             lost.append(LostPartition(partition, best, tuple(missing), damaged))
     return lost
 
 
-def _best_readable(replicas: Sequence[HeldReplica]) -> tuple[HeldReplica | None, tuple[bytes, ...]]:
+def best_readable(replicas: Sequence[HeldReplica]) -> tuple[HeldReplica | None, tuple[bytes, ...]]:
     """Return the best replica that is not damaged, and the peers of those that are ahead of it."""
     readable = [each for each in replicas if each.condition is not Condition.DAMAGED]
     best = best_of(readable) if readable else None
@@ -93,8 +93,7 @@ def by_partition(replicas: Iterable[HeldReplica]) -> Mapping[int, list[HeldRepli
 def best_of(replicas: Sequence[HeldReplica]) -> HeldReplica:
     """Return the most up-to-date replica.
 
-    Of equal ones it prefers a voter, and then one that is not retired, because a retired one has
-    to be checked for damage first.
+    Of equal ones it prefers a voter, and then one that is not retired.
     """
 
     def rank(each: HeldReplica) -> tuple[tuple[Generation, int, int], bool, bool, bytes]:

@@ -6,6 +6,7 @@ the two ever met. Peers of different foundings ignore each other's partitions in
 that was alone also stores its origin, so that it can return to that mesh; see `restored_copy.py`.
 """
 
+import math
 import random
 from collections.abc import Container, Mapping
 
@@ -25,7 +26,7 @@ from protocols.partitions.layout import (
 from protocols.partitions.members import Members
 from protocols.partitions.parameters import PartitionParameters
 from protocols.partitions.raft_outbox import RaftOutbox
-from protocols.partitions.recovery import best_of, by_partition
+from protocols.partitions.recovery import best_of, best_readable, by_partition
 from protocols.partitions.routes import Generation, peer_of
 from protocols.partitions.status import held_replica
 from protocols.partitions.store import Change, ChangeRows, Store, Write
@@ -40,8 +41,9 @@ def refound(
 ) -> dict[bytes, Write] | None:
     """Return a write for each peer's store, or None if these stores are not the whole mesh.
 
-    The best replica of each partition becomes its only voter, and all others are retired. If only
-    some of the writes were carried out, the whole procedure can be repeated.
+    The best replica of each partition becomes its only voter, and all others are retired. If it is
+    damaged and has no equal, it is retired too, because only an operator may give up its data. If
+    only some of the writes were carried out, the whole procedure can be repeated.
 
     Args:
         stores: The stores, by the ids of their peers.
@@ -57,15 +59,16 @@ def refound(
         for peer in peers.values()
         for record in read_replicas(peer.store)
     ]
-    usable = [each for each in stored if peer_of(each.record.replica) in starting]
-    held = by_partition(held_replica(each, None) for each in usable if each.is_complete)
+    usable = [e for e in stored if e.is_complete and peer_of(e.record.replica) in starting]
+    held = by_partition(held_replica(each, None) for each in usable)
     best = {each.replica: each for each in map(best_of, held.values())}
     holders = {peer_of(member) for each in best.values() for member in each.configuration.members}
     if len(held) < founding.partitions or not holders <= stores.keys():
         return None
+    sources = _undamaged_best(usable)
     number = 1 + max(each.record.generation.number for each in stored)
     for replica in stored:
-        if replica.record.replica in best:
+        if replica.record.replica in sources:
             replica.recover(Generation(number, rng.getrandbits(62)))
         else:
             replica.retire()
@@ -81,6 +84,15 @@ def refound(
         peer.writes.add(ChangeRows(PEER_SPACE, (Change(FOUNDING_KEY, encode(founding)),)))
         peer.writes.require_sync()
     return {peer.me: peer.writes.start() for peer in peers.values()}
+
+
+def _undamaged_best(replicas: list[StoredReplica]) -> set[bytes]:
+    """Return the id of one replica of each partition that can be recovered without any loss."""
+    for replica in replicas:
+        replica.inspect(math.inf)
+    held = by_partition(held_replica(each, None) for each in replicas)
+    choices = map(best_readable, held.values())
+    return {best.replica for best, ahead in choices if best is not None and not ahead}
 
 
 def _surroundings(peer: bytes, store: Store, rng: random.Random) -> Surroundings:

@@ -63,7 +63,7 @@ class Store(Protocol):
     def inspect(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
     ) -> list[Row]:
-        """Scan a space that is not in use. Damage is raised too, but does not stop the peer."""
+        """Scan a space to check it. Damage is raised too, but does not stop the peer."""
 
     def spaces(self) -> list[int]:
         """Return the numbers of the spaces that hold rows, in ascending order."""

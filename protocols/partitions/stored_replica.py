@@ -33,7 +33,7 @@ class StoredReplica:
 
     Attributes:
         is_changed: Whether its record has changed since it was saved.
-        inspection: The search for damage, which only a retired replica has.
+        inspection: The search for damage, if one has begun since its log or rows last changed.
     """
 
     def __init__(self, record: ReplicaRecord, surroundings: Surroundings) -> None:
@@ -42,7 +42,9 @@ class StoredReplica:
         self._writes = surroundings.writes
         self.log = StoredLog(record.log, surroundings.store, self._writes, surroundings.parameters)
         self.is_changed = False
-        self.inspection = Inspection(record, surroundings, 0) if record.is_retired else None
+        self.inspection: Inspection | None = None
+        self._last_write = 0
+        """The number of the last write that changes its log or rows."""
         self._configurations: list[Entry] = []
         """The unapplied entries that change the configuration. They are kept in memory, because
         the store lacks the entries of a write that has not ended."""
@@ -120,6 +122,12 @@ class StoredReplica:
             and record.replica not in route.replicas
         )
 
+    def inspect(self, max_bytes: float) -> int:
+        """Check about this much more of it for damage, and return how much was read."""
+        if self.inspection is None:
+            self.inspection = Inspection(self.record, self._surroundings, self._last_write)
+        return self.inspection.advance(max_bytes)
+
     # What Raft has written.
 
     def install(self, snapshot: Snapshot, rows_space: int) -> None:
@@ -130,6 +138,7 @@ class StoredReplica:
         self.log.reset(snapshot.index, snapshot.term, new_space(self._surroundings.rng))
         self._configurations.clear()
         self._note(snapshot.configuration, snapshot.term, snapshot.index)
+        self._outdate_inspection()
         self._sync()
 
     def append(self, hard_state: HardState | None, entries: tuple[Entry, ...]) -> None:
@@ -138,6 +147,7 @@ class StoredReplica:
             self.record.hard_state = hard_state
         if entries:
             self.log.append(entries)
+            self._outdate_inspection()
             while self._configurations and self._configurations[-1].index >= entries[0].index:
                 self._configurations.pop()
         for entry in entries:
@@ -157,6 +167,7 @@ class StoredReplica:
         self.log.compact(record.applied.index, needed)
         record.applied = last
         self._configurations = [each for each in self._configurations if each.index > last.index]
+        self._outdate_inspection()
         self.is_changed = True
 
     # The end of its life.
@@ -165,7 +176,6 @@ class StoredReplica:
         """Make sure that it never runs again."""
         self.record.retired_with = self.configuration
         self.record.is_retired = True
-        self.inspection = Inspection(self.record, self._surroundings, self._writes.collecting)
         self._sync()
 
     def recover(self, generation: Generation) -> None:
@@ -174,7 +184,6 @@ class StoredReplica:
         The whole log is kept. Entries that this replica has not seen committed may have been.
         """
         self._save(None)
-        self.inspection = None
         replica = self._surroundings.me + self._surroundings.rng.randbytes(NONCE_BYTES)
         self.record = msgspec.structs.replace(
             self.record, replica=replica, generation=generation, is_retired=False, retired_with=None
@@ -205,6 +214,9 @@ class StoredReplica:
         self.is_changed = False
         change = Change(REPLICA_PREFIX + self.record.replica, value)
         self._writes.add(ChangeRows(PEER_SPACE, (change,)))
+
+    def _outdate_inspection(self) -> None:
+        self.inspection, self._last_write = None, self._writes.collecting
 
     def _sync(self) -> None:
         self.is_changed = True

@@ -25,7 +25,7 @@ from protocols.partitions.routes import peer_of
 SURVEY_S = 5.0
 """How long a survey waits for the members that are up."""
 INSPECT_S = 20.0
-"""How long the members have to check the retired replicas that would be recovered from."""
+"""How long the members have to check the replicas that would be recovered from."""
 INSPECT_PAUSE_S = 0.02
 RECOVER_S = 30.0
 RETRY_S = 0.25
@@ -79,10 +79,10 @@ class Recovering:
                 if not due:
                     break
                 for each in due:
-                    seen[each.partition] = each
                     self._ask(each)
                 await trio.sleep(RETRY_S)
                 lost = await self._survey()
+                seen |= {each.partition: each for each in lost}
             still_lost = {each.partition for each in lost}
             return [
                 self._described(each, self._outcome(each, partition in still_lost))

@@ -107,7 +107,7 @@ class StoreReader:
     def inspect(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
     ) -> list[Row]:
-        """Scan a space that is not in use. `on_failure` is not told of damage to it.
+        """Scan a space to check it. `on_failure` is not told of damage to it.
 
         It is told if the disk refuses the read. That may pass, so nothing must be given up for it.
         """

@@ -25,7 +25,8 @@ STORE = FileKind(
     ),
     damage_advice="Check the disk. If other peers hold replicas of its partitions, move the file "
     "and its -wal file away, and start the peer again: it joins with new replicas. "
-    "Otherwise restore it from a backup",
+    "Otherwise restore it from a backup. Without one, delete the file journal.stamp beside it, "
+    "start the peer, and run `mesh recover`: it names the damaged partitions and keeps the others",
     # Locks the file for this process, whose connections then share it without system calls.
     vfs="unix-excl",
 )
