@@ -113,6 +113,10 @@ class Contacts:
         """The records of acquaintances and of stopped members, by id."""
         return self.acquaintances | self.stopped
 
+    def names(self) -> dict[bytes, str]:
+        """The names of the members that are on disk, by id."""
+        return {peer: _record_decoder.decode(e.body).name for peer, e in self.on_disk().items()}
+
     def unmet(self, members: Container[bytes]) -> list[bytes]:
         """The members from before the restart that have not been heard of since."""
         return [peer for peer in self.on_disk() if peer not in members]
@@ -155,9 +159,8 @@ class Contacts:
 
     def begin(self, now: Instant) -> None:
         """Tries at once. The first time, it also reports who is remembered from the last start."""
-        if not self.wanted and (stored := self.on_disk()):
-            records = [_record_decoder.decode(each.body) for each in stored.values()]
-            self._outbox.emit(MembersRemembered(tuple([(r.peer, r.name) for r in records])))
+        if not self.wanted and (names := self.names()):
+            self._outbox.emit(MembersRemembered(tuple(names.items())))
             for peer in self.stopped:
                 self._outbox.emit(DepartureLearned(peer))
         self.wanted = True

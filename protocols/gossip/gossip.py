@@ -182,6 +182,10 @@ class Gossip:
             return door_of(member.record)
         return self._contacts.door(peer)
 
+    def remembered_names(self) -> dict[bytes, str]:
+        """The names of the members in the journal, including those that stopped in good order."""
+        return self._contacts.names()
+
     def unmet(self) -> tuple[KnownDoor, ...]:
         """Whom this peer knew before its start, or was told of, and has not met since."""
         known = {*self._contacts.acquaintances, *self._contacts.given} - {*self._roster.members}

@@ -113,7 +113,7 @@ class Views:
         if peer not in self._names or time.monotonic() > self._names_until:
             gossip = self._core.gossip
             # After a restart, a member that is still away is known only from the journal.
-            self._names = {each.peer: each.name for each in gossip.unmet()}
+            self._names = gossip.remembered_names()
             self._names |= {member.peer: member.name for member in gossip.members()}
             self._names_until = time.monotonic() + NAMES_S
         return self._names.get(peer) or text_id(peer)

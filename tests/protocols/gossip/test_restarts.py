@@ -85,6 +85,7 @@ def test_a_stopped_member_is_remembered_over_restarts_until_it_is_forgotten():
     for _ in range(2):
         restart(mesh, home)
         assert gone.id in remembered(home)
+        assert mesh.machine(home).remembered_names()[gone.id]
         assert DepartureLearned(gone.id) in told(home)
     mesh.run(FORGET_S + 5)
     restart(mesh, home)
