@@ -188,17 +188,28 @@ def _why_none(folder: Any) -> str:
 
 
 def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> None:
+    import msgspec
+
+    from mesh.local.discovery import read_note
     from mesh.runtime.process import converging, launcher
 
     convergence = converging.wait_converged(folder, CONVERGE_S, expected=started)
     seconds = time.monotonic() - begin
-    summary = converging.summary(folder, convergence, seconds)
     revoked = [name for name in started if folder.peer_folder(name).revoked.exists()]
     if revoked:
         say(f"revoked, and stopped: {', '.join(revoked)}{_how_to_replace(folder, revoked)}")
+    # A revoked peer answers for a moment before it stops.
+    statuses = {name: each for name, each in convergence.statuses.items() if name not in revoked}
+    is_none_left = bool(revoked) and set(launcher.running(folder)) <= set(revoked)
+    convergence = msgspec.structs.replace(
+        convergence, statuses=statuses, converged=convergence.converged and not is_none_left
+    )
+    summary = converging.summary(folder, convergence, seconds)
     if as_json:
         print_json(summary)
-    else:
+    if is_none_left:
+        fail(f"no peer is up: {read_note(folder.peer_folder(revoked[0]).revoked)}", FAILED)
+    if not as_json:
         _say_up(summary, folder)
         for name in convergence.left:
             say(

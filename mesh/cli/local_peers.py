@@ -37,6 +37,9 @@ def running_peers(folder: Any) -> list[Any]:
 
 
 def _nobody_runs(folder: Any) -> NoReturn:
+    from mesh.local.discovery import refuse_revoked
+
+    refuse_revoked(folder.path)
     fail(
         f"no peer of {folder.path} answers, and this command needs one: start it with `mesh up` "
         "or `mesh serve`",
@@ -124,12 +127,12 @@ def told_everywhere(folder: Path | None, verb: str, arguments: dict[str, Any]) -
         SystemExit: those that answer refuse.
     """
     from mesh.local.ask import NoAnswer, QuestionRefused, ask, greet
-    from mesh.local.discovery import find_folder, sockets
+    from mesh.local.discovery import find_folder, member_sockets
     from mesh.local.errors import NoPeer, nobody_answers
 
     found: dict[str, tuple[bool, Path]] = {}
     problems: list[tuple[str, str]] = []
-    for name, address in sockets(find_folder(folder)):
+    for name, address in member_sockets(find_folder(folder)):
         try:  # one that is paused takes no more time than this
             found[name] = (greet(address, SILENT_S).left, Path(address))
         except NoAnswer as error:

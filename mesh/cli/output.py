@@ -7,12 +7,17 @@ results only.
 import json
 import shlex
 import sys
+import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
 from typing import Any, NoReturn
 
 REFRESH_S = 0.1
+SLOW_S = 3.0
+"""How long a command may wait before it says what it is waiting for."""
 DONE = 0
 FAILED = 1
 USAGE = 2
@@ -62,6 +67,18 @@ def print_value(value: Any) -> None:
 def say(text: str) -> None:
     """A line of progress, on stderr."""
     print(plain(text), file=sys.stderr, flush=True)
+
+
+@contextmanager
+def say_if_slow(text: str) -> Iterator[None]:
+    """Print a line of progress once, if the block has not ended after `SLOW_S`."""
+    timer = threading.Timer(SLOW_S, say, [text])
+    timer.daemon = True
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
 
 
 def dir_words(folder: Path) -> str:

@@ -209,7 +209,7 @@ def drain(
 
     Afterwards, stop it with `mesh down PEER`.
     """
-    from mesh.local.leaving import drain_notice, quorum_warning
+    from mesh.local.leaving import drain_notice, quorum_warning, single_copy_warning
 
     entry = open_folder(at).peer(peer)
     warning = quorum_warning(entry, ASK_S)
@@ -222,6 +222,8 @@ def drain(
     else:
         print(f"{peer} drains: {_left_to_do(told)}")
     if notice := drain_notice(peer, told, warning):
+        say(notice)
+    if not told.get("blocked") and (notice := single_copy_warning(entry, ASK_S)):
         say(notice)
     if wait:
         refuse_undrained(peer, told, timeout)

@@ -23,6 +23,7 @@ from mesh.cli.output import (
     print_json,
     print_value,
     say,
+    say_if_slow,
 )
 
 if TYPE_CHECKING:
@@ -31,6 +32,10 @@ if TYPE_CHECKING:
 
 UNKNOWN_SKILL = "UnknownSkill"
 NOTHING_RAN = "nothing was run"
+NOT_ACCEPTED_YET = (
+    "waiting for the mesh to accept the task: its partition may have no majority (see `mesh "
+    "partitions`), or the peers may be busy"
+)
 FAULTS_SHOWN = 5
 """So many inputs that are not valid are told with their lines."""
 SCHEMA_TRIES = 20
@@ -155,7 +160,10 @@ def call(
             # With --wait it may be left alone, and has to be there when somebody looks for it.
             awaited=key is None and wait is None,
         )  # fmt: skip
-        with on_interrupt(lambda: "the task may have been submitted: `mesh tasks` shows it"):
+        with (
+            on_interrupt(lambda: "the task may have been submitted: `mesh tasks` shows it"),
+            say_if_slow(NOT_ACCEPTED_YET),
+        ):
             handle = view.submit(skill, **values)
         left = None if wait is None else max(0.0, begun + wait - time.monotonic())
         try:
@@ -241,7 +249,8 @@ def submit(
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
             exclusive=alone,
         )  # fmt: skip
-        handle = view.submit(skill, **values)
+        with say_if_slow(NOT_ACCEPTED_YET):
+            handle = view.submit(skill, **values)
         if as_json:
             row = client.task(handle.id)
             print_json({**row, "copies": max(handle.copies, row.get("copies", 1))})

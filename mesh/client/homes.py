@@ -12,7 +12,7 @@ from pathlib import Path, PurePath
 
 from mesh.client.core import BUSY, DRAINING, ClientCore
 from mesh.local.codec import for_local, pack
-from mesh.local.discovery import find_folder, sockets
+from mesh.local.discovery import find_folder, member_sockets
 from mesh.local.errors import PeerFull, PeerLeft, Refused, nobody_answers, why_not
 from mesh.local.messages import Hello, LocalMessage, Ping, Pong, Welcome
 from mesh.local.messages import Refused as RefusedMessage
@@ -37,7 +37,7 @@ def addresses_of(dir: PathLike | None, address: PathLike | Sequence[PathLike] | 
     if address is None:
         folder = find_folder(dir)
         # Read anew each time: peers may come and go.
-        return lambda: [str(path) for _, path in sockets(folder)]
+        return lambda: [str(path) for _, path in member_sockets(folder)]
     if isinstance(address, str | os.PathLike):
         address = [address]
     fixed = [str(Path(one)) for one in address]

@@ -14,11 +14,14 @@ from pathlib import Path
 
 import msgspec
 
-from mesh.local.errors import NoPeer
+from mesh.local.errors import AFTER_REVOCATION, NoPeer
 
 MESH_FOLDER = ".mesh"
 MESH_FILE = "mesh.json"
 LOCK_FILE = "lock"
+REVOKED_FILE = "revoked"
+DAMAGED_FILE = "damaged"
+"""In a peer's folder: notes that say why it has stopped."""
 FOLDER_LINK = "folder"
 """In a mesh's runtime folder: a symbolic link to its mesh folder."""
 FORMAT = 1
@@ -143,6 +146,36 @@ def sockets(folder: Path) -> list[tuple[str, Path]]:
         NoMesh: there is no mesh in this folder.
     """
     return [(peer.name, Path(peer.socket)) for peer in read_mesh(folder).peers]
+
+
+def member_sockets(folder: Path) -> list[tuple[str, Path]]:
+    """Return the same as `sockets`, for a caller that needs a member of the mesh.
+
+    Raises:
+        NoPeer: There is no mesh in this folder, or all of its peers were revoked.
+    """
+    refuse_revoked(folder)
+    return sockets(folder)
+
+
+def refuse_revoked(folder: Path) -> None:
+    """Check that a mesh folder has a peer that starting could bring back.
+
+    Raises:
+        NoPeer: There is no mesh in this folder, or all of its peers were revoked.
+    """
+    peers = read_mesh(folder).peers
+    if peers and all((folder / peer.pid_file).with_name(REVOKED_FILE).exists() for peer in peers):
+        names = ", ".join(peer.name for peer in peers)
+        raise NoPeer(f"no peer answers ({names}: revoked)\n{AFTER_REVOCATION}")
+
+
+def read_note(path: Path) -> str:
+    """Return the text of a note in a peer's folder, or "" if there is none."""
+    try:
+        return path.read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return ""
 
 
 def running_pid(peer_folder: Path) -> int | None:

@@ -41,6 +41,10 @@ NOBODY_ANSWERS = (
     "`mesh resume PEER` resumes a paused one"
 )
 """What to try where no peer answers."""
+AFTER_REVOCATION = (
+    "a revoked peer cannot be started again: use another peer's folder, or run `mesh invite` on an "
+    "issuer's host, then `mesh join` into a new folder"
+)
 NOT_RUNNING, SILENT = "not running", "no answer"
 
 

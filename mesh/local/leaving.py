@@ -34,3 +34,26 @@ def drain_notice(name: str, told: dict[str, Any], warning: str) -> str:
     if told.get("only_copy"):
         return f"keep the folder of {name} unless you are giving up the mesh: {ONLY_COPY}"
     return warning
+
+
+def single_copy_warning(entry: Any, timeout_s: float) -> str:
+    """Return a warning if only one peer can hold replicas without a local peer, or else ""."""
+    try:
+        members = ask(Path(entry.socket), "peers", timeout_s=timeout_s)
+    except (NoAnswer, QuestionRefused):
+        return ""
+    others = [row for row in members if row["id"] != entry.id and may_hold_replicas(row)]
+    staying = [row["name"] for row in others if row["state"] in THERE]
+    if len(staying) != 1:
+        return ""
+    down = ", ".join(sorted(row["name"] for row in others if row["state"] == "dead"))
+    remedy = f"start {down} again, or add a peer" if down else "add a peer"
+    return (
+        f"warning: without {entry.name}, tasks and schedules have a single copy, on the disk of "
+        f"{staying[0]}. For a second copy, {remedy}"
+    )
+
+
+def may_hold_replicas(member: dict[str, Any]) -> bool:
+    """Return False if a row of the verb ``peers`` says that the member may not hold replicas."""
+    return member.get("may_hold_replicas") is not False

@@ -21,7 +21,9 @@ class Folder:
         self.left: tuple[str, ...] = ()
         self.asked: list[tuple[str, bool]] = []
         monkeypatch.setattr(discovery, "find_folder", lambda folder: folder)
-        monkeypatch.setattr(discovery, "sockets", lambda _: [(name, name) for name in answers])
+        monkeypatch.setattr(
+            discovery, "member_sockets", lambda _: [(name, name) for name in answers]
+        )
         monkeypatch.setattr(asking, "greet", self.greet)
         monkeypatch.setattr(asking, "ask", self.ask)
 

@@ -11,6 +11,7 @@ import pytest
 
 from mesh.cli.doctor import folder as folder_checks
 from mesh.cli.doctor import machine as machine_checks
+from mesh.cli.doctor import partitions as partition_checks
 from mesh.cli.doctor import peers as peer_checks
 from mesh.cli.doctor import workflows as workflow_checks
 from mesh.cli.doctor.doctor import doctor, told
@@ -18,9 +19,11 @@ from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.peers import Seen
 from mesh.local import discovery
 from mesh.local.discovery import NoMesh
+from mesh.runtime.process.peer import noting_damage
 from mesh.storage import authority
 from mesh.storage.authority import create_mesh, enrol
 from mesh.storage.folder import MeshFolder
+from protocols.errors import StorageCorrupt
 
 MOUNTS = """\
 overlay / overlay rw 0 0
@@ -322,3 +325,52 @@ def test_without_any_mesh_the_machine_is_looked_at(
 def test_a_finding_fits_the_terminal(columns: int) -> None:
     finding = Finding("check", "subject", "warning", "word " * 40, "why " * 40, "try " * 40)
     assert max(len(line) for line in told(finding, columns)) <= columns
+
+
+@pytest.mark.parametrize(
+    ("by", "found"), [(["one"], "one sees it"), (["one", "two"], "one, two see it")]
+)
+def test_those_who_miss_a_member_are_named_in_good_english(
+    by: list[str], found: str, folder: MeshFolder
+) -> None:
+    dead = {"id": "e", "name": "e", "state": "dead"}
+    peers = [seen(name, status={"members": [dead]}) for name in by]
+    told = peer_checks.look(MeshOfNobody(folder), peers)
+    assert [each.found for each in told if each.check == "member"] == [f"dead, as {found}"]
+
+
+@pytest.mark.parametrize(
+    ("members", "is_warned"),
+    [
+        ([], False),
+        ([{"name": "e", "state": "left"}], False),
+        ([{"name": "e", "state": "dead", "may_hold_replicas": False}], False),
+        ([{"name": "e", "state": "dead"}], True),
+    ],
+)
+def test_a_single_copy_is_a_warning_only_while_a_member_is_down(
+    members: list[dict[str, Any]], is_warned: bool
+) -> None:
+    row = {
+        "partition": 0, "generation": 0, "leader": "a", "healthy": True, "copies": 1,
+        "replicas": ["a"], "lag": {"a": 0}, "checksums": {"a": "0"},
+    }  # fmt: skip
+    down = peer_checks.down([seen("a", status={"members": members})])
+    found = list(partition_checks.findings([row], False, down))
+    assert wrong(found) == [("copies", "warning")] * is_warned
+    assert any(each.found == "tasks have a single copy, at a" for each in found) == is_warned
+
+
+@pytest.mark.parametrize("is_grouped", [False, True])
+def test_a_peer_that_stopped_on_damaged_data_is_a_problem_until_it_runs_again(
+    is_grouped: bool, folder: MeshFolder
+) -> None:
+    place, damage = folder.peer_folder("peer-1").path, StorageCorrupt("the store is damaged")
+    with pytest.raises((StorageCorrupt, ExceptionGroup)), noting_damage(place):
+        raise ExceptionGroup("", [damage]) if is_grouped else damage
+    found = peer_checks.look(folder, peer_checks.ask_all(folder))
+    (told,) = [each for each in found if each.check == "peer"]
+    assert (told.level, told.why) == ("problem", "the store is damaged")
+    with noting_damage(place):
+        pass
+    assert wrong(peer_checks.look(folder, peer_checks.ask_all(folder))) == []

@@ -48,3 +48,30 @@ def test_remove_says_that_a_peer_which_became_the_last_one_has_been_drained(monk
     assert "anna was drained and has left the mesh" in said
     assert "`mesh down anna`" in said
     folder.remove_peer.assert_not_called()
+
+
+@pytest.mark.parametrize(
+    ("states", "blocked", "remedy"),
+    [
+        ({"a": "alive", "c": "left", "e": "dead"}, "", "start e again, or add a peer"),
+        ({"a": "alive"}, "", "add a peer"),
+        ({"a": "alive", "c": "alive", "e": "dead"}, "", None),
+        ({"a": "alive", "e": "dead"}, "e is down", None),
+    ],
+)
+def test_a_drain_says_when_it_leaves_a_single_copy(states, blocked, remedy, monkeypatch, capsys):
+    folder = Mock()
+    folder.peer.return_value = SimpleNamespace(name="b", id="b", socket="b.sock")
+    members = [{"id": n, "name": n, "state": s} for n, s in {"b": "alive", **states}.items()]
+    answers = {"peers": members, "electorate": {"electors": ["a"], "quorum": 1}}
+    state = "draining" if blocked else "left"
+    told = {"state": state, "idle": True, "undecided": 0, "blocked": blocked}
+    monkeypatch.setattr(remove, "open_folder", lambda _: folder)
+    monkeypatch.setattr(remove, "ask_peer", lambda *_: told)
+    monkeypatch.setattr("mesh.local.leaving.ask", lambda _, verb, **__: answers[verb])
+    remove.drain("b")
+    said = capsys.readouterr().err
+    if remedy is None:
+        assert said == ""
+    else:
+        assert f"a single copy, on the disk of a. For a second copy, {remedy}" in said

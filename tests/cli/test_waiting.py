@@ -1,12 +1,14 @@
 """`mesh task --wait`: what it asks, how often, and when it gives up."""
 
 import json
+import queue
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 import typer
 
-from mesh.cli import tasks
+from mesh.cli import output, tasks, work
 from mesh.cli.output import FAILED, TIMED_OUT
 from mesh.local.errors import Refused
 
@@ -105,3 +107,20 @@ def test_it_waits_while_the_partition_is_unavailable(monkeypatch: pytest.MonkeyP
     assert wait(monkeypatch, Failover(ends_at=30), None) == 0
     with pytest.raises(Refused, match="Unavailable"):
         wait(monkeypatch, Failover(ends_at=30), 5)
+
+
+def test_a_submission_that_takes_long_says_what_it_waits_for(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    said: queue.Queue[str] = queue.Queue()
+
+    def submit(_: str) -> Any:
+        assert "its partition may have no majority" in said.get(timeout=30)
+        return MagicMock()
+
+    client = MagicMock()
+    client.__enter__.return_value.options.return_value.submit = submit
+    monkeypatch.setattr("mesh.client.Client", lambda **_: client)
+    monkeypatch.setattr(output, "SLOW_S", 0.0)
+    monkeypatch.setattr(output, "say", said.put)
+    work.submit("echo", key="k")

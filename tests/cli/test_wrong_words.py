@@ -3,12 +3,16 @@
 import shlex
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from mesh.cli.local_peers import ask_peer
-from mesh.local.errors import nobody_answers
-from mesh.runtime.process import launcher
+from mesh.cli.output import FAILED, NO_PEER
+from mesh.client import Client
+from mesh.local.errors import NoPeer, nobody_answers
+from mesh.runtime.process import converging, launcher
+from mesh.storage.folder import MeshFolder
 from tests.cli.test_every_verb import USAGE, Said
 
 
@@ -114,3 +118,38 @@ def test_commands_to_copy_name_a_folder_as_a_shell_needs_it(said: Said, tmp_path
     assert f"next:  mesh serve --dir {shlex.quote(str(place))}\n" in told
     status, told = said("invite", "--dir", str(place))
     assert f"`mesh serve --dir {shlex.quote(str(place))}`" in told
+
+
+@pytest.mark.parametrize("words", [["call", "echo"], ["submit", "echo"], ["tasks"], ["recover"]])
+def test_a_revoked_peers_folder_names_the_revocation(
+    words: list[str], said: Said, tmp_path: Path
+) -> None:
+    folder = launcher.prepare(tmp_path / "e", 1, [])
+    folder.peer_folder("peer-1").revoked.write_text("this peer was revoked")
+    status, told = said(*words, "--dir", str(folder.path))
+    assert status == NO_PEER
+    assert "no peer answers (peer-1: revoked)" in told
+    assert "mesh up" not in told
+    with pytest.raises(NoPeer, match="revoked"):
+        Client(dir=folder.path)
+
+
+@pytest.mark.parametrize(
+    ("count", "status", "text"),
+    [(1, FAILED, "no peer is up: this peer was revoked"), (2, 0, "1 peer is up")],
+)
+def test_a_peer_that_learns_of_its_revocation_as_it_starts_is_not_up(
+    count: int, status: int, text: str, said: Said, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def wait_converged(folder: MeshFolder, *_: object, expected: list[str]) -> object:
+        folder.peer_folder("peer-1").revoked.write_text("this peer was revoked")
+        monkeypatch.setattr(launcher, "running", lambda _: dict.fromkeys(expected, 1))
+        rest = {"id": "id", "address": "", "pid": 1, "electorate": None}
+        return converging.Convergence(True, {name: {"name": name, **rest} for name in expected}, "")
+
+    monkeypatch.setattr(launcher, "Prefork", Mock())
+    monkeypatch.setattr(converging, "wait_converged", wait_converged)
+    ended, told = said("up", "-n", str(count), "--detach", "--dir", str(tmp_path / "e"))
+    assert ended == status, told
+    assert text in told
+    assert "  peer-1 " not in told

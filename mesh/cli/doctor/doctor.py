@@ -81,7 +81,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
         (it for it in peers if it.status), key=lambda it: it.status["state"] == "left"
     )
     sockets = [Path(folder.peer(peer.name).socket) for peer in answering]
-    yield from partition_checks.look(sockets, compare)
+    yield from partition_checks.look(sockets, compare, peer_checks.down(peers))
     yield from workflow_checks.look(sockets)
     yield from target_checks.look(path)
 

@@ -2,7 +2,7 @@
 
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from mesh.cli.doctor.finding import Finding
@@ -16,15 +16,15 @@ COMPARE_S = 20.0
 RECOVERED_LATELY_S = 3600
 
 
-def look(sockets: list[Path], compare: bool) -> Iterator[Finding]:
+def look(sockets: list[Path], compare: bool, down: Sequence[str]) -> Iterator[Finding]:
     """Ask one of these peers. Without `compare`, the checksums are those of the last comparison."""
     rows = ask_partitions(sockets, WAIT_S, COMPARE_S if compare else 0.0)
     if rows is not None:
-        yield from findings(rows, compare)
+        yield from findings(rows, compare, down)
 
 
-def findings(rows: list[Row], were_compared: bool) -> Iterator[Finding]:
-    """Judge the rows of the verb ``partitions``."""
+def findings(rows: list[Row], were_compared: bool, down: Sequence[str] = ()) -> Iterator[Finding]:
+    """Judge the rows of the verb ``partitions``. `down` names absent members that may hold some."""
     if not rows:
         yield Finding(
             "partitions", "mesh", "problem", "no local peer has heard from a partition's leader",
@@ -36,7 +36,7 @@ def findings(rows: list[Row], were_compared: bool) -> Iterator[Finding]:
     yield from _split(rows)
     yield from _recoveries(rows)
     yield from _leaders(rows)
-    yield from _copies(rows)
+    yield from _copies(rows, down)
     yield from _checksums([row for row in rows if row["leader"]], were_compared)
 
 
@@ -84,7 +84,7 @@ def _leaders(rows: list[Row]) -> Iterator[Finding]:
     )  # fmt: skip
 
 
-def _copies(rows: list[Row]) -> Iterator[Finding]:
+def _copies(rows: list[Row], down: Sequence[str]) -> Iterator[Finding]:
     groups: dict[tuple[int, str], list[Row]] = {}
     for row in rows:
         if row["leader"] and not row["healthy"]:
@@ -100,7 +100,17 @@ def _copies(rows: list[Row]) -> Iterator[Finding]:
             "takes over the replicas after a minute" if away else
             "wait for the replicas to catch up: `mesh partitions` shows their lag",
         )  # fmt: skip
-    if all(row["healthy"] for row in rows):
+    # A partition counts as healthy if it has as many copies as the running peers allow.
+    single = [row for row in rows if row["healthy"] and row["copies"] == 1]
+    if single and down:
+        holders = ", ".join(sorted({name for row in single for name in row["replicas"]}))
+        yield Finding(
+            "copies", _named(single), "warning", f"tasks have a single copy, at {holders}",
+            "if that disk is lost, so are the tasks and schedules on it",
+            f"start {', '.join(down)} again (`mesh up`, or `mesh serve` on another host), or add "
+            "a peer (`mesh up -n`, `mesh invite`)",
+        )  # fmt: skip
+    elif all(row["healthy"] for row in rows):
         copies = min(row["copies"] for row in rows)
         lag = max(lag for row in rows for lag in row["lag"].values())
         found = f"each partition is on {disks(copies)}, with a lag of up to {lag}"

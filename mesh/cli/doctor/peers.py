@@ -11,7 +11,9 @@ import msgspec
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.folder import door
 from mesh.cli.suspects import suspects
+from mesh.local.discovery import DAMAGED_FILE, REVOKED_FILE, read_note
 from mesh.local.errors import counted
+from mesh.local.leaving import may_hold_replicas
 from mesh.local.replication import named
 
 ASK_S = 2.0
@@ -48,6 +50,7 @@ class Seen(msgspec.Struct):
     answered_s: float = 0.0
     clock_off_s: float = 0.0
     revoked: str = ""
+    damaged: str = ""
 
 
 def ask_all(folder: Any) -> list[Seen]:
@@ -61,9 +64,9 @@ def _ask(folder: Any, entry: Any) -> Seen:
 
     seen = Seen(entry.name, entry.id, entry.door, folder.peer_folder(entry.name).running_pid())
     if seen.pid is None:
-        revoked = folder.peer_folder(entry.name).revoked
-        if revoked.exists():
-            seen.revoked = revoked.read_text(encoding="utf-8", errors="replace")
+        place = folder.peer_folder(entry.name).path
+        seen.revoked = read_note(place / REVOKED_FILE)
+        seen.damaged = read_note(place / DAMAGED_FILE)
         return seen
     seen.is_paused = bool(seen.pid) and is_paused(seen.pid)
     if seen.is_paused:
@@ -90,6 +93,12 @@ def elsewhere(peers: list[Seen]) -> set[str]:
         for member in peer.status.get("members", ())
         if member["state"] in ("alive", "suspect")
     } - {peer.id for peer in peers}
+
+
+def down(peers: list[Seen]) -> list[str]:
+    """Name the dead members that could hold replicas if they ran."""
+    members = [member for peer in peers for member in peer.status.get("members", ())]
+    return sorted({it["name"] for it in members if it["state"] == "dead" and may_hold_replicas(it)})
 
 
 def look(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
@@ -130,6 +139,12 @@ def _state(peer: Seen, others_run: bool) -> Finding:
         return Finding(
             "peer", peer.name, "problem", "was revoked, and is no longer a member", peer.revoked,
             "run `mesh invite` on an issuer's host, then `mesh join` into another folder",
+        )  # fmt: skip
+    if peer.damaged:
+        return Finding(
+            "peer", peer.name, "problem", "stopped because its data is damaged", peer.damaged,
+            "repair it as that message says, then run `mesh up`; this is reported until the peer "
+            "runs again",
         )  # fmt: skip
     if peer.pid is None:
         if not others_run:
@@ -351,19 +366,16 @@ def _members(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Finding
                 if (member.get("credential_ends") or math.inf) < time.time():
                     over.add(member["name"])
     for (name, state), by in sorted(doubted.items()):
+        found = f"{state}, as {', '.join(by)} {'sees' if len(by) == 1 else 'see'} it"
         if name in over:
             yield Finding(
-                "member", name, "warning",
-                f"{state}, as {', '.join(by)} see it: its credential has expired",
+                "member", name, "warning", f"{found}: its credential has expired",
                 "other peers ignore a peer that has no valid credential",
                 f"run `mesh invite` on an issuer's host, then `mesh join TOKEN --name {name}` on "
                 "this peer's host",
             )  # fmt: skip
             continue
-        yield Finding(
-            "member", name, "warning", f"{state}, as {', '.join(by)} see it",
-            *_remedy(by_name.get(name), by[0]),
-        )  # fmt: skip
+        yield Finding("member", name, "warning", found, *_remedy(by_name.get(name), by[0]))
 
 
 def _namesakes(peers: list[Seen]) -> Iterator[Finding]:

@@ -43,7 +43,7 @@ from mesh.core.records import SetAside
 from mesh.core.restoring import restored_core
 from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
-from mesh.local.discovery import PeerEntry, SeedEntry
+from mesh.local.discovery import DAMAGED_FILE, PeerEntry, SeedEntry
 from mesh.local.messages import Welcome
 from mesh.migration.automatic import migrate_if_needed
 from mesh.runtime import probe, replication
@@ -79,6 +79,7 @@ from mesh.runtime.transport.transport import Transport
 from mesh.runtime.workers.forked_worker import ForkedWorker, fork_workers
 from mesh.runtime.workers.host import WorkerHost
 from mesh.storage.authority import load_or_renew
+from mesh.storage.files import write_atomically
 from mesh.storage.folder import MeshFolder
 from mesh.storage.journal import Journal
 from mesh.storage.lock import FolderLock
@@ -86,7 +87,7 @@ from mesh.storage.recorder import Recorder
 from mesh.storage.set_aside import keep_aside
 from mesh.storage.watchdog import Watchdog
 from protocols.blobs.parameters import BlobParameters
-from protocols.errors import ConfigurationError, MeshError
+from protocols.errors import ConfigurationError, MeshError, StorageCorrupt
 from protocols.gossip.commands import Contact, Join
 from protocols.identity import Ed25519Keyring, peer_of_text, text_id
 from protocols.invitations.messages import Seed
@@ -124,7 +125,7 @@ def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
         files = [] if entry.python else [each for each in entry.agents if each != PROBE]
         forked = dict(zip(files, fork_workers(len(files)), strict=False))
         migrate_if_needed(folder)
-        with FolderLock(place.path):
+        with FolderLock(place.path), noting_damage(place.path):
             _find_temporary_folder(place.path)
             trio.run(PeerProcess(folder, name, serving, forked).serve)
     except* MeshError as group:
@@ -132,6 +133,20 @@ def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
             sys.stderr.write(f"mesh: {name} stops: {error}\n")
         status = FAILED_STATUS
     return status
+
+
+@contextlib.contextmanager
+def noting_damage(place: Path) -> Iterator[None]:
+    """Leave a note for `mesh doctor` in a peer's folder if this run ends on damaged data."""
+    note = place / DAMAGED_FILE
+    with contextlib.suppress(OSError):
+        note.unlink()
+    try:
+        yield
+    except* StorageCorrupt as group:
+        with contextlib.suppress(OSError, MeshError):  # The disk may take nothing any more.
+            write_atomically(note, str(_leaves(group)[0]).encode(errors="replace"))
+        raise
 
 
 def _find_temporary_folder(place: Path) -> None:
