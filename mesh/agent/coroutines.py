@@ -1,4 +1,9 @@
-"""Coroutine handlers: a task per job on the worker's loop. Confined to that loop."""
+"""Coroutine handlers: a task per job on the worker's loop.
+
+A handler may block that loop, so any thread may call `take`, `give_back` and `waiting`. The rest is
+confined to the loop. Whoever pops a job from `_waiting`, which is atomic, is the one to end it, so
+a job that was given back never begins.
+"""
 
 from collections import deque
 from collections.abc import Callable
@@ -38,17 +43,23 @@ class CoroutineRunner:
         self._loop = loop
         self._ended = ended
         self._make_context = make_context
-        self._queue: deque[LocalJob] = deque()
+        self._waiting: dict[int, LocalJob] = {}
+        self._queue: deque[int] = deque()
         self._running = 0
         self._stops: dict[int, str] = {}
         self._cancels: dict[int, Callable[[], object]] = {}
         self._contexts: dict[int, Context] = {}
         self._started: set[int] = set()
 
-    def start(self, jobs: list[LocalJob]) -> None:
-        """Takes jobs, to be run in this order."""
-        self._queue.extend(jobs)
-        self._fill()
+    def take(self, jobs: list[LocalJob]) -> None:
+        """Take jobs, to be run in this order. The caller has the loop call `fill` afterwards."""
+        for job in jobs:
+            self._waiting[job.job] = job
+            self._queue.append(job.job)
+
+    def waiting(self) -> list[int]:
+        """Return the jobs that have not begun."""
+        return list(self._waiting)
 
     def stop(self, job: int, reason: str) -> None:
         """Stops a job: a queued one ends at once, a running one is cancelled."""
@@ -60,32 +71,34 @@ class CoroutineRunner:
                 # One that has not begun sees its stop when it does.
                 self._cancels[job]()
             return
-        for queued in self._queue:
-            if queued.job == job:
-                self._queue.remove(queued)
-                self._ended(end_stopped(job, 0, reason))
-                return
+        if self._waiting.pop(job, None) is not None:
+            self._ended(end_stopped(job, 0, reason))
 
-    def give_back(self, jobs: list[int]) -> None:
-        """The peer wants back what has not begun."""
-        wanted = frozenset(jobs)
-        returned = [job for job in self._queue if job.job in wanted]
-        self._queue = deque(job for job in self._queue if job.job not in wanted)
-        for job in returned:
-            self._ended(end_returned(job))
+    def give_back(self, jobs: list[int]) -> list[JobEnd]:
+        """Take out those of these jobs that have not begun, and return their ends."""
+        found = [self._waiting.pop(job, None) for job in jobs]
+        return [end_returned(job) for job in found if job is not None]
 
     def slot_changed(self, free: bool) -> None:
         """A job of this skill parks, or has its slot again."""
         self._running += -1 if free else 1
-        self._fill()
+        self.fill()
 
-    def _fill(self) -> None:
+    def fill(self) -> None:
+        """Start a task for each queued job that has a slot."""
         while self._queue and self._running < self._skill.slots:
-            self._running += 1
             job = self._queue.popleft()
-            self._cancels[job.job] = self._loop.spawn(self._run, job)
+            if job in self._waiting:
+                self._running += 1
+                self._cancels[job] = self._loop.spawn(self._run, job)
 
-    async def _run(self, job: LocalJob) -> None:
+    async def _run(self, number: int) -> None:
+        job = self._waiting.pop(number, None)
+        if job is None:  # It was given back before this task had its first turn.
+            del self._cancels[number]
+            self._stops.pop(number, None)
+            self.slot_changed(True)
+            return
         skill = self._skill
         started_ns = clock_ns()
         end: JobEnd | None = None
@@ -152,4 +165,4 @@ class CoroutineRunner:
         # A job that ends while parked has given its slot back already; `Worker` says so.
         self._running -= 1
         self._ended(metered(end, context))
-        self._fill()
+        self.fill()

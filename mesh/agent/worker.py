@@ -16,6 +16,7 @@ import signal
 import socket
 import sys
 import threading
+import time
 import traceback
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from functools import partial
@@ -56,6 +57,7 @@ from mesh.local.messages import (
     Settled,
     SkillDeclaration,
     Stop,
+    Waiting,
     Welcome,
 )
 from mesh.local.slots import Refuse, host_here
@@ -67,6 +69,8 @@ EXIT_BAD_AGENT = 3
 """An agent file cannot be used; starting the worker again cannot help."""
 EXIT_REFUSED = 4
 """The peer would not have this worker."""
+WAITING_S = 1.0
+"""A coroutine job is reported to the peer, this often, once it has waited at least this long."""
 
 
 class Worker:
@@ -118,7 +122,21 @@ class Worker:
             self._descriptor, self._inbox.read_on_loop
         )
         self._inbox.start(behind_loop=loop_reads)
+        if on_loop := [each for each in self._runners.values() if type(each) is CoroutineRunner]:
+            threading.Thread(
+                target=self._report_waiting, args=(on_loop,), name="mesh-waiting", daemon=True
+            ).start()
         self._loop.run()
+
+    def _report_waiting(self, runners: list[CoroutineRunner]) -> None:
+        """Tell the peer which jobs do not begin. It cannot see that a handler blocks the loop."""
+        before: set[int] = set()
+        while True:
+            time.sleep(WAITING_S)
+            waiting = [job for runner in runners for job in runner.waiting()]
+            if still := [job for job in waiting if job in before]:
+                self._outbox.send(Waiting(jobs=still))
+            before = set(waiting)
 
     def _register(self, askings: list[Asking]) -> None:
         for asking in askings:
@@ -315,7 +333,8 @@ class Worker:
         else:
             self._on_loop.update({job.job: job for job in jobs})
             self._loop.want()
-            self._loop.post_or_call(runner.start, jobs)
+            runner.take(jobs)
+            self._loop.post_or_call(runner.fill)
 
     def _give_back(self, jobs: list[int]) -> None:
         by_runner: dict[Runner, list[int]] = {}
@@ -327,7 +346,10 @@ class Worker:
             if isinstance(runner, ThreadRunner):
                 runner.give_back(mine)
             else:
-                self._loop.post_or_call(runner.give_back, mine)
+                for end in runner.give_back(mine):
+                    self._outbox.add(end)
+                    self._forget(end.job)
+                self._outbox.flush()
 
     def _stop(self, job: int, reason: str) -> None:
         runner = self._runner_of.get(job)

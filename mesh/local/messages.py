@@ -459,6 +459,12 @@ class Return(LocalMessage, frozen=True, tag="return"):
     jobs: list[int]
 
 
+class Waiting(LocalMessage, frozen=True, tag="waiting"):
+    """These jobs have not begun for a while, although they may have slots: `Return` would work."""
+
+    jobs: list[int]
+
+
 class Progress(LocalMessage, frozen=True, tag="progress"):
     """How far a job is: a fraction from 0 to 1, and a text."""
 
@@ -578,7 +584,7 @@ class Goodbye(LocalMessage, frozen=True, tag="goodbye"):
 FromLocal = (
     Hello | Submit | Attach | Cancel | Ask | Watch | Ping
     | Register | Price | Health | Ended | Park | Progress | Log | Goodbye | Keep | Recall | Part
-    | Replayed
+    | Replayed | Waiting
 )  # fmt: skip
 """What a peer receives on its local socket."""
 

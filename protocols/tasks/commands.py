@@ -150,6 +150,12 @@ class JobParked(msgspec.Struct, frozen=True):
     waiting: bool
 
 
+class JobsWaiting(msgspec.Struct, frozen=True):
+    """The agents have not started these attempts. Each is (custodian, task, attempt)."""
+
+    jobs: tuple[tuple[bytes, str, int], ...]
+
+
 class JobProgress(msgspec.Struct, frozen=True):
     """A running attempt here reports its progress. `fraction` is in millionths."""
 

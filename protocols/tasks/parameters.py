@@ -48,6 +48,8 @@ MAIL_LIMIT = 10_000
 are remembered."""
 CHILDREN_LIMIT = 256
 """How many children a `TaskView` shows."""
+WIND_DOWN_NS = 15 * SECOND_NS
+"""How long an attempt has to suspend once its undo steps are due. A worker needs 10 s at most."""
 UNDO_RETRIES = 3
 """How many extra attempts a workflow gets for its undo steps."""
 STEPS_SHOWN = 256

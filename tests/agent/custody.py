@@ -139,7 +139,8 @@ class Custody:
         port = Port(self, loop.spawn)
         runner = CoroutineRunner(self.skill, loop, ends.put, lambda job: Context(job, port))
         loop.want()
-        loop.post(runner.start, [self.job(inputs)])
+        runner.take([self.job(inputs)])
+        loop.post(runner.fill)
         return ends.get(timeout=10)
 
     async def value(self, **inputs: Any) -> Any:

@@ -15,7 +15,7 @@ import msgspec
 import pytest
 
 from mesh.local.codec import for_peer, pack
-from mesh.local.messages import Ended, LocalJob, Return, Run, Stop
+from mesh.local.messages import Ended, LocalJob, Return, Run, Stop, Waiting
 
 pytestmark = pytest.mark.processes
 
@@ -114,6 +114,7 @@ class Peer:
         self._unpacker = for_peer()
         self._ends = {}
         self._number = 0
+        self._waiting = []
 
     def job(self, skill: str = "work", **inputs: str) -> LocalJob:
         self._number += 1
@@ -129,12 +130,21 @@ class Peer:
 
     def end_of(self, job: LocalJob):
         while job.job not in self._ends:
-            data = self.sock.recv(1 << 16)
-            assert data, "the worker has ended"
-            for message in self._unpacker.feed(data):
-                if isinstance(message, Ended):
-                    self._ends.update((end.job, end) for end in message.ends)
+            self._read()
         return self._ends[job.job]
+
+    def until_waiting(self, *jobs: LocalJob) -> None:
+        while self._waiting != [job.job for job in jobs]:
+            self._read()
+
+    def _read(self) -> None:
+        data = self.sock.recv(1 << 16)
+        assert data, "the worker has ended"
+        for message in self._unpacker.feed(data):
+            if isinstance(message, Ended):
+                self._ends.update((end.job, end) for end in message.ends)
+            elif isinstance(message, Waiting):
+                self._waiting = message.jobs
 
     @property
     def ended(self) -> list[int]:
@@ -207,6 +217,19 @@ def test_what_comes_while_a_coroutine_blocks_the_loop_is_read_and_stays_in_order
         assert {peer.end_of(job).status for job in (blocking, *jobs, *later)} == {"ok"}
         assert peer.ended == sorted(peer.ended)
         peer.until_a_handler_reads()
+
+
+def test_jobs_behind_a_blocked_loop_are_reported_and_given_back_and_never_begin(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("i")
+    with worker_of(COROUTINES, folder) as peer:
+        blocking = block_the_loop(peer, folder / "go")
+        peer.run(returned := peer.job(blocks_until=str(folder / "never")), kept := peer.job())
+        peer.until_waiting(returned, kept)
+        peer.sock.sendall(pack(Return(jobs=[blocking.job, returned.job])))
+        assert peer.end_of(returned).status == "returned"
+        (folder / "go").touch()
+        assert [peer.end_of(job).status for job in (blocking, kept)] == ["ok", "ok"]
+        assert not (folder / "never.begun").exists()
 
 
 def test_a_worker_whose_loop_is_blocked_still_ends_with_its_connection(tmp_path_factory):

@@ -105,6 +105,8 @@ def test_what_waits_behind_a_running_handler_is_given_back_and_the_handler_goes_
 def test_coroutines_that_have_not_begun_are_given_back():
     ends = []
     runner = CoroutineRunner(agent.skills["slow_too", "1"], HeldLoop(), ends.append, lambda _: None)
-    runner.start([job(number, "slow_too") for number in (1, 2, 3)])
-    runner.give_back([1, 3])
-    assert [(end.job, end.status) for end in ends] == [(3, "returned")]
+    runner.take([job(number, "slow_too") for number in (1, 2, 3)])
+    runner.fill()
+    returned = runner.give_back([1, 3, 99])
+    assert [(end.job, end.status) for end in returned] == [(1, "returned"), (3, "returned")]
+    assert runner.give_back([1, 3]) == ends == []

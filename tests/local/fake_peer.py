@@ -86,6 +86,8 @@ class FakeDriver:
                 self._ended(command)
             case commands.JobParked():
                 self._parked(command)
+            case commands.JobsWaiting():
+                pass
             case commands.JobProgress():
                 self.tasks[command.task].progress = command.text
                 self._notify(

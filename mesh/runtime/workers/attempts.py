@@ -18,7 +18,7 @@ from mesh.local.sizes import shown
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import LocalConnection
 from mesh.runtime.workers.worker_process import WorkerProcess
-from protocols.tasks.commands import JobParked, JobProgress, JobsEnded
+from protocols.tasks.commands import JobParked, JobProgress, JobsEnded, JobsWaiting
 from protocols.tasks.events import RunJob
 from protocols.tasks.messages import (
     ANEW,
@@ -225,7 +225,7 @@ class Attempts:
     """The table of running attempts.
 
     Args:
-        driver: takes `JobsEnded`, `JobParked` and `JobProgress`.
+        driver: takes `JobsEnded`, `JobsWaiting`, `JobParked` and `JobProgress`.
         show: takes log lines of handlers, as events.
         forget: is told the number of each that ended.
 
@@ -279,6 +279,11 @@ class Attempts:
                     self._driver.submit(JobProgress(custodian, task, attempt, fraction, text))
             case Log():
                 self._show(log_event(message, task, attempt))
+
+    def wait_at(self, worker: WorkerLink, numbers: Iterable[int]) -> None:
+        """Tell the core which jobs a worker has not begun."""
+        jobs = tuple(self.running[number].id for number in numbers if self.are_of(worker, number))
+        self._driver.submit(JobsWaiting(jobs))
 
     def end(self, ends: Iterable[JobEnd]) -> None:
         """Tells the core how jobs ended."""

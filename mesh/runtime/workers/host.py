@@ -30,6 +30,7 @@ from mesh.local.messages import (
     Return,
     SkillDeclaration,
     Stop,
+    Waiting,
 )
 from mesh.local.slots import host_here
 from mesh.runtime.driver import CommandSink
@@ -53,7 +54,7 @@ class WorkerHost:
     """Runs the jobs of one peer.
 
     Args:
-        driver: takes `HostSkills`, `JobsEnded`, `JobParked` and `JobProgress`.
+        driver: takes `HostSkills`, `JobsEnded`, `JobsWaiting`, `JobParked` and `JobProgress`.
         socket: the peer's local socket, where workers connect.
         logs: the folder for the output of worker processes.
         show: takes log lines of handlers, as events.
@@ -366,6 +367,8 @@ class WorkerHost:
             case Park() | Progress() | Log():
                 if self._attempts.are_of(worker, message.job):
                     self._attempts.said(message)
+            case Waiting():
+                self._attempts.wait_at(worker, message.jobs)
             case Register():
                 self._register(worker, message)
             case Price() | Health():

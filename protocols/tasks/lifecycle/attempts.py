@@ -23,6 +23,7 @@ from protocols.tasks.messages import (
     BATCH_LIMIT,
     NIL,
     NOT_HELD,
+    UNDO,
     Adopt,
     Assign,
     Beat,
@@ -42,6 +43,7 @@ from protocols.tasks.parameters import (
     MESSAGE_BYTES,
     NEVER,
     TERM,
+    WIND_DOWN_NS,
     TaskParameters,
 )
 from protocols.tasks.placement.breakers import Breakers
@@ -54,6 +56,7 @@ from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.skills import fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.schedule import scheduled_wall_ns
+from protocols.tasks.state.steps import is_undo, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
     CRASHED,
@@ -625,6 +628,8 @@ class Attempts:
                 # The attempt has not been sent yet, so its timeouts have not started.
                 attempt.started = attempt.seen = now.monotonic_ns
                 continue
+            if task.ending is not None and _delays_undo_steps(task, attempt):
+                self._limit_wind_down(task, attempt, now.monotonic_ns)
             # A suspect peer answers nobody, so its silence is measured from the first send.
             is_unheard = is_suspected and not attempt.is_heard
             last = attempt.started if is_unheard else attempt.seen
@@ -654,9 +659,26 @@ class Attempts:
                 assign = Assign(shown, pool.skill, pool.version, (job,))
                 self._outbox.send_about(self._store.tasks[job.task], peer, assign)
 
+    def _limit_wind_down(self, task: Task, attempt: Attempt, now: int) -> None:
+        """Cancel an attempt that does not suspend, as happens when its event loop is blocked.
+
+        It stays current until its worker reports its end, so the undo steps do not overtake it.
+        """
+        attempt.wind_down_by = attempt.wind_down_by or now + WIND_DOWN_NS
+        if now >= attempt.wind_down_by:
+            self._cancel(task, attempt)
+
     def sweep_at(self, now: int) -> int:
         """Return when to sweep next, or `NEVER` if no attempt is in flight."""
         return now + min(self._parameters.beat_ns, SECOND_NS) if self._store.flights else NEVER
+
+
+def _delays_undo_steps(task: Task, attempt: Attempt) -> bool:
+    """Return whether an attempt is from before the undo steps were due, and does not run them."""
+    steps = steps_of(task).by_place
+    if attempt.is_compensating or UNDO not in steps:
+        return False
+    return attempt.started_wall < steps[UNDO].ended_wall_ns and not any(map(is_undo, steps))
 
 
 def job_of(task: Task, attempt: Attempt, wall: int, term: int) -> Job:

@@ -50,7 +50,7 @@ class HeldJob:
 
     __slots__ = (
         "custodian", "deadline", "due", "handed_at", "hosted", "is_begun", "is_direct",
-        "is_stopped", "is_suspect", "job", "key", "lease_until",
+        "is_stalled", "is_stopped", "is_suspect", "job", "key", "lease_until",
         "lot", "origin", "progress", "size", "state", "taken_at", "term", "time_up",
     )  # fmt: skip
 
@@ -86,6 +86,8 @@ class HeldJob:
         self.handed_at = 0
         self.state = QUEUED
         self.is_begun = False
+        self.is_stalled = False
+        """It counts as begun because it has a slot, but the agents say that it has not started."""
         self.is_stopped = False
         self.is_suspect = job.is_suspect
         self.progress: Progress | None = None
@@ -94,7 +96,8 @@ class HeldJob:
     @property
     def may_go_back(self) -> bool:
         """Whether the job has not started, so that it can be returned to its leader."""
-        return self.state in (QUEUED, HANDED) and not self.is_begun and not self.is_stopped
+        is_waiting = self.is_stalled or not self.is_begun
+        return self.state in (QUEUED, HANDED) and is_waiting and not self.is_stopped
 
 
 class Hosted:

@@ -400,6 +400,7 @@ class Worker:
             if job.state == QUEUED:
                 queued.append(job)
             else:
+                job.is_stalled = False  # It is returned now, or it has started meanwhile.
                 handed.append((job.origin, *job.key))
         self._give_back(queued, RETURNED)
         self._touched.update((job.hosted, None) for job in queued)
@@ -490,6 +491,12 @@ class Worker:
         elif not command.waiting and job.state == PARKED:
             job.hosted.come_back(job)
         self._touched[job.hosted] = None
+
+    def waiting(self, command: commands.JobsWaiting) -> None:
+        """Let heartbeats list jobs that have slots but do not start, so that they are reclaimed."""
+        for key in command.jobs:
+            if (job := self._named(*key)) is not None:
+                job.is_stalled = job.is_begun
 
     def progress(self, command: commands.JobProgress) -> None:
         """Forward a running handler's progress to its leader."""

@@ -162,6 +162,9 @@ class StepRequests:
         steps = steps_of(task)
         if steps.asked is None:
             steps.asked = set()
+        is_first_page = not (message.after or message.only_ended)
+        if is_first_page and task.ending is not None and task.current is not None:
+            task.current.is_compensating = True
         told: list[StepTold] = []
         size = 0
         count = max(0, len(steps.ended if message.only_ended else steps) - message.after)

@@ -330,3 +330,21 @@ def test_a_workflow_keeps_its_exclusive_key_while_it_waits_at_a_worker(is_refuse
         assert not made.order(Acquire("tasks/k", "peer/1#rival", 1000)).is_done
     assert (made.view(task).state, made.view(task).warnings) == ("running", ())
     assert (made.view(task).history[-1].peer != waits_at) == is_refused
+
+
+@pytest.mark.parametrize("workers", ["bc", "b"])
+def test_a_job_that_has_a_slot_but_does_not_start_moves_if_there_is_another_host(workers) -> None:
+    made = Mesh("a", *workers)
+    a, blocked = made.start("a"), made.start("b", (skill(), 4), run=hanging)
+    made.run(10 * MILLISECOND_NS)
+    (task,) = a.submit(spec(value=0))
+    made.run_until(lambda: bool(blocked.running))
+    (key,) = blocked.running
+    blocked.begins[key] = made.now + 600 * SECOND_NS
+    for name in workers[1:]:
+        made.start(name, (skill(), 4), run=one_by_one)
+    for _ in range(10):
+        made.run(SECOND_NS)
+        blocked.command(commands.JobsWaiting((key,)))
+    view = a.view(task)
+    assert (view.state, len(view.history)) == (("done", 2) if "c" in workers else ("running", 1))

@@ -213,6 +213,37 @@ def test_an_unclaimed_child_that_runs_its_undo_steps_is_not_joined_after_a_resta
     assert child_of(handler.keep(call("1", name="flow"))) != child
 
 
+def cancelled_with_undo_steps() -> tuple[Mesh, Handler]:
+    made, handler = begin(workflow())
+    handler.keep(Step(UNDO, BEGIN, UNDO, raw(None)))
+    made.run(20 * MILLISECOND_NS)
+    made["a"].request(commands.CancelTasks(1, handler.task))
+    return made, handler
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_an_attempt_that_does_not_wind_down_is_stopped_for_the_undo_steps(is_restarted) -> None:
+    made, handler = cancelled_with_undo_steps()
+    made.run(SECOND_NS)
+    if is_restarted:
+        made.crash("a")
+        made.start("a")
+    made.run(11 * SECOND_NS)
+    assert handler.attempt.attempt == 1, "a step on a thread has ten seconds"
+    made.run(60 * SECOND_NS)
+    assert handler.is_running
+    assert handler.attempt.attempt == 2, "the attempt that runs the undo steps is not stopped"
+
+
+def test_an_attempt_that_starts_after_the_cancel_has_time_for_its_undo_steps() -> None:
+    made, handler = cancelled_with_undo_steps()
+    made.run(SECOND_NS)
+    handler.recall()
+    made.run(60 * SECOND_NS)
+    assert handler.is_running
+    assert handler.attempt.attempt == 1
+
+
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_a_keyed_child_that_was_stopped_for_undo_steps_runs_again(is_restarted: bool) -> None:
     made, handler = begin(workflow())
