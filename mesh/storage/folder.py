@@ -36,6 +36,7 @@ from mesh.local.discovery import (
     FOLDER_LINK,
     LOCK_FILE,
     MESH_FILE,
+    REVOKED_FILE,
     SOCKET_PATH_LIMIT,
     MeshFile,
     NoMesh,
@@ -83,7 +84,7 @@ class PeerFolder:
         self.events = path / "events.jsonl"
         self.recording = path / "recording"
         self.blobs = path / "blobs"
-        self.revoked = path / "revoked"
+        self.revoked = path / REVOKED_FILE
         """Written by a peer that was revoked, with why: it is not started again."""
 
     def may_hold_replicas(self) -> bool:

@@ -249,7 +249,8 @@ def prepare_stores(folder: MeshFolder) -> None:
     if recover_copied_folder(folder):
         sys.stderr.write(
             f"mesh: {folder.path} was copied, moved or given to another owner, so its partitions "
-            "were recovered from what it holds; anything newer than this copy is lost\n"
+            "were recovered from what it holds; anything newer than this copy is lost. If the "
+            "copy is damaged, `mesh recover` names the partitions that are still unavailable\n"
         )
 
 
