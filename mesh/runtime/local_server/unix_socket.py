@@ -14,12 +14,11 @@ import struct
 from collections.abc import Callable
 from pathlib import Path
 
-import trio
-
 from mesh.local.codec import pack
 from mesh.local.discovery import FOLDER_LINK
 from mesh.local.messages import Refused
 from mesh.runtime.log import get_logger
+from mesh.runtime.ticks import next_tick
 from protocols.errors import ConfigurationError
 
 LOOK_EVERY_S = 2.0
@@ -116,7 +115,7 @@ async def keep_socket(path: Path, find: Callable[[], Path], move: Callable[[Path
     log = get_logger("mesh.local")
     own, complaint = _identity(path), ""
     while True:
-        await trio.sleep(LOOK_EVERY_S)
+        await next_tick(LOOK_EVERY_S)
         if _identity(path) == own and _is_named(path.parent):
             continue
         try:

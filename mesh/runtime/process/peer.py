@@ -73,6 +73,7 @@ from mesh.runtime.partitions import Leaderships, PeerStore
 from mesh.runtime.process.launcher import LOOPBACK, PROBE, prepare_stores
 from mesh.runtime.process.serve_file import AS_UP, Serving
 from mesh.runtime.telling import Teller, teller_of
+from mesh.runtime.ticks import next_tick
 from mesh.runtime.transport.member_keys import MemberKeys
 from mesh.runtime.transport.sockets import ANY_PORT, Address, CurveKeys
 from mesh.runtime.transport.transport import Transport
@@ -483,7 +484,7 @@ class PeerProcess:
         held = most = replica.bytes
         while True:
             groups = self._journal.groups
-            await trio.sleep(CHECKPOINT_EVERY_S)
+            await next_tick(CHECKPOINT_EVERY_S)
             most = max(most, replica.bytes)
             if most > SHRUNK_BYTES and replica.bytes < most // 4:
                 gc.collect()  # which also gives back the memory of entries that are gone

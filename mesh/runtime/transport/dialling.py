@@ -17,6 +17,7 @@ import msgspec
 import trio
 import zmq
 
+from mesh.runtime.ticks import next_tick
 from mesh.runtime.transport import handshake
 from mesh.runtime.transport.monitor import LinkEvent, Monitor
 from mesh.runtime.transport.sockets import (
@@ -158,7 +159,7 @@ class Watch:
     async def run(self) -> None:
         """Watches until cancelled."""
         while True:
-            await trio.sleep(LOOK_EVERY_S)
+            await next_tick(LOOK_EVERY_S)
             now = trio.current_time()
             for connection in self.connections:
                 connection.end_if_it_says_too_much(now)

@@ -25,6 +25,7 @@ from collections.abc import Callable
 import msgspec
 import trio
 
+from mesh.runtime.ticks import next_tick
 from mesh.runtime.transport.sockets import Socket, Sockets
 from mesh.runtime.transport.tcp_statistics import TcpConnection, TcpConnections
 
@@ -163,7 +164,7 @@ class InboundLimits:
     async def _look_around(self) -> None:
         while True:
             await self._somebody.wait()
-            await trio.sleep(LOOK_EVERY_S)
+            await next_tick(LOOK_EVERY_S)
             is_in_doubt = self._measure()
             self._end_the_superfluous()
             self._end_the_unheard()

@@ -12,6 +12,7 @@ import trio
 
 from mesh.local.messages import Health, Price, SkillPrice
 from mesh.runtime.driver import CommandSink
+from mesh.runtime.ticks import next_tick
 from mesh.runtime.workers.attempts import WorkerLink
 from mesh.runtime.workers.hosted_skills import HostedSkills, Key
 from protocols.auction.commands import SetPrice
@@ -75,7 +76,7 @@ class AgentReports:
     async def run(self) -> None:
         """Lets prices run out, until cancelled."""
         while True:
-            await trio.sleep(LOOK_S)
+            await next_tick(LOOK_S)
             now = trio.current_time()
             for (_, agent), priced in self._priced.items():
                 if priced.prices and now >= priced.holds_until:

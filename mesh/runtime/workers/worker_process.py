@@ -16,6 +16,7 @@ from mesh.agent.worker import EXIT_BAD_AGENT
 from mesh.local.sizes import shown
 from mesh.runtime.log import get_logger
 from mesh.runtime.process_table import ps
+from mesh.runtime.ticks import next_tick
 from mesh.runtime.workers.forked_worker import ForkedWorker, arguments_of, command
 
 FILLING_BYTES_S = 4_000_000_000
@@ -221,7 +222,7 @@ class WorkerProcess:
             with contextlib.suppress(OSError):  # a disk that is full is told by the journal
                 if self._log_path.stat().st_size > LOG_LIMIT:
                     await trio.to_thread.run_sync(self._set_log_aside)
-            await trio.sleep(LOG_LOOK_S)
+            await next_tick(LOG_LOOK_S)
 
     def _set_log_aside(self) -> None:
         """Copies the newest of the log, and empties it.
@@ -285,7 +286,7 @@ async def watch_memory(
                     exceeded(held)
                     return
                 pause_s = max(least_s, min(most_s, (allowed - held) / FILLING_BYTES_S))
-            await trio.sleep(pause_s if PROC else SLOW_LOOK_S)
+            await next_tick(pause_s if PROC else SLOW_LOOK_S)
 
 
 def held_by(pid: int) -> int:
