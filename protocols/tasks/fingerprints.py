@@ -5,10 +5,12 @@ matter, but the order of a list's items does.
 """
 
 import hashlib
+from functools import lru_cache
 
 import msgspec
 
 FINGERPRINT_BYTES = 16
+SKILLS_REMEMBERED = 256
 
 _encode_sorted = msgspec.msgpack.Encoder(order="deterministic").encode
 
@@ -47,7 +49,12 @@ def matches_unsorted(
 
 
 def _digest(skill: str, encoded: bytes | msgspec.Raw) -> bytes:
-    name = skill.encode()
-    state = hashlib.blake2b(len(name).to_bytes(4, "big") + name, digest_size=FINGERPRINT_BYTES)
+    state = _hash_of_skill(skill).copy()
     state.update(encoded)
     return state.digest()
+
+
+@lru_cache(SKILLS_REMEMBERED)
+def _hash_of_skill(skill: str) -> hashlib.blake2b:
+    name = skill.encode()
+    return hashlib.blake2b(len(name).to_bytes(4, "big") + name, digest_size=FINGERPRINT_BYTES)

@@ -79,15 +79,21 @@ class Ids:
 
 def keyed_id(space: str, key: str) -> str:
     """Return the id of a task with an idempotency key, which is the same at every peer."""
+    state = _hash_of_space(space).copy()
+    state.update(key.encode())
+    return with_hint(state.digest().translate(_BASE32).decode(), drawn_hint(key))
+
+
+@lru_cache(HINTS_REMEMBERED)
+def _hash_of_space(space: str) -> hashlib.blake2b:
     name = space.encode()
-    body = len(name).to_bytes(4, "big") + name + key.encode()
-    digest = hashlib.blake2b(body, digest_size=KEYED_ID_LENGTH, person=b"mesh keyed task").digest()
-    return with_hint(digest.translate(_BASE32).decode(), drawn_hint(key))
+    body = len(name).to_bytes(4, "big") + name
+    return hashlib.blake2b(body, digest_size=KEYED_ID_LENGTH, person=b"mesh keyed task")
 
 
 def drawn_hint(key: str) -> str:
     """Return the hint of a key that a client drew, or an empty string for a caller's key."""
-    found = _DRAWN.search(key, max(0, len(key) - _DRAWN_LENGTH))
+    found = _DRAWN.search(key[-_DRAWN_LENGTH:])
     return "" if found is None else found[1]
 
 

@@ -222,14 +222,12 @@ class Promotion:
         attempt = task.current
         if attempt is None or task.partition != LOCAL or now - attempt.started < LONG_NS:
             return  # A later attempt is looked at in its turn.
-        if self._leaders.has_one_voter(self._leaders.partition_of(task.id)):
-            return  # It would still be on one disk.
         pace = attempt.slots.pace if attempt.slots is not None else None
         is_short = pace is not None and 0 < pace.mean_us < LONG_NS / 10_000
         if is_short and now - attempt.started < SLOW_NS:
             self._slow.append((now + SLOW_NS - LONG_NS, task))
-        else:
-            self._wanted[task] = None
+        elif not self._leaders.has_one_voter(self._leaders.partition_of(task.id)):
+            self._wanted[task] = None  # With one voter, it would still be on one disk.
 
     def _is_busy(self, partition: int) -> bool:
         """Return whether a partition has yet to take what was moved to it before."""

@@ -249,7 +249,8 @@ class ClientSubmissions:
         if order.has_callers_keys:
             return None
         ids = [planned.task for group in groups for planned in group.tasks]
-        if any(task in self._store.tasks or task in self._store.frozen for task in ids):
+        store = self._store
+        if not (store.tasks.keys().isdisjoint(ids) and store.frozen.keys().isdisjoint(ids)):
             return None
         if command.is_local:
             # Nobody would wait for this peer if a client's key is from before it was drained.
