@@ -84,7 +84,7 @@ def is_sampled(traceparent: str) -> bool:
 
 def span_id(*of: object) -> str:
     """The id of the span of something; the same wherever it is asked."""
-    text = "\0".join(str(part) for part in of).encode()
+    text = "\0".join(map(str, of)).encode()
     return hashlib.blake2b(text, digest_size=SPAN_BYTES, person=b"mesh span").hexdigest()
 
 

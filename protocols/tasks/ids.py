@@ -44,9 +44,7 @@ _BASE32 = bytes(ord(_ALPHABET[index & 31]) for index in range(256))
 _DIGITS = {letter: digit for digit, letter in enumerate(_ALPHABET)}
 _LOCAL_HINT = rf"[a-z2-7]{{4}}{LOCAL_MARK}[a-z2-7]{{3}}"
 _LOCAL_ID = re.compile(rf"[a-z2-7]{{{LOCAL_ID_LENGTH - LOCAL_HINT_LENGTH}}}({_LOCAL_HINT})\Z")
-_DRAWN = re.compile(
-    re.escape(DRAWN_MARK) + rf"([a-z2-7]{{3}}|[a-z2-7]{{5}}|[a-z2-7]{{7}}|{_LOCAL_HINT})\Z"
-)
+_HINT = re.compile(rf"[a-z2-7]{{3}}|[a-z2-7]{{5}}|[a-z2-7]{{7}}|{_LOCAL_HINT}")
 _DRAWN_LENGTH = len(DRAWN_MARK) + LOCAL_HINT_LENGTH
 _UNKEYED = re.compile(rf"[a-z2-7]{{{UNKEYED_ID_LENGTH}}}\Z")
 
@@ -93,8 +91,13 @@ def _hash_of_space(space: str) -> hashlib.blake2b:
 
 def drawn_hint(key: str) -> str:
     """Return the hint of a key that a client drew, or an empty string for a caller's key."""
-    found = _DRAWN.search(key[-_DRAWN_LENGTH:])
-    return "" if found is None else found[1]
+    _, mark, end = key[-_DRAWN_LENGTH:].rpartition(DRAWN_MARK)
+    return end if mark and _is_hint(end) else ""
+
+
+@lru_cache(HINTS_REMEMBERED)
+def _is_hint(text: str) -> bool:
+    return _HINT.fullmatch(text) is not None
 
 
 def with_hint(task: str, hint: str) -> str:

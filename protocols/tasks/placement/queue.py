@@ -236,7 +236,7 @@ class Lanes:
         """Remove and return the next task. A task that has ended does not use its lane's turn."""
         lane = self._turns[0]
         task = lane.pop()
-        if not len(lane):
+        if not (lane.plain or lane.weighed):
             self._turns.popleft()
             del self._lanes[lane.submitter]
         elif len(self._turns) > 1 and task.state == ACCEPTED:
