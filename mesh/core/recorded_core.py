@@ -297,10 +297,11 @@ class RecordedCore:
 
     def take_outward(self) -> list[Outward]:
         """What may leave."""
-        outward = self._core.take_outward()
         tape = self._tape
         if tape.entries is not None:
-            tape.entries.append((_TOOK,))
+            tape.entries.append((_TOOK,))  # Before the signatures of what leaves through a relay.
+        outward = self._core.take_outward()
+        if tape.entries is not None:
             if outward:
                 self._chain.sent(outward)
             if self._now.monotonic_ns - self._closed_at >= BLOCK_NS or tape.size >= BLOCK_BYTES:

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from mesh.core.image import NotAnImage, state_digest, thaw
+from mesh.core.peer import PeerCore
 from mesh.core.recorded_core import IMAGE_SHARE, RESUME_NS, Tape
 from mesh.core.recording import FORMAT, MAGIC, Opening, framed, read_blocks
 from protocols.errors import Refused
@@ -194,6 +195,20 @@ def test_another_start_is_chosen_by_its_number(tmp_path: Path) -> None:
     assert reexecute(tmp_path, boot=1).boot == 1
     with pytest.raises(NotReplayable, match="boots 1, 2, not 3"):
         reexecute(tmp_path, boot=3)
+
+
+def test_what_is_signed_as_it_leaves_is_replayed(tmp_path: Path, monkeypatch) -> None:
+    take_outward = PeerCore.take_outward
+
+    def sign_and_take(core):
+        core._relay._keyring.sign("envelope", b"as for a relay")  # noqa: SLF001
+        return take_outward(core)
+
+    monkeypatch.setattr(PeerCore, "take_outward", sign_and_take)
+    flight = Flight(tmp_path)
+    flight.run(3)
+    flight.core.close(in_order=True)
+    assert reexecute(tmp_path).ending == "closed"
 
 
 def test_a_core_that_does_something_else_is_noticed(tmp_path: Path) -> None:
