@@ -131,7 +131,7 @@ def test_where_a_quorum_is_lost_for_good_others_take_over_with_the_log(tmp_path:
         launcher.prepare(mesh.path, 6, [JUDGES])
         launcher.start(mesh.folder, ["peer-5", "peer-6"])
         until(lambda: mesh.state_of("peer-6", "peer-1") == "alive", "peer-6 to be seen")
-        assert "name peer-" in mesh.cli("electors", "recover", "peer-5", expect=2).err
+        assert "include peer-" in mesh.cli("electors", "recover", "peer-5", expect=2).err
         row = mesh.cli("electors", "recover", "peer-1", "peer-2", "peer-5", "peer-6").row
         assert (row["epoch"], row["quorum"], row["tolerates"], row["before"]) == (17, 3, 1, 4)
         assert sorted(row["lost"]) == sorted(

@@ -18,8 +18,9 @@ from simulations.store import SimulatedStore
 
 PARTITIONS = 2
 TURNOVER = 1_000
-WINDOW = 100
-"""Logs grow and are compacted in turn, so peaks over this many peers are compared."""
+WINDOW = 200
+"""Logs grow and are compacted in turn, and the journal has a member's record more or less
+depending on timing, so peaks over this many peers are compared."""
 
 
 class OnlyPartitions(pickle.Pickler):
@@ -73,4 +74,4 @@ def test_state_does_not_grow_as_a_thousand_peers_join_and_leave():
     late = [max(column) for column in zip(*measured[-WINDOW:], strict=True)]
     assert run.world.coverage["a peer is evacuated"] == TURNOVER
     # Indexes and terms take a few more bytes as they grow. One byte for each peer would show.
-    assert max(after - before for before, after in zip(early, late, strict=True)) < 800
+    assert max(after - before for before, after in zip(early, late, strict=True)) < 700
