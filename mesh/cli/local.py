@@ -200,16 +200,13 @@ def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> N
         say(f"revoked, and stopped: {', '.join(revoked)}{_how_to_replace(folder, revoked)}")
     # A revoked peer answers for a moment before it stops.
     statuses = {name: each for name, each in convergence.statuses.items() if name not in revoked}
-    is_none_left = bool(revoked) and set(launcher.running(folder)) <= set(revoked)
-    convergence = msgspec.structs.replace(
-        convergence, statuses=statuses, converged=convergence.converged and not is_none_left
-    )
+    convergence = msgspec.structs.replace(convergence, statuses=statuses)
     summary = converging.summary(folder, convergence, seconds)
     if as_json:
         print_json(summary)
-    if is_none_left:
-        fail(f"no peer is up: {read_note(folder.peer_folder(revoked[0]).revoked)}", FAILED)
-    if not as_json:
+    if revoked and not statuses:
+        say(f"no peer is up: {read_note(folder.peer_folder(revoked[0]).revoked)}")
+    elif not as_json:
         _say_up(summary, folder)
         for name in convergence.left:
             say(

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from mesh.cli.local_peers import ask_peer
-from mesh.cli.output import FAILED, NO_PEER
+from mesh.cli.output import NO_PEER
 from mesh.client import Client
 from mesh.local.errors import NoPeer, nobody_answers
 from mesh.runtime.process import converging, launcher
@@ -136,7 +136,7 @@ def test_a_revoked_peers_folder_names_the_revocation(
 
 @pytest.mark.parametrize(
     ("count", "status", "text"),
-    [(1, FAILED, "no peer is up: this peer was revoked"), (2, 0, "1 peer is up")],
+    [(1, 0, "no peer is up: this peer was revoked"), (2, 0, "1 peer is up")],
 )
 def test_a_peer_that_learns_of_its_revocation_as_it_starts_is_not_up(
     count: int, status: int, text: str, said: Said, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -172,7 +172,7 @@ def test_a_peer_that_was_down_when_it_was_revoked_hears_of_it_at_the_first_door_
         until(lambda: founder.state_of("emil", seen_by="anna") == "alive", "anna to see emil")
         emil.kill("emil")
         founder.cli("revoke", emil.folder.peer("emil").id, "--reason", "the laptop was stolen")
-        emil.cli("up", "--detach", expect=None)  # It may hear of it before or after `up` returns.
+        emil.cli("up", "--detach")
         until(lambda: not emil.pid("emil"), "the revoked peer to end")
         assert "was revoked (the laptop was stolen)" in emil.log("emil")
         again = emil.cli("up", "--detach", expect=FAILED)

@@ -46,8 +46,7 @@ def wait_converged(
 
     Paused peers can see nothing, and those that left are seen by nobody: neither are
     waited for. `expected` names peers that were started just now: one of them that does
-    not run has ended already. A peer that learns that it was revoked is not waited for either,
-    unless no other is left.
+    not run has ended already. A peer that learns that it was revoked is not waited for either.
 
     Raises:
         ConfigurationError: a peer ended, and what it logged last; or all are paused or left.
@@ -80,9 +79,10 @@ def wait_converged(
         alive = set(running(folder)) - away
         # A peer notes its revocation before it ends, so this must be read after `alive`.
         revoked = {name for name in started if folder.peer_folder(name).revoked.exists()}
-        if revoked < started:
-            away, started, alive = away | revoked, started - revoked, alive - revoked
-            entries = [entry for entry in entries if entry.name not in revoked]
+        if revoked and revoked == started:
+            return Convergence(True, {}, "", tuple(sorted(left)))
+        away, started, alive = away | revoked, started - revoked, alive - revoked
+        entries = [entry for entry in entries if entry.name not in revoked]
         for name in sorted(started - alive):
             raise ConfigurationError(f"{name} ended: {log_tail(folder, name)}")
         started = alive
