@@ -69,3 +69,13 @@ class Machine(Protocol):
 
     def check(self) -> None:
         """Asserts the invariants that the machine's modules state."""
+
+
+def until_next_tick(wall_ns: int, period_ns: int) -> int:
+    """Return the time until the next multiple of a period on the wall clock: ⅛ to 1⅛ periods.
+
+    Timers on this grid go off together, also at peers whose clocks agree. An idle peer then wakes
+    up once in each period, instead of once for each timer. A wrong clock only spoils that.
+    """
+    early_ns = period_ns // 8  # A tick that comes this much too early is not repeated.
+    return period_ns + early_ns - (wall_ns + early_ns) % period_ns

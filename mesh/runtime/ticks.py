@@ -8,11 +8,9 @@ import time
 
 import trio
 
+from protocols.machine import SECOND_NS, until_next_tick
+
 
 async def next_tick(period_s: float) -> None:
-    """Sleep until the next multiple of a period on the wall clock, for 1⅛ periods at most.
-
-    The heartbeats of the partitions are on the same grid. A wrong clock only spoils the sharing.
-    """
-    early_s = period_s / 8  # A tick that comes this much too early is not repeated.
-    await trio.sleep(period_s + early_s - (time.time() + early_s) % period_s)
+    """Sleep until the next multiple of a period. After a stall, that may be very soon."""
+    await trio.sleep(until_next_tick(time.time_ns(), int(period_s * SECOND_NS)) / SECOND_NS)

@@ -15,7 +15,7 @@ import msgspec
 
 from protocols.effects import Effect
 from protocols.errors import Refused
-from protocols.machine import NEVER, SECOND_NS, Instant, Now
+from protocols.machine import NEVER, SECOND_NS, Instant, Now, until_next_tick
 from protocols.partitions import commands, messages
 from protocols.partitions.commits import Commits
 from protocols.partitions.departure import (
@@ -286,7 +286,7 @@ class Partitions:
             return ()
         replicas.wake(at)
         if self._tick_at <= at:
-            self._tick_at = at + _until_next_tick(now.wall_ns, self._parameters.heartbeat_ns)
+            self._tick_at = at + until_next_tick(now.wall_ns, self._parameters.heartbeat_ns)
             self._members.expire(at)
             self._evacuations.tick(at)
             replicas.tick(at, self._is_stopping)
@@ -643,13 +643,3 @@ class Partitions:
                 self._outbox.broadcast(messages.Announcement(replicas.founding, changed))
             replicas.write(now)
         return self._outbox.take()
-
-
-def _until_next_tick(wall_ns: int, period_ns: int) -> int:
-    """Return the time until the next multiple of the period on the wall clock.
-
-    Peers whose clocks agree thus exchange their heartbeats in one burst, and an idle peer wakes up
-    once in each period, instead of once for each other peer. A wrong clock only spoils that.
-    """
-    early_ns = period_ns // 8  # A tick that comes this much too early is not repeated.
-    return period_ns + early_ns - (wall_ns + early_ns) % period_ns

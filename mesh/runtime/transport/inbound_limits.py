@@ -164,7 +164,8 @@ class InboundLimits:
     async def _look_around(self) -> None:
         while True:
             await self._somebody.wait()
-            await next_tick(LOOK_EVERY_S)
+            # The second look may dismiss a sender, so a whole period has to lie before it.
+            await (trio.sleep if self._was_too_much else next_tick)(LOOK_EVERY_S)
             is_in_doubt = self._measure()
             self._end_the_superfluous()
             self._end_the_unheard()
