@@ -103,9 +103,9 @@ def _copies(rows: list[Row], down: Sequence[str]) -> Iterator[Finding]:
     # A partition counts as healthy if it has as many copies as the running peers allow.
     single = [row for row in rows if row["healthy"] and row["copies"] == 1]
     if single and down:
-        holders = ", ".join(sorted({name for row in single for name in row["replicas"]}))
+        peers = ", ".join(sorted({name for row in single for name in row["replicas"]}))
         yield Finding(
-            "copies", _named(single), "warning", f"tasks have a single copy, at {holders}",
+            "copies", _named(single), "warning", f"tasks have a single copy, at {peers}",
             "if that disk is lost, so are the tasks and schedules on it",
             f"start {', '.join(down)} again (`mesh up`, or `mesh serve` on another host), or add "
             "a peer (`mesh up -n`, `mesh invite`)",

@@ -107,9 +107,9 @@ class StoreReader:
     def inspect(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
     ) -> list[Row]:
-        """Scan a space to check it. `on_failure` is not told of damage to it.
+        """Scan a space to check it. Damage raises an error, but does not call `on_failure`.
 
-        It is told if the disk refuses the read. That may pass, so nothing must be given up for it.
+        An I/O error does call it. Such an error may be temporary, so it must not count as damage.
         """
         self._is_inspecting = True
         try:
