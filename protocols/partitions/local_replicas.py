@@ -11,6 +11,7 @@ Invariants:
     replica-id-used-once: a replica runs only if its record has been in the store ever since its id
         was drawn, and it has never been retired.
     one-replica-per-partition: a peer runs at most one replica of a partition.
+    missing-for-good: a replica is reported missing only once no power cut can bring it back.
 """
 
 import math
@@ -58,6 +59,8 @@ class LocalReplicas:
         """The replicas that may have something in the write that is under way."""
         self._proposing: dict[int, None] = {}
         """The partitions whose commits are ready to be proposed."""
+        self._stopped_in = 0
+        """The write that records the end of the replica that stopped last."""
         self.propose_at = self._apply_at = NEVER
         used = {PEER_SPACE}
         for record in read_replicas(surroundings.store):
@@ -69,6 +72,11 @@ class LocalReplicas:
         for space in surroundings.store.spaces():
             if space not in used:
                 surroundings.writes.add(DropSpace(space))
+
+    @property
+    def are_stops_synced(self) -> bool:
+        """Whether every replica that has stopped would also be gone after a power cut."""
+        return self._stopped_in <= self._surroundings.writes.written
 
     def touch(self, partition: int) -> RunningReplica | None:
         """Return the running replica of a partition, which is processed when this step ends."""
@@ -295,6 +303,8 @@ class LocalReplicas:
         partition = stored.record.partition
         if self._starting.pop(partition, None) is None:
             self.running.pop(partition).stop()
+        self._surroundings.writes.require_sync()
+        self._stopped_in = self._surroundings.writes.collecting
 
     def _delete(self, stored: StoredReplica) -> None:
         if self.stored.pop(stored.record.replica, None) is not None:

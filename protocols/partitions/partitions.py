@@ -428,7 +428,9 @@ class Partitions:
         """Return the replica that a message is for, or tell the sender that it is gone."""
         replica = None if self._replicas is None else self._replicas.touch(partition)
         if replica is None or replica.raft.id != self._me + nonce:
-            self._outbox.send(link, messages.ReplicaMissing(partition, nonce))
+            # A leader never counts on a missing replica again. It asks with every heartbeat.
+            if self._replicas is None or self._replicas.are_stops_synced:
+                self._outbox.send(link, messages.ReplicaMissing(partition, nonce))
             return None
         replica.heard_at = now
         return replica

@@ -4,11 +4,24 @@ import msgspec
 import pytest
 
 from protocols.errors import Refused
-from protocols.partitions.commands import Evacuate, Recover, RetireReplicas, TransferLeaderships
-from protocols.partitions.events import Evacuated, ReplicaRetired
+from protocols.machine import SECOND_NS
+from protocols.partitions.commands import (
+    Evacuate,
+    Recover,
+    RequestReports,
+    RetireReplicas,
+    TransferLeaderships,
+)
+from protocols.partitions.events import Evacuated, LeaderReported, ReplicaRetired
 from protocols.partitions.founding import found
 from protocols.partitions.layout import PEER_SPACE, read_founding, read_replicas
-from protocols.partitions.messages import Announcement, ChunkId, ReplicaOffered, SnapshotChunk
+from protocols.partitions.messages import (
+    Announcement,
+    ChunkId,
+    RaftMessages,
+    ReplicaOffered,
+    SnapshotChunk,
+)
 from protocols.partitions.placement import Site
 from protocols.partitions.routes import FIRST_GENERATION, nonce_of
 from protocols.partitions.store import LAST_KEY
@@ -464,3 +477,24 @@ def test_an_evacuation_waits_until_a_second_disk_has_the_rows(founders, other):
     cluster.heal()
     cluster.until(lambda: cluster["a"].saw(Evacuated))
     assert cluster[other].rows() == rows
+
+
+def test_a_replica_whose_deletion_a_power_cut_undoes_is_not_given_up_by_its_leader():
+    cluster = Cluster("a", replace_ns=3 * SECOND_NS)
+    cluster.drops = lambda sender, receiver, message: isinstance(message, RaftMessages)
+    cluster.start("b")
+    cluster.until(lambda: cluster.learners() == "b")
+    cluster.isolate("b")
+    cluster["b"].holds_writes = True
+    cluster.until(lambda: not cluster["b"].machine.status())
+    cluster.heal()
+    cluster.run(2)
+    cluster.kill("b")
+    cluster["b"].holds_writes = False
+    cluster.start("b")
+    assert len(cluster["b"].machine.status()) == 1
+    cluster.run(20)
+    assert cluster.route().learners == (cluster["b"].machine.status()[0].replica,)
+    cluster.submit("a", RequestReports(1))
+    (report,) = cluster["a"].saw(LeaderReported)[-1].reports
+    assert [each.answers for each in report.replicas] == [True, True]
