@@ -148,6 +148,27 @@ async def test_what_came_while_the_loop_stood_still_may_be_heard_first(
         assert (out, watching.ended) == ([], 0)
 
 
+async def soonest_tick(period_s: float) -> None:
+    await trio.sleep(period_s / 8)
+
+
+async def test_a_backlog_has_a_whole_period_to_be_heard_although_the_next_tick_is_sooner(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(inbound_limits, "LOOK_EVERY_S", 1.0)
+    monkeypatch.setattr(inbound_limits, "UNHEARD_TOTAL_LIMIT", 100_000)
+    monkeypatch.setattr(inbound_limits, "next_tick", soonest_tick)
+    out: list[str] = []
+    async with kept(1_000_000, dismiss=out.append) as (watching, bound, visitor):
+        visitor.send(b"first")
+        await hear_one(watching, bound)
+        for _ in range(101):
+            visitor.send(bytes(1000))
+        await trio.sleep(inbound_limits.LOOK_EVERY_S / 2)
+        assert out == []
+        await eventually(lambda: bool(out))
+
+
 async def test_what_somebody_said_counts_when_it_has_left(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(inbound_limits, "LOOK_EVERY_S", 0.5)
     monkeypatch.setattr(inbound_limits, "UNHEARD_TOTAL_LIMIT", 100_000)
