@@ -178,6 +178,7 @@ class Custodian:
         self.step_requests = StepRequests(
             parameters,
             store,
+            outcomes,
             self.submissions,
             open_steps,
             withdrawals,

@@ -161,6 +161,8 @@ class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):
         failed_attempt: the attempt that reported `causes` and `objection`; 0 for none.
         ending: how the task will end once its undo steps have run.
         undo_failures: the places of the undo steps that failed; None until all have been tried.
+        undo_attempt: the last attempt that read its history when the undo steps were due, and
+            therefore runs them; 0 for none.
     """
 
     warnings: tuple[str, ...] = ()
@@ -170,6 +172,7 @@ class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):
     objection: str = ""
     ending: End | None = None
     undo_failures: tuple[str, ...] | None = None
+    undo_attempt: int = 0
 
 
 NO_STATUS = WorkflowStatus()

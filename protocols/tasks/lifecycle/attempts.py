@@ -676,7 +676,7 @@ class Attempts:
 def _delays_undo_steps(task: Task, attempt: Attempt) -> bool:
     """Return whether an attempt is from before the undo steps were due, and does not run them."""
     steps = steps_of(task).by_place
-    if attempt.is_compensating or UNDO not in steps:
+    if attempt.number == steps_of(task).status.undo_attempt or UNDO not in steps:
         return False
     return attempt.started_wall < steps[UNDO].ended_wall_ns and not any(map(is_undo, steps))
 

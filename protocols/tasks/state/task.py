@@ -89,7 +89,6 @@ class Attempt:
     __slots__ = (
         "ended_wall",
         "has_advanced",
-        "is_compensating",
         "is_heard",
         "is_held_up",
         "is_over",
@@ -134,8 +133,6 @@ class Attempt:
         """How often it has had new steps recorded."""
         self.ticket = 0
         """The outbox's ticket for the step that sent it, if that waited for a commit."""
-        self.is_compensating = False
-        """It began to read its history when the undo steps were due, so it runs them."""
         self.wind_down_by = 0
         """When it is cancelled for keeping the undo steps waiting, or 0."""
         self.is_heard = False

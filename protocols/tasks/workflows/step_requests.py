@@ -18,6 +18,7 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.ids import LOCAL, keyed_id
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import InputRefused, Submissions, key_conflict
 from protocols.tasks.limits.gatekeeper import Gatekeeper
 from protocols.tasks.messages import (
@@ -91,6 +92,7 @@ class StepRequests:
         self,
         parameters: TaskParameters,
         store: TaskStore,
+        outcomes: Outcomes,
         submissions: Submissions,
         open_steps: OpenSteps,
         withdrawals: Withdrawals,
@@ -103,6 +105,7 @@ class StepRequests:
     ) -> None:
         self._parameters = parameters
         self._store = store
+        self._outcomes = outcomes
         self._submissions = submissions
         self._open_steps = open_steps
         self._withdrawals = withdrawals
@@ -162,9 +165,9 @@ class StepRequests:
         steps = steps_of(task)
         if steps.asked is None:
             steps.asked = set()
-        is_first_page = not (message.after or message.only_ended)
-        if is_first_page and task.ending is not None and task.current is not None:
-            task.current.is_compensating = True
+        if task.ending is not None and not message.only_ended:
+            # A new leader has to know this too, or it would stop the attempt in an undo step.
+            self._outcomes.update(task, now, undo_attempt=message.attempt)
         told: list[StepTold] = []
         size = 0
         count = max(0, len(steps.ended if message.only_ended else steps) - message.after)

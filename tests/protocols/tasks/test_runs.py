@@ -235,10 +235,14 @@ def test_an_attempt_that_does_not_wind_down_is_stopped_for_the_undo_steps(is_res
     assert handler.attempt.attempt == 2, "the attempt that runs the undo steps is not stopped"
 
 
-def test_an_attempt_that_starts_after_the_cancel_has_time_for_its_undo_steps() -> None:
-    made, handler = cancelled_with_undo_steps()
+@pytest.mark.parametrize("page_after", [0, 1])
+def test_an_attempt_that_starts_after_the_cancel_has_time_for_its_undo_steps(page_after) -> None:
+    made, handler = begin(workflow())
+    handler.keep(Step(UNDO, BEGIN, UNDO, raw(None)), note("1"))
+    made.run(20 * MILLISECOND_NS)
+    made["a"].request(commands.CancelTasks(1, handler.task))
     made.run(SECOND_NS)
-    handler.recall()
+    assert handler.recall(page_after).steps[-1].place == UNDO
     made.run(60 * SECOND_NS)
     assert handler.is_running
     assert handler.attempt.attempt == 1
