@@ -84,13 +84,18 @@ class Promises:
         """Return whether a task may have ceased to exist, although it was acknowledged."""
         return bool(self._losable) and not self._losable.isdisjoint(self.lineage(task))
 
-    def may_be_hidden(self, world: "World", task: str, peer: SimulatedPeer) -> bool:
-        """Return whether a peer may deny a task that only another peer's local store has."""
+    def may_be_denied(self, world: "World", task: str) -> bool:
+        """Return whether a task may be lost, or is only in the local stores of revoked peers."""
+        if self.may_be_lost(task):
+            return True
         holders = self._alone.get(task, {})
-        if holders and all(each.peer in world.revoked for each in holders):
-            return task.encode() not in committed_keys(world.peers)
+        is_given_up = bool(holders) and all(each.peer in world.revoked for each in holders)
+        return is_given_up and task.encode() not in committed_keys(world.peers)
+
+    def may_be_hidden(self, world: "World", task: str, peer: SimulatedPeer) -> bool:
+        """Return whether a peer may deny a call that is on another peer's fast path."""
         have_met = world.is_at_peace and world.now > world.peace_at + MEETING_NS
-        if have_met or peer in holders:
+        if have_met or peer in self._alone.get(task, ()):
             return False
         is_fast = any(each in self._fast for each in self.lineage(task))
         return is_fast and task.encode() not in committed_keys(world.peers)

@@ -112,7 +112,9 @@ class AcceptedTasksEnd:
     def _denied(self, world: World, peer: SimulatedPeer, tasks: tuple[str, ...]) -> None:
         for task in tasks if peer.liar is None else ():
             is_expired = task in self.settled and world.may_have_expired()
-            if task in self.accepted and not (is_expired or world.promises.may_be_lost(task)):
+            if task in self.accepted and not (
+                is_expired or world.promises.may_be_denied(world, task)
+            ):
                 if world.promises.may_be_hidden(world, task, peer):
                     continue
                 raise Violation(f"no-accepted-task-lost: {peer.name} does not know {task}")

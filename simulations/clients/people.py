@@ -161,8 +161,9 @@ class People:
         if given is None:
             return
         world.coverage[f"{given.kind}: {event.refusal or 'taken'}"] += 1
-        may_be_gone = world.promises.may_be_lost(given.task) or world.may_have_expired()
-        if event.refusal == "UnknownTask" and not may_be_gone:
+        if event.refusal == "UnknownTask" and not (
+            world.may_have_expired() or world.promises.may_be_denied(world, given.task)
+        ):
             raise Violation(f"no-accepted-task-lost: the {given.kind} finds no task {given.task}")
         if event.refusal or given.kind != ANSWER or world.promises.may_repeat(given.task):
             return

@@ -81,7 +81,7 @@ class Queries:
         task, where, end = self._asked.pop(event.request)
         if event.view is None:
             world.coverage["a task is unavailable" if event.unavailable else "a task is gone"] += 1
-            is_excused = world.promises.may_be_lost(task) or world.may_have_expired()
+            is_excused = world.promises.may_be_denied(world, task) or world.may_have_expired()
             is_excused |= not event.unavailable and self._has_given_up_key(world, task)
             if not is_excused and (self._is_strict or not event.unavailable):
                 why = event.unavailable or "it is said not to exist"
