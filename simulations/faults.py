@@ -15,7 +15,7 @@ from mesh.core.peer import PeerCore
 from protocols.gossip.commands import Leave as SayGoodbye
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from protocols.partitions.commands import TransferLeaderships
-from protocols.tasks.commands import Drain
+from protocols.tasks.commands import Drain, EmptyLocalStore
 from simulations.ambushes import Ambushes
 from simulations.disk import DiskImage
 from simulations.evacuations import Evacuations
@@ -288,7 +288,7 @@ class Injector:
     def _drain(
         self, world: World, fault: Leave, peer: SimulatedPeer, evacuated: PeerCore | None
     ) -> None:
-        """Wait until an evacuated peer has moved the open tasks of its local store away.
+        """Wait until an evacuated peer has moved the tasks of its local store away.
 
         `evacuated` is its process at the end of the evacuation. Like a real peer, it does not
         leave while a route lists it, or with replicas that it has had since a restart.
@@ -300,6 +300,8 @@ class Injector:
                 self._evacuate(world, fault, peer)
                 return
             peer.submit(Drain())
+            if peer.core is core and not core.tasks.undecided:
+                peer.submit(EmptyLocalStore())
             if peer.core is core and not (core.tasks.undecided or core.tasks.importing):
                 self._go(world, fault, peer)
                 return

@@ -304,5 +304,12 @@ class Drain(msgspec.Struct, frozen=True):
     """Take no new work: refuse submissions and assignments, finish what runs."""
 
 
+class EmptyLocalStore(msgspec.Struct, frozen=True):
+    """Move all tasks of the local store into their partitions, because this peer leaves for good.
+
+    This includes the calls that have ended on the fast path.
+    """
+
+
 class StopStartingJobs(msgspec.Struct, frozen=True):
     """This peer has been revoked. It drains, and gives back the jobs that have not started."""

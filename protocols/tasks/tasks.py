@@ -300,7 +300,7 @@ class Tasks:
     def importing(self) -> int:
         """How many tasks are on their way from the local store into their partitions."""
         promotion = self._custodian.promotion
-        return promotion.awaiting_probes + sum(1 for _ in promotion.in_journal())
+        return promotion.waiting + sum(1 for _ in promotion.in_journal())
 
     @property
     def occupancy(self) -> tuple[Occupancy, ...]:
@@ -569,6 +569,7 @@ class Tasks:
             command.questions
         ),
         commands.Drain: lambda self, command, now: self._worker.drain(now),
+        commands.EmptyLocalStore: lambda self, command, now: self._custodian.promotion.want_all(),
         commands.StopStartingJobs: lambda self, command, now: self._worker.stop_starting(now),
         PartitionRouted: _on_routed,
         PartitionLed: _on_led,

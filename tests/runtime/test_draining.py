@@ -14,7 +14,7 @@ from protocols.gossip.commands import Leave
 from protocols.partitions.commands import Evacuate
 from protocols.partitions.departure import Departure
 from protocols.partitions.events import Evacuated
-from protocols.tasks.commands import Drain
+from protocols.tasks.commands import Drain, EmptyLocalStore
 from protocols.tasks.events import Drained
 
 ME, OTHER, AWAY = b"m" * 32, b"o" * 32, b"a" * 32
@@ -26,6 +26,7 @@ class Steps:
 
     def __init__(self, running: int = 0, up: tuple[bytes, ...] = (ME, OTHER)) -> None:
         self.running = running
+        self.ended_calls = 0
         self.given: list[msgspec.Struct] = []
         self.departure = Departure((), (), ())
         self.tasks = SimpleNamespace(undecided=0, kept_undecided=0, importing=0)
@@ -46,6 +47,8 @@ class Steps:
 
     def submit(self, command: msgspec.Struct) -> None:
         self.given.append(command)
+        if command == EmptyLocalStore():
+            self.tasks.importing, self.ended_calls = self.ended_calls, 0
 
     def flush(self) -> None:
         if not self.running and Drain() in self.given:
@@ -76,6 +79,9 @@ async def test_a_peer_leaves_once_its_replicas_and_its_local_store_have_moved(
     assert not await steps.has_left()
     steps.tasks.undecided, steps.tasks.importing = 0, 1
     assert not await steps.has_left()
+    steps.tasks.importing, steps.ended_calls = 0, 2
+    assert not await steps.has_left()
+    assert steps.given[2:] == [EmptyLocalStore()]
     steps.tasks.importing = 0
     assert await steps.has_left()
     assert steps.given[-1] == Leave(for_good=True)

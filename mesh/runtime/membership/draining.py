@@ -24,7 +24,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.membership.departures import Departures
 from protocols.errors import Refused
 from protocols.gossip.commands import Leave
-from protocols.tasks.commands import Drain
+from protocols.tasks.commands import Drain, EmptyLocalStore
 from protocols.tasks.events import Drained
 
 CHECK_EVERY_S = 0.05
@@ -101,14 +101,22 @@ class Draining:
     async def run(self) -> None:
         """Leaves once it was ordered, and nothing is left to do."""
         await self._ordered.wait()
+        await self._until_nothing_is_left()
+        if not self._is_last:
+            # No call can begin here any more, so the ended ones have to be moved only once.
+            self._steps.submit(EmptyLocalStore())
+            self._steps.flush()
+            await self._until_nothing_is_left()
+        self._left_as_last = self._is_last
+        self.leave(for_good=not self._left_as_last)
+
+    async def _until_nothing_is_left(self) -> None:
         while True:
             told = self.told()
             if told["idle"] and not told["undecided"] and not told["keeps"]:
-                break
+                return
             await trio.sleep(CHECK_EVERY_S)
             self._evacuate()
-        self._left_as_last = self._is_last
-        self.leave(for_good=not self._left_as_last)
 
     @property
     def _is_last(self) -> bool:

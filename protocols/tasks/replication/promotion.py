@@ -3,8 +3,8 @@
 A call that its client awaits stays local until an attempt at it has been out for `LONG_NS`. That is
 `SLOW_NS` if tasks of its skill are known to be short, because then this host is busy, and commits
 would make it busier. A call that is still open after `OPEN_NS` moves whatever it waits for. Its end
-stays local unless it is a dead letter. All other local tasks move as soon as their partition has a
-leader. With a task goes all that is `connected` to it.
+stays local unless it is a dead letter, or this peer leaves for good. All other local tasks move as
+soon as their partition has a leader. With a task goes all that is `connected` to it.
 
 There is one way out of the local store: the tasks are *frozen* in the journal, imported under their
 ids, which can be repeated, and then deleted from the journal. If this peer leads the partition, the
@@ -117,6 +117,12 @@ class Promotion:
             task.is_awaited = False
             self._put_off(task)
 
+    def want_all(self) -> None:
+        """Move every local task in its turn."""
+        for task in () if self._leaders.is_standalone else self._store.tasks.values():
+            if task.partition == LOCAL:
+                self._put_off(task)
+
     def _put_off(self, task: Task) -> None:
         tasks = self._store.tasks
         backlog = self._backlog.setdefault(task.id[-HINT_LENGTH:], {})
@@ -159,9 +165,9 @@ class Promotion:
         self.to_probe = tuple(dict.fromkeys(map(leaders.partition_of, self._unreachable)))
 
     @property
-    def awaiting_probes(self) -> int:
-        """How many tasks move as soon as a probe of their partition is answered."""
-        waiting = [task for ending in self._unreachable for task in self._backlog.get(ending, ())]
+    def waiting(self) -> int:
+        """How many tasks wait for their turn to move, or for a probe of their partition."""
+        waiting = [task for backlog in self._backlog.values() for task in backlog]
         here = self._store.tasks
         return sum([task.partition == LOCAL and here.get(task.id) is task for task in waiting])
 

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks import events
+from protocols.tasks import commands, events
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
 from tests.protocols.tasks.handlers import ask
 from tests.protocols.tasks.mesh import echo, failing, hanging, raw, spec
@@ -30,6 +30,23 @@ def test_a_short_call_needs_no_second_disk_and_leaves_no_row(name):
     assert [made[name].settled[task].value for task in tasks] == [raw(n) for n in range(20)]
     made.run(5 * SECOND_NS)
     assert made.rows() == before
+
+
+@pytest.mark.parametrize("still_leads", [False, True])
+def test_calls_that_have_ended_outlive_a_peer_that_has_emptied_its_local_store(still_leads):
+    made = founded()
+    tasks = [call(made, value=value) for value in range(3)]
+    made.run(SECOND_NS)
+    if not still_leads:
+        made.lead("b")
+    made["a"].command(commands.EmptyLocalStore())
+    assert made["a"].tasks.importing == 3
+    made.run_until(lambda: not made["a"].tasks.importing)
+    made.crash("a")
+    made.elect()
+    views = [made.look_up("w", task).view for task in tasks]
+    assert [(view.state, view.value) for view in views] == [("done", raw(n)) for n in range(3)]
+    assert [made.starts(task) for task in tasks] == [1, 1, 1]
 
 
 def test_the_hints_of_a_peer_name_the_partitions_that_it_leads():
