@@ -119,11 +119,12 @@ class Child:
 class _Request:
     """A submission or a question without its answer."""
 
-    __slots__ = ("answer", "answered", "skill")
+    __slots__ = ("answer", "answered", "on_read", "skill")
 
     def __init__(self, skill: str, answered: Event) -> None:
         self.skill = skill
         self.answered = answered
+        self.on_read: Callable[[], None] | None = None
         self.answer: list[Child] | RefusedMessage | Answer | Kept | None = None
 
 
@@ -238,6 +239,7 @@ class Children:
         label: str,
         body: msgspec.Raw = NIL,
         fingerprint: str = "",
+        on_read: Callable[[], None] | None = None,
     ) -> KeptStep:
         """Has a step of a job's task kept, and waits until it has ended; a ``begin``, is on disk.
 
@@ -250,6 +252,7 @@ class Children:
             label: the name of what stands there, for people.
             body: what its kind wants, encoded.
             fingerprint: what it was asked for with, for a replay to compare.
+            on_read: called as soon as the worker has read the answer, by the thread that read it.
 
         Raises:
             Refused: it is not kept: another attempt runs now, the history is too long, or another
@@ -259,7 +262,7 @@ class Children:
             request=0, task=job.task, attempt=job.attempt, place=place, kind=kind, label=label,
             body=body, fingerprint=fingerprint,
         )  # fmt: skip
-        answer = await self._have_kept(asked)
+        answer = await self._have_kept(asked, on_read)
         return answer.steps[0]
 
     async def recall(self, job: LocalJob, after: int | None = None) -> list[KeptStep]:
@@ -281,11 +284,14 @@ class Children:
             if not (answer.left and answer.steps):
                 return steps
 
-    async def _have_kept(self, asked: Keep | Recall) -> Kept:
+    async def _have_kept(
+        self, asked: Keep | Recall, on_read: Callable[[], None] | None = None
+    ) -> Kept:
         while True:
             self._number += 1
             number = self._number
             request = self._requests[number] = _Request("", self._make_event())
+            request.on_read = on_read
             try:
                 self._send(msgspec.structs.replace(asked, request=number))
                 await request.answered.wait()
@@ -324,6 +330,12 @@ class Children:
         if isinstance(answer, RefusedMessage) and answer.retry_after_ms >= 0:
             return answer.retry_after_ms / 1000
         return None
+
+    def notice(self, message: Kept) -> None:
+        """Note an answer that the loop has yet to `receive`. Any thread may call this."""
+        request = self._requests.get(message.request)
+        if request is not None and request.on_read is not None:
+            request.on_read()
 
     def receive(self, message: Accepted | RefusedMessage | Settled | Answer | Kept) -> None:
         """Takes a message of the peer about children, or an answer."""

@@ -1,8 +1,8 @@
 """Coroutine handlers: a task per job on the worker's loop.
 
-A handler may block that loop, so any thread may call `take`, `give_back` and `waiting`. The rest is
-confined to the loop. Whoever pops a job from `_waiting`, which is atomic, is the one to end it, so
-a job that was given back never begins.
+A handler may block that loop, so any thread may call `take`, `give_back`, `waiting` and `halt`. The
+rest is confined to the loop. Whoever pops a job from `_waiting`, which is atomic, is the one to end
+it, so a job that was given back never begins.
 """
 
 from collections import deque
@@ -22,6 +22,7 @@ from mesh.agent.execution import (
     metered,
 )
 from mesh.agent.loop import LoopHost
+from mesh.agent.steps import journal_of
 from mesh.local.messages import JobEnd, LocalJob
 from mesh.local.slots import JOB
 
@@ -61,8 +62,15 @@ class CoroutineRunner:
         """Return the jobs that have not begun."""
         return list(self._waiting)
 
+    def halt(self, job: int) -> None:
+        """Keep a workflow from starting new steps until the loop gets to call `stop`."""
+        if (journal := journal_of(self._contexts.get(job))) is not None:
+            journal.halt()
+
     def stop(self, job: int, reason: str) -> None:
         """Stops a job: a queued one ends at once, a running one is cancelled."""
+        if (journal := journal_of(self._contexts.get(job))) is not None:
+            journal.is_halted = False  # A step in its cleanup code would wait for ever.
         if job in self._cancels:
             self._stops[job] = reason
             if job in self._contexts:

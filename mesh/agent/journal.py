@@ -73,6 +73,9 @@ class Journal:
         revived: the places of withdrawn steps that the handler has waited for in vain.
         recording_s: how long the handler has done nothing but wait for steps to be recorded.
         may_be_undone: whether the workflow has announced undo steps.
+        is_halted: the worker has read that the attempt has to stop or to wind down, so no new work
+            starts. The thread that reads sets this, because a loop that was blocked lets the
+            handler go on before it looks at what has arrived.
         on_stuck: called when a handler that only replays has nothing left to go on with.
         on_ends: called when more of the history has been read.
     """
@@ -96,8 +99,9 @@ class Journal:
         self.history = History(job.task, is_strict=is_strict, is_redriven=is_redriven)
         self.causes = Causes()
         self._listener = Listener(
-            self._read_ends, self._abandoned, self._send_withdrawals, self._stuck, may_leave
-        )
+            self._read_ends, self._abandoned, self._send_withdrawals, self._stuck, may_leave,
+            lambda: self.is_halted,
+        )  # fmt: skip
         self.scheduler = Scheduler(
             self.history, host, self._listener, progress.seen if progress else 0
         )
@@ -109,6 +113,7 @@ class Journal:
         self.on_ends: Callable[[], None] = _nothing
         self.recording_s = 0.0
         self.may_be_undone = False
+        self.is_halted = False
         self._timeouts = LoopTimeouts(self._limit_began)
         self._outer_deadline = math.inf
         self._making: dict[str, list[Event]] = {}
@@ -134,6 +139,10 @@ class Journal:
         """The handler has been put aside; what follows has branches and waits of its own."""
         self.scheduler.root.is_cancelled = True
         self.scheduler = Scheduler(self.history, self.host, self._listener)
+
+    def halt(self) -> None:
+        """Start no new work. Any thread may call this."""
+        self.is_halted = True
 
     # Where the handler is.
 

@@ -83,6 +83,7 @@ class Listener(NamedTuple):
         goes_on: the handler has come to rest, or is about to be shown an end or to start work.
         is_stuck: nothing is left to release, and no work that could end has been started.
         may_leave: whether nothing else keeps the handler in memory.
+        is_halted: whether the attempt is about to be stopped or to wind down.
     """
 
     read_ends: Callable[[], None]
@@ -90,6 +91,7 @@ class Listener(NamedTuple):
     goes_on: Callable[[], None]
     is_stuck: Callable[[], None]
     may_leave: Callable[[], bool]
+    is_halted: Callable[[], bool]
 
 
 class Wait:
@@ -483,7 +485,7 @@ class Scheduler:
                 self._release(wait, is_new=True)  # Nothing competes with it.
                 return
             self._listener.read_ends()
-        if self.held:
+        if self.held or (self.starts_work and self._listener.is_halted()):
             return
         if self.starts_work and self._unstarted and not self.waits_in_vain:
             self._starting.extend(self._unstarted)

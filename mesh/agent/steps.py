@@ -130,7 +130,8 @@ class Steps(Shared):
             )  # fmt: skip
 
         def start(wait: Wait) -> bool:
-            if journal.scheduler.starts_work and not wait.is_gone and not journal.scheduler.error:
+            scheduler = journal.scheduler
+            if scheduler.starts_work and not (wait.is_gone or scheduler.error or journal.is_halted):
                 wait.runs = "loop" if inspect.iscoroutinefunction(function) else "thread"
             return bool(wait.runs)
 

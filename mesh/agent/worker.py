@@ -274,6 +274,8 @@ class Worker:
     def _receive(self, message: object) -> None:
         match message:
             case Kept():
+                if self._children is not None:
+                    self._children.notice(message)
                 self._loop.want()
                 self._loop.post_or_call(self._tell_children, message)
             case Run():
@@ -358,6 +360,7 @@ class Worker:
             if self._scopes.get(job):
                 self._loop.post(self._cancel_waits, job)
         elif runner is not None:
+            runner.halt(job)
             self._loop.post_or_call(runner.stop, job, reason)
 
     # On the loop.

@@ -172,8 +172,9 @@ class WorkflowRun:
         journal.beside(self._listen)
 
     async def _listen(self) -> None:
+        journal = self._journal
         with suppress(Refused):  # The attempt has ended.
-            await self._journal.children.keep(self._journal.job, UNDO, AWAIT, LABEL)
+            await journal.children.keep(journal.job, UNDO, AWAIT, LABEL, on_read=journal.halt)
             self._wind_down()
 
     def _look_at_history(self) -> None:
