@@ -1,8 +1,8 @@
 """Coroutine handlers: a task per job on the worker's loop.
 
-A handler may block that loop, so any thread may call `take`, `give_back`, `waiting` and `halt`. The
-rest is confined to the loop. Whoever pops a job from `_waiting`, which is atomic, is the one to end
-it, so a job that was given back never begins.
+A handler may block that loop, so any thread may call `take`, `give_back`, `waiting`, `halt` and
+`replays`. The rest is confined to the loop. Whoever pops a job from `_waiting`, which is atomic, is
+the one to end it, so a job that was given back never begins.
 """
 
 from collections import deque
@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 
 from mesh.agent.agent import Skill
+from mesh.agent.blocked_replays import UndoReplay
 from mesh.agent.context import Context
 from mesh.agent.current import CURRENT
 from mesh.agent.execution import (
@@ -61,6 +62,15 @@ class CoroutineRunner:
     def waiting(self) -> list[int]:
         """Return the jobs that have not begun."""
         return list(self._waiting)
+
+    def replays(self) -> list[UndoReplay]:
+        """Return the workflows that are being replayed to find their undo steps."""
+        journals = [journal_of(context) for context in list(self._contexts.values())]
+        return [
+            UndoReplay(journal, self._skill.function)
+            for journal in journals
+            if journal is not None and journal.scheduler.is_replay
+        ]
 
     def halt(self, job: int) -> None:
         """Keep a workflow from starting new steps until the loop gets to call `stop`."""

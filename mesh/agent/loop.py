@@ -1,5 +1,6 @@
 """The event loop of a worker: asyncio's or trio's, run in the main thread when first needed."""
 
+import sys
 import threading
 import traceback
 from collections import deque
@@ -42,6 +43,11 @@ class LoopHost:
     def runs_here(self) -> bool:
         """Whether this is the loop's thread."""
         return threading.get_ident() == self._thread
+
+    def stack(self) -> traceback.StackSummary:
+        """Return the calls that the loop's thread is in, the outermost first; from any thread."""
+        frame = sys._current_frames().get(self._thread)  # noqa: SLF001  # It is documented.
+        return traceback.StackSummary() if frame is None else traceback.extract_stack(frame)
 
     def make_event(self) -> "Event":
         """Make an event of the caller's loop, which may be one that a plain handler runs itself."""

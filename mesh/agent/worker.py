@@ -27,6 +27,7 @@ import msgspec
 from mesh.agent import interpreter, process
 from mesh.agent.agent import Agent, Loop, Skill
 from mesh.agent.asking import Asking
+from mesh.agent.blocked_replays import BlockedReplays
 from mesh.agent.children import Children
 from mesh.agent.context import Context
 from mesh.agent.coroutines import CoroutineRunner
@@ -124,15 +125,18 @@ class Worker:
         self._inbox.start(behind_loop=loop_reads)
         if on_loop := [each for each in self._runners.values() if type(each) is CoroutineRunner]:
             threading.Thread(
-                target=self._report_waiting, args=(on_loop,), name="mesh-waiting", daemon=True
+                target=self._watch_loop, args=(on_loop,), name="mesh-waiting", daemon=True
             ).start()
         self._loop.run()
 
-    def _report_waiting(self, runners: list[CoroutineRunner]) -> None:
-        """Tell the peer which jobs do not begin. It cannot see that a handler blocks the loop."""
+    def _watch_loop(self, runners: list[CoroutineRunner]) -> None:
+        """Tell the peer what a blocked loop holds up, because it cannot see that by itself."""
         before: set[int] = set()
+        blocked = BlockedReplays(self._loop, WAITING_S)
         while True:
             time.sleep(WAITING_S)
+            if stuck := blocked.check([each for runner in runners for each in runner.replays()]):
+                self._outbox.send(stuck)
             waiting = [job for runner in runners for job in runner.waiting()]
             if still := [job for job in waiting if job in before]:
                 self._outbox.send(Waiting(jobs=still))

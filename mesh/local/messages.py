@@ -465,6 +465,13 @@ class Waiting(LocalMessage, frozen=True, tag="waiting"):
     jobs: list[int]
 
 
+class Stuck(LocalMessage, frozen=True, tag="stuck"):
+    """A job blocks its worker, and would do so again: end the worker, and fail the job for good."""
+
+    job: int
+    message: str = ""
+
+
 class Progress(LocalMessage, frozen=True, tag="progress"):
     """How far a job is: a fraction from 0 to 1, and a text."""
 
@@ -584,7 +591,7 @@ class Goodbye(LocalMessage, frozen=True, tag="goodbye"):
 FromLocal = (
     Hello | Submit | Attach | Cancel | Ask | Watch | Ping
     | Register | Price | Health | Ended | Park | Progress | Log | Goodbye | Keep | Recall | Part
-    | Replayed | Waiting
+    | Replayed | Waiting | Stuck
 )  # fmt: skip
 """What a peer receives on its local socket."""
 

@@ -11,10 +11,13 @@ from tests.processes.rig import local_mesh, until
 pytestmark = pytest.mark.slow
 
 SOURCE = """
-import sys, threading
+import sys, threading, time
 from pathlib import Path
 
+import anyio
+
 from mesh import Agent, Context
+from mesh.agent.blocked_replays import CHECKS_LIMIT
 from mesh.local.messages import Kept, Stop
 
 agent = Agent("travel", loop=LOOP)
@@ -31,6 +34,7 @@ def receive(self, message):
 for worker in (sys.modules.get(name) for name in ("__main__", "mesh.agent.worker")):
     if hasattr(worker, "Worker"):
         really_receive, worker.Worker._receive = worker.Worker._receive, receive
+        worker.WAITING_S = 0.02
         break
 
 
@@ -68,6 +72,32 @@ async def in_branch(ctx: Context, ledger: str) -> None:
     await ctx.gather(ctx.step(block_until_cancelled, ledger), ctx.step(note, ledger, "pay"))
 
 
+@agent.workflow
+async def stuck(ctx: Context, ledger: str, where: str) -> None:
+    async def block_for_ever() -> None:
+        if Path(ledger + ".blocks").exists():
+            time.sleep(3600)
+
+    await ctx.step(note, ledger, "book")
+    ctx.compensate(note, ledger, "unbook")
+    if where == "handler":
+        await block_for_ever()
+    else:
+        async with anyio.create_task_group() as group:
+            group.start_soon(block_for_ever)
+    await ctx.receive("go")
+
+
+@agent.workflow
+async def slow_undo(ctx: Context, ledger: str) -> None:
+    async def unbook() -> None:
+        time.sleep(1.5 * CHECKS_LIMIT * worker.WAITING_S)
+        await note(ledger, "unbook")
+
+    ctx.compensate(unbook)
+    await ctx.receive("go")
+
+
 @agent.skill
 async def barrier() -> None:
     pass
@@ -98,3 +128,30 @@ def test_no_step_begins_after_a_cancel_that_came_while_the_loop_was_blocked(clie
     client.call("barrier")
     undone = [] if skill == "without_undo" else ["unbook"]
     assert ledger.read_text().split() == ["book", "blocking", *undone]
+
+
+@pytest.mark.parametrize("where", ["handler", "own task"])
+def test_a_run_whose_replay_blocks_ends_and_a_redrive_runs_its_undo_steps(client, ledger, where):
+    run = client.submit("stuck", ledger=str(ledger), where=where)
+    until(lambda: client.task(run.id)["state"] == "waiting", "it to be suspended")
+    Path(f"{ledger}.blocks").touch()
+    run.cancel()
+    outcome = run.outcome(30)
+    assert outcome.state == "cancelled"
+    error = str(outcome.error)
+    for part in ("undo steps did not finish", "travel.py:", "in block_for_ever", "mesh redrive"):
+        assert part in error
+    assert ledger.read_text().split() == ["book"]
+
+    Path(f"{ledger}.blocks").unlink()
+    client.call("barrier")
+    client.redrive(run.id)
+    until(lambda: ledger.read_text().split() == ["book", "unbook"], "its undo step")
+
+
+def test_an_undo_step_may_block_for_longer_than_a_replay(client, ledger) -> None:
+    run = client.submit("slow_undo", ledger=str(ledger))
+    until(lambda: client.task(run.id)["state"] == "waiting", "it to be suspended")
+    run.cancel()
+    assert "undo steps" not in str(run.outcome(30).error)
+    assert ledger.read_text().split() == ["unbook"]

@@ -91,7 +91,7 @@ class WorkerLink:
 class RunningJob:
     """One attempt that this peer runs."""
 
-    __slots__ = ("agent", "id", "keeps_steps", "link", "number", "shown_at", "stopped")
+    __slots__ = ("agent", "id", "keeps_steps", "link", "number", "shown_at", "stopped", "stuck")
 
     def __init__(self, number: int, job: RunJob) -> None:
         self.number = number
@@ -100,6 +100,8 @@ class RunningJob:
         self.link: WorkerLink | None = None
         self.agent = ""
         self.stopped = ""
+        self.stuck: str | None = None
+        """What its worker has said, if it has given the job up and asked to be killed."""
         self.shown_at = 0.0
 
 
@@ -305,12 +307,15 @@ class Attempts:
 
     def lost_with(self, worker: WorkerLink) -> None:
         """A worker is gone; what it ran has crashed, or could not help that it was killed."""
-        ends = [_lost(number, self.running[number].stopped, worker) for number in worker.jobs]
+        ends = [_lost(self.running[number], worker) for number in worker.jobs]
         worker.jobs.clear()
         self.end(ends)
 
 
-def _lost(number: int, stopped: str, worker: WorkerLink) -> JobEnd:
+def _lost(job: RunningJob, worker: WorkerLink) -> JobEnd:
+    number, stopped = job.number, job.stopped
+    if job.stuck is not None:
+        return JobEnd(job=number, status="rejected", error_kind="Killed", error_message=job.stuck)
     if why := worker.overfull:
         return JobEnd(job=number, status="crashed", error_kind="OutOfMemory", error_message=why)
     if stopped:

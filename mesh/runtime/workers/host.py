@@ -30,6 +30,7 @@ from mesh.local.messages import (
     Return,
     SkillDeclaration,
     Stop,
+    Stuck,
     Waiting,
 )
 from mesh.local.slots import host_here
@@ -340,11 +341,14 @@ class WorkerHost:
                 await trio.sleep_until(due)
                 job = self._attempts.running.get(number)
                 if job is not None and job.link is not None:
-                    self._log.warning("worker-killed", task=job.id[1], reason=job.stopped)
-                    job.link.is_killed = True
-                    if job.link.process is not None:
-                        job.link.process.kill()
-                    job.link.connection.close()
+                    self._kill(job.link, job.id[1], job.stopped)
+
+    def _kill(self, worker: WorkerLink, task: str, reason: str) -> None:
+        self._log.warning("worker-killed", task=task, reason=reason)
+        worker.is_killed = True
+        if worker.process is not None:
+            worker.process.kill()
+        worker.connection.close()
 
     # From workers.
 
@@ -369,6 +373,11 @@ class WorkerHost:
                     self._attempts.said(message)
             case Waiting():
                 self._attempts.wait_at(worker, message.jobs)
+            case Stuck():
+                if self._attempts.are_of(worker, message.job):
+                    job = self._attempts.running[message.job]
+                    job.stuck = message.message
+                    self._kill(worker, job.id[1], "stuck")
             case Register():
                 self._register(worker, message)
             case Price() | Health():
