@@ -85,6 +85,7 @@ class _Records(Children):
         label: str,
         body: msgspec.Raw = NIL,
         fingerprint: str = "",
+        on_read: Callable[[], None] | None = None,
     ) -> KeptStep:
         if kind not in (SPEND, LIMIT):
             raise _not_in_replay(f"the step {label}")
