@@ -29,6 +29,7 @@ from protocols.blobs.events import (
 from protocols.credentials import decode_chain
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import SECOND_NS, Instant
+from protocols.partitions.checksum import DAMAGED
 from protocols.partitions.events import (
     Committed,
     LeaderReported,
@@ -231,8 +232,13 @@ def _route(event: RouteChanged) -> Event:
 
 
 def _compared(event: ReplicasCompared) -> Event:
-    checksums = {text_id(peer_of(replica)): digest.hex() for replica, digest in event.checksums}
-    return {"partition": event.partition, "index": event.index, "checksums": checksums}
+    given = {text_id(peer_of(replica)): digest for replica, digest in event.checksums}
+    return {
+        "partition": event.partition,
+        "index": event.index,
+        "checksums": {peer: digest.hex() for peer, digest in given.items() if digest != DAMAGED},
+        "damaged": [peer for peer, digest in given.items() if digest == DAMAGED],
+    }
 
 
 _SHAPES: dict[type[msgspec.Struct], Callable[[Any], Event]] = {

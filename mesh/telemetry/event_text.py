@@ -155,7 +155,10 @@ def _compared(event: Event, names: Names) -> str:
     checksums = event["checksums"]
     verdict = "differ" if len(set(checksums.values())) > 1 else "agree"
     peers = ", ".join(sorted(map(names.of, checksums)))
-    return f"partition {event['partition']} at index {event['index']}: {peers} {verdict}"
+    found = f"{peers} {verdict}"
+    if damaged := event.get("damaged"):
+        found = f"damaged at {', '.join(sorted(map(names.of, damaged)))}"
+    return f"partition {event['partition']} at index {event['index']}: {found}"
 
 
 def _without(event: Event, *keys: str) -> Event:

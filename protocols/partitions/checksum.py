@@ -6,6 +6,8 @@ from hashlib import blake2b
 from protocols.partitions.store import Row
 
 CHECKSUM_BYTES = 16
+DAMAGED = b"damaged"
+"""Stands for the checksum of rows that cannot be read. No real checksum has this length."""
 
 
 def checksum_of(rows: Iterable[Row]) -> bytes:

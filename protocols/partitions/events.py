@@ -52,7 +52,8 @@ class RouteChanged(msgspec.Struct, frozen=True, tag="partitions.route-changed"):
 class ReplicasCompared(msgspec.Struct, frozen=True, tag="partitions.replicas-compared"):
     """The checksums of a partition's replicas at one log index, by replica id.
 
-    A replica that did not answer in time, or was still catching up, is left out.
+    A replica that did not answer in time, or was still catching up, is left out. One that could not
+    read its rows has `checksum.DAMAGED`.
     """
 
     partition: int

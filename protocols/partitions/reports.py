@@ -16,7 +16,8 @@ class ReplicaReport(msgspec.Struct, frozen=True, array_like=True):
     Attributes:
         lag: How many committed entries it is not known to have.
         answers: Whether it has answered within the last election timeout.
-        checksum: Its checksum in the last comparison, or empty if it had no part in that.
+        checksum: Its checksum in the last comparison, or empty if it had no part in that. It is
+            `checksum.DAMAGED` if the replica could not read its rows.
     """
 
     replica: ReplicaField

@@ -98,7 +98,8 @@ class ComputeChecksum(msgspec.Struct, frozen=True, tag="compute-checksum", gc=Fa
     """Asks for the checksum of a space as it is at the end of this write.
 
     The store may take its time, and later writes do not wait for it. It answers with
-    `ChecksumComputed`, whose digest is that of `checksum.checksum_of`.
+    `ChecksumComputed`, whose digest is that of `checksum.checksum_of`. If the rows cannot be read,
+    the digest is `checksum.DAMAGED`, and the store goes on working.
     """
 
     space: int

@@ -374,3 +374,32 @@ def test_a_peer_that_stopped_on_damaged_data_is_a_problem_until_it_runs_again(
     with noting_damage(place):
         pass
     assert wrong(peer_checks.look(folder, peer_checks.ask_all(folder))) == []
+
+
+def compared(partition: int, damaged: str, silent: str = "") -> dict[str, Any]:
+    """The row of a partition with replicas at the peers a, b and c, after a comparison."""
+    return {
+        "partition": partition, "generation": 0, "leader": "a", "healthy": not damaged + silent,
+        "why": "trouble", "copies": 3 - len(silent), "replicas": [*"abc"], "voters": [*"abc"],
+        "lag": {"a": 0}, "silent": [*silent], "behind": [], "damaged": [*damaged],
+        "checksums": {name: "0" for name in "abc" if name not in damaged + silent},
+    }  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("rows", "may_discard"),
+    [
+        ([compared(0, "b"), compared(1, "")], True),
+        ([compared(0, "b"), compared(1, "c")], False),
+        ([compared(0, "b"), compared(1, "", silent="c")], False),
+        ([compared(0, "abc")], False),
+    ],
+)
+def test_discarding_a_damaged_store_is_advised_only_if_the_others_are_a_majority(
+    rows: list[dict[str, Any]], may_discard: bool
+) -> None:
+    (found,) = [it for it in partition_checks.findings(rows, True) if it.check == "checksums"]
+    assert found.level == "problem"
+    assert "b cannot read its rows of partition 0" in found.found
+    assert ("partitions.db*" in found.remedy) == may_discard
+    assert ("`mesh recover`" in found.remedy) != may_discard

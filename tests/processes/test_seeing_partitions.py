@@ -1,10 +1,12 @@
 """What `mesh partitions`, `peers`, `top`, `metrics` and `doctor` show of real partitions."""
 
 import signal
+import sqlite3
 from contextlib import closing
 
 from mesh.storage.keys import load_key
 from mesh.storage.store.reader import StoreReader
+from mesh.storage.store.tables import prefix_of
 from mesh.storage.store.writer import StoreWriter
 from protocols.identity import peer_of_text
 from protocols.partitions.layout import read_replicas
@@ -36,6 +38,16 @@ def add_stray_row(mesh: LocalMesh, name: str) -> None:
         with closing(StoreReader(path)) as reader:
             (record,) = [each for each in read_replicas(reader) if each.partition == 0]
         writer.apply(Write((ChangeRows(record.rows_space, (Change(b"\xfestray", b""),)),), True))
+
+
+def add_damaged_row(mesh: LocalMesh, name: str, partition: int) -> None:
+    """Give a stopped peer's replica a row with a wrong checksum, which only a comparison reads."""
+    path = mesh.folder.peer_folder(name).store
+    with closing(StoreReader(path)) as reader:
+        (record,) = [each for each in read_replicas(reader) if each.partition == partition]
+    with closing(sqlite3.connect(path)) as database, database:
+        row = prefix_of(record.rows_space) + b"\xfestray", 0, b"value"
+        database.execute("INSERT INTO rows (key, crc, value) VALUES (?, ?, ?)", row)
 
 
 def test_every_view_shows_leaders_replicas_and_lag(probes: LocalMesh) -> None:
@@ -107,3 +119,27 @@ def test_doctor_finds_a_replica_that_differs_and_its_remedy_works(tmp_path) -> N
         mesh.up()
         wait_until_healthy(mesh)
         assert findings(mesh)["checksums"]["level"] == "ok"
+
+
+def test_doctor_stops_no_damaged_peer_and_its_remedy_works(tmp_path) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        task = mesh.cli("call", "echo", "text=x", "--key", "one").row["task"]
+        mesh.cli("down")
+        add_damaged_row(mesh, "peer-2", 0)
+        add_damaged_row(mesh, "peer-3", 1)
+        mesh.up()
+        wait_until_healthy(mesh)
+        found = findings(mesh)
+        assert [peer["state"] for peer in mesh.cli("peers").rows] == ["alive"] * 3
+        assert found["checksums"]["subject"] == "partitions 0, 1"
+        assert "`mesh down peer-2 peer-3`" in found["checksums"]["remedy"]
+        assert "not checked" in found["workflows"]["found"]
+        assert "damaged at peer-2" in text_of(mesh, "logs", "--kind", "partitions")
+        mesh.cli("down", "peer-2", "peer-3")
+        for name in NAMES[1:]:
+            (mesh.folder.peer_folder(name).path / "journal.stamp").unlink()
+        mesh.up()
+        mesh.cli("recover")
+        wait_until_healthy(mesh)
+        assert findings(mesh)["checksums"]["level"] == "ok"
+        assert mesh.cli("task", task).row["state"] == "done"

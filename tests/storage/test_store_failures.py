@@ -21,6 +21,7 @@ from mesh.storage.store.tables import prefix_of
 from mesh.storage.store.writer import StoreWriter
 from mesh.storage.watchdog import Watchdog
 from protocols.errors import ConfigurationError, StorageCorrupt
+from protocols.partitions.checksum import checksum_of
 from protocols.partitions.store import ComputeChecksum, DropSpace, Write
 from tests.storage.numbered_writes import numbered_rows
 from tests.storage.opened_store import (
@@ -68,8 +69,15 @@ def test_a_damaged_value_fails_every_kind_of_read(path: Path) -> None:
         assert reported == [caught.value]
         with pytest.raises(StorageCorrupt):
             rows_of(store, 1)
-        with pytest.raises(StorageCorrupt):
-            store.apply(Write((ComputeChecksum(1, 1),), sync=False))
+
+
+def test_damage_that_a_checksum_finds_is_its_answer_and_the_store_goes_on(path: Path) -> None:
+    path.write_bytes(path.read_bytes().replace(b"value-123", b"value-321"))
+    with contextlib.closing(OpenedStore(path)) as store:
+        both = Write((ComputeChecksum(1, 1), ComputeChecksum(9, 2)), sync=False)
+        assert [each.digest for each in store.apply(both)] == [b"damaged", checksum_of([])]
+        store.apply(put(9, {b"key": b"value"}))
+        assert store.get(9, b"key") == b"value"
 
 
 def test_damage_that_an_inspection_finds_does_not_stop_the_peer(path: Path) -> None:

@@ -81,8 +81,19 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
         (it for it in peers if it.status), key=lambda it: it.status["state"] == "left"
     )
     sockets = [Path(folder.peer(peer.name).socket) for peer in answering]
-    yield from partition_checks.look(sockets, compare, peer_checks.down(peers))
-    yield from workflow_checks.look(sockets)
+    rows = partition_checks.ask(sockets, compare)
+    if rows is not None:
+        yield from partition_checks.findings(rows, compare, peer_checks.down(peers))
+    if partition_checks.damaged(rows or []):
+        for check in ("dead-letters", workflow_checks.CHECK):
+            yield Finding(
+                check, "mesh", "warning", "not checked, because a replica is damaged",
+                "this check reads tasks, and a peer stops if it reads a damaged one",
+                "repair the replica, then run `mesh doctor` again",
+            )  # fmt: skip
+    elif answering:
+        yield from peer_checks.dead_letters(folder, answering)
+        yield from workflow_checks.look(sockets)
     yield from target_checks.look(path)
 
 

@@ -16,11 +16,14 @@ COMPARE_S = 20.0
 RECOVERED_LATELY_S = 3600
 
 
-def look(sockets: list[Path], compare: bool, down: Sequence[str]) -> Iterator[Finding]:
+def ask(sockets: list[Path], compare: bool) -> list[Row] | None:
     """Ask one of these peers. Without `compare`, the checksums are those of the last comparison."""
-    rows = ask_partitions(sockets, WAIT_S, COMPARE_S if compare else 0.0)
-    if rows is not None:
-        yield from findings(rows, compare, down)
+    return ask_partitions(sockets, WAIT_S, COMPARE_S if compare else 0.0)
+
+
+def damaged(rows: list[Row]) -> list[str]:
+    """Name the peers that could not read a replica's rows in the last comparison."""
+    return sorted({name for row in rows for name in row.get("damaged", ())})
 
 
 def findings(rows: list[Row], were_compared: bool, down: Sequence[str] = ()) -> Iterator[Finding]:
@@ -37,6 +40,7 @@ def findings(rows: list[Row], were_compared: bool, down: Sequence[str] = ()) -> 
     yield from _recoveries(rows)
     yield from _leaders(rows)
     yield from _copies(rows, down)
+    yield from _damage(rows)
     yield from _checksums([row for row in rows if row["leader"]], were_compared)
 
 
@@ -87,7 +91,7 @@ def _leaders(rows: list[Row]) -> Iterator[Finding]:
 def _copies(rows: list[Row], down: Sequence[str]) -> Iterator[Finding]:
     groups: dict[tuple[int, str], list[Row]] = {}
     for row in rows:
-        if row["leader"] and not row["healthy"]:
+        if row["leader"] and not row["healthy"] and (row["silent"] or not damaged([row])):
             groups.setdefault((row["copies"], row["why"]), []).append(row)
     for (copies, why), group in groups.items():
         away = ", ".join(sorted({name for row in group for name in row["silent"]}))
@@ -117,6 +121,41 @@ def _copies(rows: list[Row], down: Sequence[str]) -> Iterator[Finding]:
         yield Finding("copies", "mesh", "ok", found)
 
 
+def _damage(rows: list[Row]) -> Iterator[Finding]:
+    """Report all damaged peers in one finding, because the safe repair depends on all of them."""
+    names = damaged(rows)
+    if not names:
+        return
+    found = "; ".join(
+        f"{name} cannot read its rows of {_named([row for row in rows if name in damaged([row])])}"
+        for name in names
+    )
+    if all(_has_majority_without(row, names) for row in rows):
+        remedy = (
+            f"`mesh down {' '.join(names)}`, move the files partitions.db* out of each one's "
+            "folder, and run `mesh up`: the other peers then send new replicas. Do this at no "
+            "other peer until `mesh partitions` shows all partitions healthy, because discarding "
+            "the stores of a majority loses data"
+        )
+    else:
+        remedy = (
+            "keep these stores, because the other replicas are no majority, and discarding them "
+            f"can lose data. Run `mesh down {' '.join(names)}`, delete the file journal.stamp in "
+            "each one's folder, and run `mesh up` and `mesh recover`, which uses the undamaged "
+            "replicas. Work with a key waits until then"
+        )
+    yield Finding(
+        "checksums", _named([row for row in rows if damaged([row])]), "problem", found,
+        "the store is damaged or the disk fails, and the peer stops as soon as it needs such a row",
+        remedy,
+    )  # fmt: skip
+
+
+def _has_majority_without(row: Row, names: list[str]) -> bool:
+    others = set(row["voters"]) - {*names, *row["silent"], *row["behind"]}
+    return 2 * len(others) > len(row["voters"])
+
+
 def _checksums(rows: list[Row], were_compared: bool) -> Iterator[Finding]:
     differing: dict[tuple[str, ...], list[Row]] = {}
     undecided: list[Row] = []
@@ -129,7 +168,7 @@ def _checksums(rows: list[Row], were_compared: bool) -> Iterator[Finding]:
             odd = tuple(name for name, checksum in checksums.items() if checksum != usual)
             is_clear = 2 * count > len(checksums)
             (differing.setdefault(odd, []) if is_clear else undecided).append(row)
-        elif len(checksums) < row["copies"]:
+        elif len(checksums) + len(damaged([row])) < row["copies"]:
             unfinished.append(row)
     why = "a disk or the code is at fault, and a failover could change what tasks have recorded"
     for odd, group in differing.items():
@@ -137,7 +176,9 @@ def _checksums(rows: list[Row], were_compared: bool) -> Iterator[Finding]:
             "checksums", _named(group), "problem",
             f"the rows at {', '.join(odd)} differ from those of the majority", why,
             f"`mesh down {odd[0]}`, move the files partitions.db* out of its folder, and start it "
-            "again (`mesh up`): it then gets new replicas from the others",
+            "again (`mesh up`): it then gets new replicas from the others. Repair one peer at a "
+            "time, and only while `mesh partitions` shows the other replicas up to date, because "
+            "discarding the stores of a majority loses data",
         )  # fmt: skip
     if undecided:
         names = ", ".join(sorted({name for row in undecided for name in row["checksums"]}))
@@ -152,7 +193,7 @@ def _checksums(rows: list[Row], were_compared: bool) -> Iterator[Finding]:
             "checksums", _named(unfinished), "warning", "not all replicas gave a checksum in time",
             "they are busy or catching up, so they could not be compared", "`mesh doctor` again",
         )  # fmt: skip
-    if rows and not (differing or undecided or unfinished):
+    if rows and not (differing or undecided or unfinished or damaged(rows)):
         found = f"the replicas of {counted(len(rows), 'partition')} have equal rows"
         yield Finding("checksums", "mesh", "ok", found)
 

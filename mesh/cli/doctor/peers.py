@@ -121,7 +121,6 @@ def look(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
         yield from _standings(answered)
         yield from _breakers(answered)
         yield from _electorate(answered, missing)
-        yield from _dead_letters(folder, answered)
     yield from _lately(folder)
 
 
@@ -452,7 +451,7 @@ def electorate(electors: int, alive: int, may_run: bool = False, others: int = 0
     return Finding("electorate", "mesh", "ok", f"{found}: tolerates {lies}")
 
 
-def _dead_letters(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
+def dead_letters(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
     """One finding for each peer that leads dead letters. Any peer lists those of the whole mesh."""
     from mesh.local.ask import NoAnswer, QuestionRefused, ask
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Collection
 from typing import Any
 
+from protocols.partitions.checksum import DAMAGED
 from protocols.partitions.reports import ReplicaReport, Report
 from protocols.partitions.routes import Route, peer_of
 
@@ -54,6 +55,7 @@ def partition_row(
         "silent": [],
         "behind": [],
         "checksums": None,
+        "damaged": [],
         "why": "no leader answers",
     }
     if route is None:
@@ -72,12 +74,16 @@ def partition_row(
         "behind": behind,
     }
     if report.compared_index:
-        row["checksums"] = {name: it.checksum.hex() for name, it in by_name.items() if it.checksum}
+        given = {name: it.checksum for name, it in by_name.items() if it.checksum}
+        row["checksums"] = {name: it.hex() for name, it in given.items() if it != DAMAGED}
+        row["damaged"] = [name for name, it in given.items() if it == DAMAGED]
     if 2 * len([name for name in row["voters"] if name not in silent]) <= len(row["voters"]):
         return row | {"why": "its leader has no majority"}
     # Beside a sole voter, the learner has the only other copy.
     needed = row["voters"] if len(route.voters) > 1 else row["replicas"]
     why = _trouble(needed, silent, behind)
+    if not why and row["damaged"]:
+        why = f"damaged at {', '.join(row['damaged'])}"
     if not why and (len(route.voters) < voters_wanted or len(by_peer) < min(2, len(alive))):
         why = "it has fewer replicas than the mesh could give it"
     return row | {

@@ -23,10 +23,12 @@ STORE = FileKind(
             "INSERT INTO meta VALUES ('is_copy', 0)",
         ),
     ),
-    damage_advice="Check the disk. If other peers hold replicas of its partitions, move the file "
-    "and its -wal file away, and start the peer again: it joins with new replicas. "
-    "Otherwise restore it from a backup. Without one, delete the file journal.stamp beside it, "
-    "start the peer, and run `mesh recover`: it names the damaged partitions and keeps the others",
+    damage_advice="Check the disk. If `mesh partitions` shows a leader for every partition without "
+    "this peer, move the file and its -wal file away, and start the peer again: it joins with new "
+    "replicas. Otherwise keep the file, because discarding the stores of a majority of the peers "
+    "loses data. In that case delete the file journal.stamp beside each damaged store, start all "
+    "peers, and run `mesh recover`: it uses the undamaged replicas, and names the partitions that "
+    "have none. Only a backup can bring those back",
     # Locks the file for this process, whose connections then share it without system calls.
     vfs="unix-excl",
 )

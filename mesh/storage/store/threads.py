@@ -22,7 +22,7 @@ from mesh.storage.errors import StorageFailed
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
 from protocols.errors import StorageCorrupt
-from protocols.partitions.checksum import checksum_of
+from protocols.partitions.checksum import DAMAGED, checksum_of
 from protocols.partitions.store import (
     LAST_KEY,
     ChangeRows,
@@ -192,8 +192,12 @@ class StoreThreads:
             self._snapshots_closed += 1
 
     def _compute(self, reader: StoreReader, request: ComputeChecksum) -> None:
-        with contextlib.closing(reader.rows(request.space, b"", LAST_KEY)) as rows:
-            digest = checksum_of(itertools.takewhile(lambda _: not self._is_closing, rows))
+        try:
+            with contextlib.closing(reader.rows(request.space, b"", LAST_KEY)) as rows:
+                digest = checksum_of(itertools.takewhile(lambda _: not self._is_closing, rows))
+        except StorageCorrupt:
+            # All replicas compute a checksum at once, so stopping here could cost a majority.
+            digest = DAMAGED
         if not self._is_closing:
             self._answer(ChecksumComputed(request.request, digest))
 
