@@ -294,7 +294,7 @@ def _is_epoch(entry: Any, epoch: int, timeout_s: float = TAKE_OFF_S) -> Any:
 
 def take_off(
     folder: Any, entry: Any, root_key: Path | None, elector: str, timeout_s: float = TAKE_OFF_S
-) -> bool:
+) -> str:
     """Takes an elector off the list before it is revoked, where the others can at once.
 
     Args:
@@ -305,8 +305,7 @@ def take_off(
         timeout_s: how long the electors have to commit the change.
 
     Returns:
-        Whether it is one no more. It is where the key is not there, no quorum is without it,
-        or they have not settled it soon: a revocation does not wait for that.
+        Why it is still an elector and what to try, or "" if it is one no more.
     """
     from mesh.local.ask import NoAnswer, QuestionRefused, ask
     from mesh.local.leaving import THERE
@@ -317,16 +316,22 @@ def take_off(
 
     try:
         root = present_root(folder, root_key)
-    except ConfigurationError:
-        return False
+    except ConfigurationError as error:
+        return f"that needs the root key (--root-key): {error}"
     # An earlier command's proposal may be committed at any moment, here or further down.
     told = ask_peer(entry, "electorate", None)
     if elector not in told["electors"]:
-        return True
+        return ""
     states = {row["id"]: row["state"] for row in ask_peer(entry, "peers", None)}
     others = [each for each in told["electors"] if each != elector]
-    if not others or sum(states.get(each) in THERE for each in others) < told["quorum"]:
-        return False
+    if not others:
+        return "a mesh needs at least one. Add another with `mesh electors add PEER` first"
+    if (running := sum(states.get(each) in THERE for each in others)) < told["quorum"]:
+        return (
+            f"that takes {told['quorum']} votes, and the other running electors have {running}. "
+            f"Start any that are down, or run `mesh electors remove {elector}`, which counts its "
+            "own vote too, and then repeat this command"
+        )
     epoch = told["epoch"] + 1
     bundle = make_bundle(root, epoch, tuple(map(peer_of_text, others)))
     try:
@@ -334,7 +339,9 @@ def take_off(
     except (NoAnswer, QuestionRefused) as error:
         if elector in ask_peer(entry, "electorate", None)["electors"]:
             fail(f"{entry.name}: {error}", FAILED)
-    return elector not in _is_epoch(entry, epoch, timeout_s)["electors"]
+    if elector in _is_epoch(entry, epoch, timeout_s)["electors"]:
+        return f"they did not commit the change within {timeout_s:g} s; {PROPOSED}"
+    return ""
 
 
 def _check_list(electors: list[str]) -> None:

@@ -179,12 +179,10 @@ def _leave_electorate(folder: Any, entry: Any, root_key: Path | None, others: li
     electors = ask_peer(others[0], "electorate", None)["electors"]
     if entry.id not in electors:
         return
-    if not take_off(folder, others[0], root_key, entry.id, SETTLE_S):
+    if why := take_off(folder, others[0], root_key, entry.id, SETTLE_S):
         fail(
             f"{entry.name} is one of {len(electors)} electors, and could not be removed from "
-            "their list: that needs the root key (--root-key) and a quorum without its own vote. "
-            f"`mesh electors remove {entry.name}` counts its vote too, and `mesh electors replace "
-            f"{entry.name} PEER` puts another peer in its place",
+            f"their list: {why}",
             FAILED,
         )
     say(

@@ -6,6 +6,7 @@ import pytest
 
 from mesh.cli import electors, remove
 from mesh.local.ask import QuestionRefused
+from protocols.errors import ConfigurationError
 from protocols.identity import text_id
 
 IDS = [text_id(bytes([number]) * 32) for number in range(4)]
@@ -51,3 +52,27 @@ def test_a_removal_accepts_that_an_earlier_proposal_is_committed_meanwhile(monke
     monkeypatch.setattr("protocols.voting.electorate.make_bundle", lambda *_: b"")
     leaving = SimpleNamespace(name="peer-4", id=IDS[3])
     remove._leave_electorate(None, leaving, None, [STAYING])  # noqa: SLF001
+
+
+@pytest.mark.parametrize("has_key", [True, False])
+def test_a_refused_removal_asks_for_the_root_key_only_if_it_is_missing(
+    monkeypatch, capsys, has_key
+):
+    def ask(socket, verb, arguments, timeout_s):
+        if verb == "peers":
+            return [{"id": each, "state": "alive"} for each in IDS[:2]]
+        return {"epoch": 0, "electors": IDS[:2], "quorum": 2}
+
+    def present_root(*_):
+        if not has_key:
+            raise ConfigurationError("root.key is missing")
+
+    monkeypatch.setattr("mesh.local.ask.ask", ask)
+    monkeypatch.setattr("mesh.storage.electorate.present_root", present_root)
+    leaving = SimpleNamespace(name="peer-2", id=IDS[1])
+    with pytest.raises(SystemExit) as end:
+        remove._leave_electorate(None, leaving, None, [STAYING])  # noqa: SLF001
+    told = capsys.readouterr().err
+    assert end.value.code == 1
+    assert ("--root-key" in told) != has_key
+    assert ("`mesh electors remove " in told) == has_key
