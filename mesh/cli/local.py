@@ -28,6 +28,7 @@ from mesh.cli.output import (
     FAILED,
     NO_PEER,
     TIMED_OUT,
+    USAGE,
     dir_words,
     fail,
     print_json,
@@ -194,6 +195,9 @@ def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> N
     from mesh.runtime.process import converging, launcher
 
     convergence = converging.wait_converged(folder, CONVERGE_S, expected=started)
+    if convergence.damaged:
+        ended = [f"{name} ended: {why}" for name, why in sorted(convergence.damaged.items())]
+        fail("\n".join([*ended, "the other peers keep running; `mesh down` stops them"]), USAGE)
     seconds = time.monotonic() - begin
     revoked = [name for name in started if folder.peer_folder(name).revoked.exists()]
     if revoked:

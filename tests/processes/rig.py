@@ -91,6 +91,7 @@ class LocalMesh:
     def converge(self, started: Sequence[str] = ()) -> None:
         """Waits until all running peers see each other and their skills."""
         convergence = wait_converged(self.folder, STARTING_S, expected=started)
+        assert not convergence.damaged, convergence.damaged
         assert convergence.converged, f"waiting for {convergence.waiting_for}"
 
     def down(self) -> None:

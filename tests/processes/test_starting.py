@@ -179,3 +179,14 @@ def test_a_nursery_that_is_told_of_nobody_starts_nobody() -> None:
         check=False,
     )
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "", "")
+
+
+def test_up_leaves_the_healthy_peers_running_if_a_store_is_damaged(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        mesh.cli("down")
+        store = mesh.folder.peer_folder("peer-2").store
+        store.write_bytes(b"this is not what was written here" * 300)
+        ran = mesh.cli("up", "--detach", expect=USAGE)
+        assert f"{store} is damaged" in ran.err
+        assert [peer["state"] for peer in mesh.cli("peers").rows] == ["alive", "down", "alive"]
+        assert mesh.cli("call", "echo", "text=x", "--key", "one").row["state"] == "done"

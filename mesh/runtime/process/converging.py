@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from mesh.local.ask import NoAnswer, QuestionRefused, ask
-from mesh.local.discovery import PeerEntry
+from mesh.local.discovery import DAMAGED_FILE, PeerEntry, read_note
 from mesh.runtime.process.launcher import ANSWER_S, POLL_S, running
 from mesh.runtime.process.readiness import are_leaders_final, awaited_of_partitions
 from mesh.runtime.process_table import is_paused
@@ -32,6 +32,8 @@ class Convergence(msgspec.Struct, frozen=True):
     waiting_for: str
     left: tuple[str, ...] = ()
     """Peers that were drained and have said goodbye; their processes still run."""
+    damaged: dict[str, str] = {}
+    """The error of each peer that stopped because its data is damaged, by name."""
 
 
 def wait_converged(
@@ -46,7 +48,8 @@ def wait_converged(
 
     Paused peers can see nothing, and those that left are seen by nobody: neither are
     waited for. `expected` names peers that were started just now: one of them that does
-    not run has ended already. A peer that learns that it was revoked is not waited for either.
+    not run has ended already. A peer that learns that it was revoked is not waited for either,
+    and nor is one that stops on damaged data while others run.
 
     Raises:
         ConfigurationError: a peer ended, and what it logged last; or all are paused or left.
@@ -68,23 +71,27 @@ def wait_converged(
         )
     entries = [entry for entry in folder.peers() if entry.name not in away]
     asked = list(entries)
+    damaged: dict[str, str] = {}
     while True:
         statuses, waiting_for = _look(entries, asked, started)
         if not waiting_for:
             if started <= {*expected}:
                 _wait_for_handovers(entries, statuses, min(ends, time.monotonic() + HANDOVERS_S))
-            return Convergence(True, statuses, "", tuple(sorted(left)))
+            return Convergence(True, statuses, "", tuple(sorted(left)), damaged)
         if time.monotonic() > ends:
-            return Convergence(False, _statuses(entries), waiting_for, tuple(sorted(left)))
+            return Convergence(False, _statuses(entries), waiting_for, tuple(sorted(left)), damaged)
         alive = set(running(folder)) - away
         # A peer notes its revocation before it ends, so this must be read after `alive`.
         revoked = {name for name in started if folder.peer_folder(name).revoked.exists()}
         if revoked and revoked == started:
-            return Convergence(True, {}, "", tuple(sorted(left)))
+            return Convergence(True, {}, "", tuple(sorted(left)), damaged)
         away, started, alive = away | revoked, started - revoked, alive - revoked
         entries = [entry for entry in entries if entry.name not in revoked]
         for name in sorted(started - alive):
-            raise ConfigurationError(f"{name} ended: {log_tail(folder, name)}")
+            damage = read_note(folder.peer_folder(name).path / DAMAGED_FILE)
+            if not damage or not alive:
+                raise ConfigurationError(f"{name} ended: {log_tail(folder, name)}")
+            damaged[name] = damage
         started = alive
         if progress is not None:
             progress(waiting_for)
