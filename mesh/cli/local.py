@@ -328,7 +328,8 @@ def peers(
 
     ALIVE is the number of members that the peer sees alive. LEADS and REPLICAS count the partitions
     that it leads and that it has a replica of. LAG is how many committed entries its slowest
-    replica lacks. COPIES is the number of copies of the least replicated partition.
+    replica lacks. COPIES is the number of copies of the least replicated partition, and so is the
+    same in every row.
     """
     from mesh.local.ask import NoAnswer, QuestionRefused, ask
     from mesh.local.replication import AWAY, ask_partitions, kept, share_of

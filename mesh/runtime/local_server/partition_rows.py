@@ -25,6 +25,7 @@ def partition_row(
     voters_wanted: int,
     alive: Collection[bytes],
     name_of: NameOf,
+    left: Collection[bytes] = (),
 ) -> dict[str, Any]:
     """Describe a partition as `mesh partitions` prints it.
 
@@ -35,6 +36,7 @@ def partition_row(
         voters_wanted: See `wanted_voters`.
         alive: The peers that this peer takes to be alive, and that may hold replicas.
         name_of: Gives a peer's name.
+        left: The peers that have said goodbye. A leader notices that only after a timeout.
     """
 
     def names(replicas: Collection[bytes]) -> list[str]:
@@ -65,8 +67,8 @@ def partition_row(
     # A peer that lost its store has two replicas for a while. The voter is listed first.
     by_peer = {peer_of(each.replica): each for each in reversed(report.replicas)}
     by_name = dict(sorted(((name_of(k), v) for k, v in by_peer.items()), key=lambda it: it[0]))
-    silent = [name for name, each in by_name.items() if not each.answers]
-    behind = [name for name, each in by_name.items() if each.answers and _is_behind(each, report)]
+    silent = [name for name, it in by_name.items() if not it.answers or peer_of(it.replica) in left]
+    behind = [name for name, it in by_name.items() if name not in silent and _is_behind(it, report)]
     row |= {
         "commit_index": report.commit_index,
         "lag": {name: each.lag for name, each in by_name.items()},

@@ -53,6 +53,7 @@ class PartitionService:
     def __init__(self, core: PeerCore, driver: CommandSink, views: Views) -> None:
         """Take the core and its views, which are only read, and the driver."""
         self._partitions = core.partitions
+        self._gossip = core.gossip
         self._driver = driver
         self._views = views
         self._number = core.boot << 32
@@ -88,6 +89,7 @@ class PartitionService:
         peers = self._views.eligible_peers()
         voters = wanted_voters(self._partitions.replication, len(peers))
         separate = sorted(map(self._views.name_of, self._partitions.separate_members))
+        left = {member.peer for member in self._gossip.members() if member.state == "left"}
         return [
             partition_row(
                 partition,
@@ -96,6 +98,7 @@ class PartitionService:
                 voters,
                 peers,
                 self._views.name_of,
+                left,
             )
             | {"separate": separate}
             for partition in range(self._count)

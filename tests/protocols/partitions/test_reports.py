@@ -136,3 +136,11 @@ def test_doctor_says_when_the_replicas_could_not_be_compared():
     row = row_at(cluster, "a", cluster.route(), "abc")
     assert levels(row, True)["checksums"] == "warning"
     assert levels(row | {"checksums": {"a": "1", "b": "2"}}, True)["checksums"] == "problem"
+
+
+def test_a_peer_that_has_said_goodbye_is_no_copy_although_its_leader_heard_it_lately():
+    cluster = filled("abc")
+    gone, asking = cluster.followers()
+    report, alive = report_at(cluster, asking), {id_of(name) for name in "abc" if name != gone}
+    row = partition_row(0, None, report, 1, alive, name_of, left={id_of(gone)})
+    assert (row["healthy"], row["copies"], row["silent"]) == (False, 2, [gone])
