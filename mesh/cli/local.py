@@ -364,7 +364,7 @@ def peers(
     ]
     partitions = ask_partitions(answering, SILENT_S)
     for row in rows:
-        row.update(kept(partitions, row["state"] in AWAY) | share_of(row["name"], partitions))
+        row.update(kept(partitions, row["state"] in AWAY) | share_of(row["id"], partitions))
     if as_json:
         for row in rows:
             print_json(row)

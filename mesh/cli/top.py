@@ -122,7 +122,7 @@ class Watch:
             if member["id"] not in known:
                 rows.append(row)
         self.partitions = ask_partitions(sockets[:1], ASK_S) or []
-        return [row | share_of(row["name"], self.partitions) for row in rows]
+        return [row | share_of(row["id"], self.partitions) for row in rows]
 
     def _read(self) -> None:
         from mesh.telemetry.event_text import clock, told

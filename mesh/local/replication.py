@@ -38,14 +38,18 @@ def ask_partitions(
     return rows
 
 
-def share_of(name: str, rows: list[Row] | None) -> Row:
-    """Return how many partitions a peer leads and holds, and the greatest lag of its replicas."""
+def share_of(peer: str, rows: list[Row] | None) -> Row:
+    """Return how many partitions a peer leads and holds, and the greatest lag of its replicas.
+
+    The peer is given by its id, because a new peer may have the name of a dead one.
+    """
     if not rows:
         return {"leads": None, "replicas": None, "lag": None}
+    held = [(row["names"][peer], row) for row in rows if peer in row.get("names", ())]
     return {
-        "leads": sum(row["leader"] == name for row in rows),
-        "replicas": sum(name in row["replicas"] for row in rows),
-        "lag": max((row["lag"][name] for row in rows if name in row["lag"]), default=None),
+        "leads": sum(row["leader"] == name for name, row in held),
+        "replicas": len(held),
+        "lag": max((row["lag"][name] for name, row in held if name in row["lag"]), default=None),
     }
 
 

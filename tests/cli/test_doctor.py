@@ -403,3 +403,14 @@ def test_discarding_a_damaged_store_is_advised_only_if_the_others_are_a_majority
     assert "b cannot read its rows of partition 0" in found.found
     assert ("partitions.db*" in found.remedy) == may_discard
     assert ("`mesh recover`" in found.remedy) != may_discard
+
+
+def test_a_dead_member_whose_name_a_live_one_has_is_to_be_revoked_by_its_id(
+    folder: MeshFolder,
+) -> None:
+    old = {"id": "old-id", "name": "c", "state": "dead"}
+    new = {"id": "new-id", "name": "c", "state": "alive"}
+    for peer in (seen("one", status={"members": [old, new]}), seen("c", status={"members": [old]})):
+        told = peer_checks.look(MeshOfNobody(folder), [peer])
+        (found,) = [each for each in told if each.check == "member"]
+        assert "`mesh revoke old-id`" in found.remedy

@@ -355,18 +355,29 @@ def _remedy(member: Missing | None, by: str) -> tuple[str, str]:
 
 def _members(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Finding]:
     """Members that somebody here takes for suspect or dead."""
-    by_name = {each.name: each for each in missing.values()}
-    doubted: dict[tuple[str, str], list[str]] = {}
+    doubted: dict[tuple[str, str, str], list[str]] = {}
     over: set[str] = set()
+    alive = {peer.name: peer.id for peer in peers}
     for peer in peers:
         for member in peer.status["members"]:
+            if member["state"] == "alive":
+                alive[member["name"]] = member["id"]
             if member["state"] in ("suspect", "dead"):
-                doubted.setdefault((member["name"], member["state"]), []).append(peer.name)
+                key = member["name"], member["state"], member["id"]
+                doubted.setdefault(key, []).append(peer.name)
                 if (member.get("credential_ends") or math.inf) < time.time():
-                    over.add(member["name"])
-    for (name, state), by in sorted(doubted.items()):
+                    over.add(member["id"])
+    for (name, state, member_id), by in sorted(doubted.items()):
         found = f"{state}, as {', '.join(by)} {'sees' if len(by) == 1 else 'see'} it"
-        if name in over:
+        if state == "dead" and alive.get(name, member_id) != member_id:
+            yield Finding(
+                "member", name, "warning", f"{found}; a live member has the same name",
+                "a new peer does not take the place of an old one by having its name, so the old "
+                "one still counts as a member",
+                f"if the old peer is gone for good, run `mesh revoke {member_id}`",
+            )  # fmt: skip
+            continue
+        if member_id in over:
             yield Finding(
                 "member", name, "warning", f"{found}: its credential has expired",
                 "other peers ignore a peer that has no valid credential",
@@ -374,7 +385,7 @@ def _members(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Finding
                 "this peer's host",
             )  # fmt: skip
             continue
-        yield Finding("member", name, "warning", found, *_remedy(by_name.get(name), by[0]))
+        yield Finding("member", name, "warning", found, *_remedy(missing.get(member_id), by[0]))
 
 
 def _namesakes(peers: list[Seen]) -> Iterator[Finding]:

@@ -1,8 +1,10 @@
 """Partitions as plain values for clients, and the rule for what counts as healthy."""
 
+from collections import Counter
 from collections.abc import Callable, Collection
 from typing import Any
 
+from protocols.identity import text_id
 from protocols.partitions.checksum import DAMAGED
 from protocols.partitions.reports import ReplicaReport, Report
 from protocols.partitions.routes import Route, peer_of
@@ -16,6 +18,12 @@ NameOf = Callable[[bytes], str]
 def wanted_voters(replication: int, peers: int) -> int:
     """Return how many voters a partition should have if so many live peers may hold replicas."""
     return replication if peers >= replication else 3 if peers >= 3 else 1
+
+
+def distinct_names(names: dict[bytes, str]) -> dict[bytes, str]:
+    """Replace each name that several of these peers have with the peer's id."""
+    counts = Counter(names.values())
+    return {peer: name if counts[name] == 1 else text_id(peer) for peer, name in names.items()}
 
 
 def partition_row(
@@ -35,7 +43,7 @@ def partition_row(
         report: What its leader has just said, or None if no leader answered.
         voters_wanted: See `wanted_voters`.
         alive: The peers that this peer takes to be alive, and that may hold replicas.
-        name_of: Gives a peer's name.
+        name_of: Gives a peer's name, which must differ from those of the others.
         left: The peers that have said goodbye. A leader notices that only after a timeout.
     """
 
@@ -43,11 +51,13 @@ def partition_row(
         return sorted(name_of(peer) for peer in set(map(peer_of, replicas)))
 
     route = route if report is None else report.route
+    holders = [] if route is None else map(peer_of, route.replicas)
     row: dict[str, Any] = {
         "partition": partition,
         "leader": None,
         "term": 0 if route is None else route.term,
         "replicas": [] if route is None else names(route.replicas),
+        "names": {text_id(peer): name_of(peer) for peer in holders},
         "healthy": False,
         "voters": [] if route is None else names(route.voters),
         "generation": 0 if route is None else route.generation.number,

@@ -13,11 +13,12 @@ import trio
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
-from mesh.runtime.local_server.partition_rows import partition_row, wanted_voters
+from mesh.runtime.local_server.partition_rows import distinct_names, partition_row, wanted_voters
 from mesh.runtime.local_server.views import Views
 from protocols.partitions.commands import RequestReports
 from protocols.partitions.events import LeaderReported
 from protocols.partitions.reports import ComparisonWanted, Report
+from protocols.partitions.routes import peer_of
 
 REPEAT_S = 0.25
 WAIT_LIMIT_MS = 20_000
@@ -90,18 +91,23 @@ class PartitionService:
         voters = wanted_voters(self._partitions.replication, len(peers))
         separate = sorted(map(self._views.name_of, self._partitions.separate_members))
         left = {member.peer for member in self._gossip.members() if member.state == "left"}
+        routes = [self._partitions.route(partition) for partition in range(self._count)]
+        replicas = [it for route in routes if route is not None for it in route.replicas]
+        replicas += [it for report in reports.values() for it in report.route.replicas]
+        shown = self._views.alive_peers() | set(map(peer_of, replicas))
+        names = distinct_names({peer: self._views.name_of(peer) for peer in shown})
         return [
             partition_row(
                 partition,
-                self._partitions.route(partition),
+                route,
                 reports.get(partition),
                 voters,
                 peers,
-                self._views.name_of,
+                lambda peer: names.get(peer) or self._views.name_of(peer),
                 left,
             )
             | {"separate": separate}
-            for partition in range(self._count)
+            for partition, route in enumerate(routes)
         ]
 
     @property

@@ -3,7 +3,14 @@
 import time
 
 from mesh.cli.doctor.partitions import findings
-from mesh.runtime.local_server.partition_rows import LAG_LIMIT, partition_row, wanted_voters
+from mesh.local.replication import share_of
+from mesh.runtime.local_server.partition_rows import (
+    LAG_LIMIT,
+    distinct_names,
+    partition_row,
+    wanted_voters,
+)
+from protocols.identity import text_id
 from protocols.partitions.commands import RequestReports
 from protocols.partitions.events import LeaderReported, ReplicasCompared
 from protocols.partitions.layout import read_replicas
@@ -144,3 +151,14 @@ def test_a_peer_that_has_said_goodbye_is_no_copy_although_its_leader_heard_it_la
     report, alive = report_at(cluster, asking), {id_of(name) for name in "abc" if name != gone}
     row = partition_row(0, None, report, 1, alive, name_of, left={id_of(gone)})
     assert (row["healthy"], row["copies"], row["silent"]) == (False, 2, [gone])
+
+
+def test_a_new_peer_does_not_get_the_figures_of_a_dead_one_with_its_name():
+    cluster = filled("abc")
+    new, old = id_of("d"), id_of("c")
+    names = distinct_names({id_of("a"): "a", id_of("b"): "b", old: "c", new: "c"})
+    row = partition_row(0, None, report_at(cluster, "a"), 3, names, names.__getitem__)
+    assert row["replicas"] == sorted(["a", "b", text_id(old)])
+    assert share_of(text_id(new), [row]) == {"leads": 0, "replicas": 0, "lag": None}
+    assert share_of(text_id(old), [row])["replicas"] == 1
+    assert share_of(text_id(id_of(cluster.leader())), [row])["leads"] == 1
