@@ -41,7 +41,7 @@ def add_stray_row(mesh: LocalMesh, name: str) -> None:
 
 
 def add_damaged_row(mesh: LocalMesh, name: str, partition: int) -> None:
-    """Give a stopped peer's replica a row with a wrong checksum, which only a comparison reads."""
+    """Give a stopped peer's replica a row with a wrong checksum. A leader would stop on it."""
     path = mesh.folder.peer_folder(name).store
     with closing(StoreReader(path)) as reader:
         (record,) = [each for each in read_replicas(reader) if each.partition == partition]
@@ -124,14 +124,16 @@ def test_doctor_finds_a_replica_that_differs_and_its_remedy_works(tmp_path) -> N
 def test_doctor_stops_no_damaged_peer_and_its_remedy_works(tmp_path) -> None:
     with local_mesh(tmp_path, 3) as mesh:
         task = mesh.cli("call", "echo", "text=x", "--key", "one").row["task"]
-        mesh.cli("down")
-        add_damaged_row(mesh, "peer-2", 0)
-        add_damaged_row(mesh, "peer-3", 1)
-        mesh.up()
-        wait_until_healthy(mesh)
+        until_balanced(mesh)
+        led = [row["partition"] for row in mesh.cli("partitions").rows if row["leader"] == "peer-1"]
+        for name, partition in zip(NAMES[1:], led, strict=False):
+            mesh.cli("down", name)
+            add_damaged_row(mesh, name, partition)
+            mesh.up()
+            wait_until_healthy(mesh)
         found = findings(mesh)
         assert [peer["state"] for peer in mesh.cli("peers").rows] == ["alive"] * 3
-        assert found["checksums"]["subject"] == "partitions 0, 1"
+        assert found["checksums"]["subject"] == f"partitions {led[0]}, {led[1]}"
         assert "`mesh down peer-2 peer-3`" in found["checksums"]["remedy"]
         assert "not checked" in found["workflows"]["found"]
         assert "damaged at peer-2" in text_of(mesh, "logs", "--kind", "partitions")
