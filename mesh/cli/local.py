@@ -28,6 +28,7 @@ from mesh.cli.output import (
     FAILED,
     NO_PEER,
     TIMED_OUT,
+    USAGE,
     dir_words,
     fail,
     print_json,
@@ -194,6 +195,9 @@ def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> N
     from mesh.runtime.process import converging, launcher
 
     convergence = converging.wait_converged(folder, CONVERGE_S, expected=started)
+    if convergence.damaged:
+        ended = [f"{name} ended: {why}" for name, why in sorted(convergence.damaged.items())]
+        fail("\n".join([*ended, "the other peers keep running; `mesh down` stops them"]), USAGE)
     seconds = time.monotonic() - begin
     revoked = [name for name in started if folder.peer_folder(name).revoked.exists()]
     if revoked:
@@ -324,7 +328,8 @@ def peers(
 
     ALIVE is the number of members that the peer sees alive. LEADS and REPLICAS count the partitions
     that it leads and that it has a replica of. LAG is how many committed entries its slowest
-    replica lacks. COPIES is the number of copies of the least replicated partition.
+    replica lacks. COPIES is the number of copies of the least replicated partition, and so is the
+    same in every row.
     """
     from mesh.local.ask import NoAnswer, QuestionRefused, ask
     from mesh.local.replication import AWAY, ask_partitions, kept, share_of
@@ -359,7 +364,7 @@ def peers(
     ]
     partitions = ask_partitions(answering, SILENT_S)
     for row in rows:
-        row.update(kept(partitions, row["state"] in AWAY) | share_of(row["name"], partitions))
+        row.update(kept(partitions, row["state"] in AWAY) | share_of(row["id"], partitions))
     if as_json:
         for row in rows:
             print_json(row)

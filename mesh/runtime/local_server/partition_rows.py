@@ -1,8 +1,11 @@
 """Partitions as plain values for clients, and the rule for what counts as healthy."""
 
+from collections import Counter
 from collections.abc import Callable, Collection
 from typing import Any
 
+from protocols.identity import text_id
+from protocols.partitions.checksum import DAMAGED
 from protocols.partitions.reports import ReplicaReport, Report
 from protocols.partitions.routes import Route, peer_of
 
@@ -17,6 +20,12 @@ def wanted_voters(replication: int, peers: int) -> int:
     return replication if peers >= replication else 3 if peers >= 3 else 1
 
 
+def distinct_names(names: dict[bytes, str]) -> dict[bytes, str]:
+    """Replace each name that several of these peers have with the peer's id."""
+    counts = Counter(names.values())
+    return {peer: name if counts[name] == 1 else text_id(peer) for peer, name in names.items()}
+
+
 def partition_row(
     partition: int,
     route: Route | None,
@@ -24,6 +33,7 @@ def partition_row(
     voters_wanted: int,
     alive: Collection[bytes],
     name_of: NameOf,
+    left: Collection[bytes] = (),
 ) -> dict[str, Any]:
     """Describe a partition as `mesh partitions` prints it.
 
@@ -33,18 +43,21 @@ def partition_row(
         report: What its leader has just said, or None if no leader answered.
         voters_wanted: See `wanted_voters`.
         alive: The peers that this peer takes to be alive, and that may hold replicas.
-        name_of: Gives a peer's name.
+        name_of: Gives a peer's name, which must differ from those of the others.
+        left: The peers that have said goodbye. A leader notices that only after a timeout.
     """
 
     def names(replicas: Collection[bytes]) -> list[str]:
         return sorted(name_of(peer) for peer in set(map(peer_of, replicas)))
 
     route = route if report is None else report.route
+    holders = [] if route is None else map(peer_of, route.replicas)
     row: dict[str, Any] = {
         "partition": partition,
         "leader": None,
         "term": 0 if route is None else route.term,
         "replicas": [] if route is None else names(route.replicas),
+        "names": {text_id(peer): name_of(peer) for peer in holders},
         "healthy": False,
         "voters": [] if route is None else names(route.voters),
         "generation": 0 if route is None else route.generation.number,
@@ -54,6 +67,7 @@ def partition_row(
         "silent": [],
         "behind": [],
         "checksums": None,
+        "damaged": [],
         "why": "no leader answers",
     }
     if route is None:
@@ -63,8 +77,8 @@ def partition_row(
     # A peer that lost its store has two replicas for a while. The voter is listed first.
     by_peer = {peer_of(each.replica): each for each in reversed(report.replicas)}
     by_name = dict(sorted(((name_of(k), v) for k, v in by_peer.items()), key=lambda it: it[0]))
-    silent = [name for name, each in by_name.items() if not each.answers]
-    behind = [name for name, each in by_name.items() if each.answers and _is_behind(each, report)]
+    silent = [name for name, it in by_name.items() if not it.answers or peer_of(it.replica) in left]
+    behind = [name for name, it in by_name.items() if name not in silent and _is_behind(it, report)]
     row |= {
         "commit_index": report.commit_index,
         "lag": {name: each.lag for name, each in by_name.items()},
@@ -72,12 +86,16 @@ def partition_row(
         "behind": behind,
     }
     if report.compared_index:
-        row["checksums"] = {name: it.checksum.hex() for name, it in by_name.items() if it.checksum}
+        given = {name: it.checksum for name, it in by_name.items() if it.checksum}
+        row["checksums"] = {name: it.hex() for name, it in given.items() if it != DAMAGED}
+        row["damaged"] = [name for name, it in given.items() if it == DAMAGED]
     if 2 * len([name for name in row["voters"] if name not in silent]) <= len(row["voters"]):
         return row | {"why": "its leader has no majority"}
     # Beside a sole voter, the learner has the only other copy.
     needed = row["voters"] if len(route.voters) > 1 else row["replicas"]
     why = _trouble(needed, silent, behind)
+    if not why and row["damaged"]:
+        why = f"damaged at {', '.join(row['damaged'])}"
     if not why and (len(route.voters) < voters_wanted or len(by_peer) < min(2, len(alive))):
         why = "it has fewer replicas than the mesh could give it"
     return row | {
