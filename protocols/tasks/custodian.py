@@ -282,19 +282,7 @@ class Custodian:
     def wake(self, now: Now) -> None:
         """Run the timers that are due."""
         mono = now.monotonic_ns
-        is_late = mono - self.timers.next() > LATE_NS
-        for what, task in self.timers.due(mono):
-            self.pools.touch(task.pool)
-            if what == RETRY:
-                self.outcomes.due(task)
-            elif what == CLAIM and is_late:
-                # This process was paused, so the attempts' requests may still be unread.
-                self.attempts.await_claims(task, now)
-            elif what == CLAIM:
-                self.stopping.claimed(task, now)
-            else:
-                why = f"its deadline passed {_meanwhile(task)}"
-                self.attempts.stop(task, EXPIRED, "Expired", why, now)
+        self._run_task_timers(now)
         self.open_steps.wake(now)
         self.step_requests.wake(now)
         self.register_rows.sweep(now)
@@ -309,6 +297,22 @@ class Custodian:
         self._direct.wake(now)
         self.breakers.wake(mono)
         self.pools.wake(mono)
+
+    def _run_task_timers(self, now: Now) -> None:
+        mono = now.monotonic_ns
+        is_late = mono - self.timers.next() > LATE_NS
+        for what, task in self.timers.due(mono):
+            self.pools.touch(task.pool)
+            if what == RETRY:
+                self.outcomes.due(task)
+            elif what == CLAIM and is_late:
+                # This process was paused, so the attempts' requests may still be unread.
+                self.attempts.await_claims(task, now)
+            elif what == CLAIM:
+                self.stopping.claimed(task, now)
+            else:
+                why = f"its deadline passed {_meanwhile(task, self._outbox)}"
+                self.attempts.stop(task, EXPIRED, "Expired", why, now)
 
     def end_step(self, now: Now) -> bool:
         """Close a step and commit its changes. Return whether imports or probes may be due."""
@@ -336,6 +340,9 @@ class Custodian:
         """Record and report the tasks that have ended, and assign waiting tasks to slots."""
         mono = now.monotonic_ns
         attempts = self.attempts
+        if self.timers.next() <= mono:
+            # After a takeover or a pause, tasks would be placed before `wake` has expired them.
+            self._run_task_timers(now)
         if self.claims.news:
             news, self.claims.news = self.claims.news, set()
             self.step_requests.keys_changed(news, now)
@@ -436,10 +443,12 @@ class Custodian:
         self.pools.check(self.store.tasks.values())
 
 
-def _meanwhile(task: Task) -> str:
+def _meanwhile(task: Task, outbox: CustodianOutbox) -> str:
     """Describe what an undecided task is doing, for the message of its expiry."""
     if task.waits_for:
         return f"while it waited for {task.waits_for}"
+    if task.current is not None and outbox.is_held(task.current.ticket):
+        return "while its attempt waited to be replicated"
     if task.state == RUNNING:
         return "with an attempt under way"
     if task.state == WAITING:

@@ -140,7 +140,8 @@ class Failover:
         """Let go of a partition's tasks. Return those whose ends were about to be reported."""
         custodian, store = self._custodian, self._custodian.store
         if self._postponed.pop(number, None) is not None:
-            return custodian.outbox.lose(number, store.tasks)  # Loading may have made commits.
+            # Loading may have made commits.
+            return custodian.outbox.lose(number, store.tasks, now.monotonic_ns)
         if custodian.partitions.by_number.pop(number, None) is None:
             return []
         self._leaders.ended(number, now.monotonic_ns)
@@ -149,6 +150,6 @@ class Failover:
         custodian.settlements.leadership_ended(number)
         tasks = {task.id: task for task in store.tasks.values() if task.partition == number}
         custodian.leave(tasks.values())
-        untold = custodian.outbox.lose(number, store.tasks)
+        untold = custodian.outbox.lose(number, store.tasks, now.monotonic_ns)
         custodian.followers.moved([task for task in tasks if task not in store.frozen])
         return [task for task in untold if task not in tasks or tasks[task].is_watched]

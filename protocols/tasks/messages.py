@@ -90,6 +90,10 @@ class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
     recording_us: CountField = 0
 
 
+NO_TIME_MS = 1
+"""The `deadline_ms` of a job whose deadline has passed, because 0 means that it has none."""
+
+
 class Job(msgspec.Struct, frozen=True, array_like=True):
     """One attempt at one task, as a worker's peer gets it.
 
@@ -153,6 +157,7 @@ COMPENSATED = "compensated"
 """The undo steps of a workflow that was cancelled or failed have run."""
 SUSPECT = "suspect"
 LEASE_OVER = "lease-over"
+TOO_LATE = "too-late"
 RETURNED = "returned"
 NOT_HELD = "not-held"
 
@@ -165,6 +170,7 @@ class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
     - ``no-slot``, ``no-skill``, ``busy`` or ``sick``.
     - ``suspect``: it already has another task that is suspected of being poison.
     - ``lease-over``: by its clock the attempt's lease has ended.
+    - ``too-late``: the task's deadline passed before the attempt could start.
     - ``returned``: the attempt had not started when its leader reclaimed it, or another leader has
       an attempt of that task and number there, or a later generation has adopted one.
     - ``not-held``: the answer to `Adopt`.
@@ -177,7 +183,7 @@ class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
     @property
     def keeps_slot(self) -> bool:
         """Whether another task may have the slot."""
-        return self.reason in (SUSPECT, LEASE_OVER, RETURNED)
+        return self.reason in (SUSPECT, LEASE_OVER, TOO_LATE, RETURNED)
 
 
 class Outcome(msgspec.Struct, frozen=True, array_like=True):

@@ -457,7 +457,9 @@ class Tasks:
         self._load_postponed(now)
 
     def _on_committed(self, command: RowsCommitted, now: Now) -> None:
-        self._custodian.outbox.committed(command.partition, command.number, command.copies)
+        self._custodian.outbox.committed(
+            command.partition, command.number, command.copies, now.monotonic_ns
+        )
         self._custodian.promotion.committed(command.partition)
         self._custodian.settlements.committed(command.partition)
         self._load_postponed(now)
@@ -497,7 +499,7 @@ class Tasks:
         if custodian.left:
             following.add(CLIENTS, [task.id for task in custodian.left], self._me, mono)
             custodian.left.clear()
-        return self._end_workers_step(now, custodian.outbox.take())
+        return self._end_workers_step(now, custodian.outbox.end_step(mono))
 
     def _end_workers_step(self, now: Now, kept: tuple[Effect, ...] = ()) -> tuple[Effect, ...]:
         """Close a step. `kept` holds the custodian's effects, if it took part in the step."""

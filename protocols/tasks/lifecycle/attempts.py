@@ -22,6 +22,7 @@ from protocols.tasks.messages import (
     AWAY,
     BATCH_LIMIT,
     NIL,
+    NO_TIME_MS,
     NOT_HELD,
     UNDO,
     Adopt,
@@ -686,7 +687,7 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int) -> Job:
     envelope = task.envelope
     deadline_ms = 0
     if envelope.deadline_wall_ns and task.ending is None:
-        deadline_ms = max(1, (envelope.deadline_wall_ns - wall) // MILLISECOND_NS)
+        deadline_ms = max(NO_TIME_MS, (envelope.deadline_wall_ns - wall) // MILLISECOND_NS)
     steps, progress = task.steps, None
     if envelope.is_workflow:
         seen, parts = (0, 0) if steps is None else (steps.status.seen, len(steps.parts))

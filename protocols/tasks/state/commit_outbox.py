@@ -9,6 +9,9 @@ An acknowledgement is made before its commit, and the partition's voters may cha
 its number of copies, which counts the voters that are up, is lowered to one if the commit turns out
 to be on a single disk.
 
+An assignment states the time that remains until each job's deadline, so the time for which it was
+held is subtracted when it leaves.
+
 Invariants:
     nothing-early: held effects leave in order, and only after the commits that they wait for.
 """
@@ -21,6 +24,7 @@ import msgspec
 from msgspec.structs import replace
 
 from protocols.effects import Broadcast, Effect, Emit, Persist, Send
+from protocols.machine import MILLISECOND_NS
 from protocols.signals import (
     CapacityChanged,
     CompletionObserved,
@@ -53,8 +57,9 @@ SIGNALS = frozenset(
 
 
 class _Held(NamedTuple):
-    """One step: the last commit that it made in each partition, their bytes, and its effects."""
+    """One step: its time, its last commit in each partition, their bytes, and its effects."""
 
+    since: int
     commits: dict[int, int]
     size: int
     effects: list[Effect]
@@ -145,11 +150,11 @@ class CustodianOutbox(TaskOutbox):
         if task.partition == LOCAL:
             self.local_since(mark)
 
-    def take(self) -> tuple[Effect, ...]:
+    def end_step(self, now: int) -> tuple[Effect, ...]:
         """Close the step, and return what may leave now."""
         if not (self._held or self._leaving):
             self._local.clear()
-            return super().take()
+            return self.take()
         leaving, self._leaving = self._leaving, []
         if self._held or self._commits:
             is_local = bytearray(len(self._effects))
@@ -159,7 +164,7 @@ class CustodianOutbox(TaskOutbox):
             for effect, is_free in zip(self._effects, is_local, strict=True):
                 (waiting if not is_free and _waits(effect) else leaving).append(effect)
             if waiting or self._commits:
-                self._held.append(_Held(self._commits, self._size, waiting))
+                self._held.append(_Held(now, self._commits, self._size, waiting))
                 self._held_count += len(waiting)
                 self._held_bytes += self._size
                 self._commits, self._size = {}, 0
@@ -179,12 +184,12 @@ class CustodianOutbox(TaskOutbox):
         """Return whether a commit has been reported."""
         return number <= self._committed.get(partition, 0)
 
-    def committed(self, partition: int, number: int, copies: int) -> None:
+    def committed(self, partition: int, number: int, copies: int, now: int) -> None:
         """Note that all commits up to a number succeeded, and release the effects that waited."""
         self._copies[partition] = copies
-        self._release(partition, number)
+        self._release(partition, number, now)
 
-    def _release(self, partition: int, number: int) -> None:
+    def _release(self, partition: int, number: int, now: int) -> None:
         self._committed[partition] = max(number, self._committed.get(partition, 0))
         while self._held and all(self.is_committed(*one) for one in self._held[0].commits.items()):
             step = self._held.popleft()
@@ -192,13 +197,15 @@ class CustodianOutbox(TaskOutbox):
             self._held_count -= len(step.effects)
             self._held_bytes -= step.size
             is_single = any(self._copies.get(each, 1) <= 1 for each in step.commits)
+            held_ms = (now - step.since) // MILLISECOND_NS
+            effects = [_aged(each, held_ms) for each in step.effects] if held_ms else step.effects
             self._leaving += [
                 _with_one_copy(effect) if is_single else effect
-                for effect in step.effects
+                for effect in effects
                 if not (type(effect) is Send and effect.to in self.forsaken)
             ]
 
-    def lose(self, partition: int, remaining: Container[str]) -> list[str]:
+    def lose(self, partition: int, remaining: Container[str], now: int) -> list[str]:
         """Abandon a partition's open commits, and drop the held effects for tasks that are gone.
 
         Answers that name no task are dropped too, and their requesters will ask again.
@@ -220,7 +227,7 @@ class CustodianOutbox(TaskOutbox):
             ]
             self._held_count -= len(step.effects) - len(kept)
             step.effects[:] = kept
-        self._release(partition, self.last(partition))
+        self._release(partition, self.last(partition), now)
         return untold
 
     @property
@@ -248,6 +255,21 @@ def _waits(effect: Effect) -> bool:
         case Emit(event):
             return type(event) not in SIGNALS
     return False
+
+
+def _aged(effect: Effect, held_ms: int) -> Effect:
+    """Return an effect with what is left of its jobs' deadlines, if it is an assignment."""
+    if type(effect) is not Send or type(assign := effect.message) is not messages.Assign:
+        return effect
+    if not any(job.deadline_ms for job in assign.jobs):
+        return effect
+    jobs = [
+        replace(job, deadline_ms=max(messages.NO_TIME_MS, job.deadline_ms - held_ms))
+        if job.deadline_ms
+        else job
+        for job in assign.jobs
+    ]
+    return replace(effect, message=replace(assign, jobs=tuple(jobs)))
 
 
 def _with_one_copy(effect: Effect) -> Effect:

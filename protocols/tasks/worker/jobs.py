@@ -123,7 +123,7 @@ class Hosted:
         self.mean_us = 0.0
         self.samples = 0
         self.timed: dict[HeldJob, None] = {}
-        """The started jobs that have a timeout, a deadline or a lease."""
+        """The handed jobs that have a deadline, and started ones with a timeout or a lease."""
         self.due = NEVER
         self.observed_at = 0
         self.told_queued = 0
@@ -202,6 +202,10 @@ class Hosted:
         self.running += 1
         self._handed.append(job)
         self.begin(now)
+        if job.deadline < NEVER and not job.is_begun:
+            # Unlike its timeout, its deadline also runs while it waits behind other jobs.
+            job.time_up = job.due = job.deadline
+            self.time(job)
 
     def begin(self, now: int) -> None:
         """Mark handed jobs as started, in order, until every slot is in use.

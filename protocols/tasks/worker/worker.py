@@ -35,9 +35,11 @@ from protocols.tasks.messages import (
     INPUT_LIMIT,
     LEASE_OVER,
     NIL,
+    NO_TIME_MS,
     NOT_HELD,
     RETURNED,
     SUSPECT,
+    TOO_LATE,
     Adopt,
     Assign,
     Beat,
@@ -542,10 +544,15 @@ class Worker:
             resumed.append(job)
             self._parkings.setdefault((job.custodian, False), []).append(key_of(job))
         runs: list[RunJob] = []
+        too_late = now + NO_TIME_MS * MILLISECOND_NS
         while hosted.may_hand:
             if hosted.queue[0].lease_until <= now:
                 job, why = hosted.queue[0], "its lease ended before it began"
                 self._end(job, outcome_without_value(job, "cancelled", "LeaseOver", why))
+                continue
+            if hosted.queue[0].deadline <= too_late:
+                # This is no failure, and only the leader decides when a task has expired.
+                self._give_back((hosted.queue[0],), TOO_LATE)
                 continue
             job = hosted.queue.popleft()
             hosted.hand(job, now)
@@ -654,7 +661,7 @@ def run_of(held: HeldJob, now: int) -> RunJob:
     assert job is not None, "held-once: a job that has ended is run"
     deadline_ms = 0
     if held.deadline < NEVER:
-        deadline_ms = max(1, (held.deadline - now) // MILLISECOND_NS)
+        deadline_ms = (held.deadline - now) // MILLISECOND_NS
     spec = held.hosted.spec
     return RunJob(
         held.origin, job.task, job.term, job.attempt, spec.name, spec.version, job.input,
