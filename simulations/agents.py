@@ -173,7 +173,7 @@ class Workers:
     def _take(self, job: RunJob) -> None:
         handling = Handling(job)
         self.handlings[handling.key] = handling
-        handed = JobHanded(*handling.key, job.skill, job.fencing_token)
+        handed = JobHanded(*handling.key, job.skill, job.fencing_token, job.deadline_ms > 0)
         self._world.observe(self._peer, handed)
         self._waiting.setdefault(job.skill, deque()).append(handling)
         self._start(job.skill)

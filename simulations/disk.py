@@ -60,6 +60,7 @@ class Disk:
         room: how many more records fit; None for enough.
         always_sync: every group is synced: durability ``disk``.
         slow_ns: what a commit takes beyond what it should.
+        slowest_ns: the most that `slow_ns` has ever been.
         stuck_for_ns: where set, the next commit takes so long, and its process with it.
         store: Where the partitions keep their replicas.
         is_store_a_copy: The store was restored, and its replicas have not been retired on disk.
@@ -73,7 +74,7 @@ class Disk:
         self.boot = 0
         self.room: int | None = None
         self.always_sync = False
-        self.slow_ns = 0
+        self.slow_ns = self.slowest_ns = 0
         self.stuck_for_ns = 0
         self.store = store or SimulatedStore()
         self.is_store_a_copy = False

@@ -431,6 +431,7 @@ class Injector:
                 self._returns[peer.name] = (fault.down_ms, False)
             case "slow":
                 disk.slow_ns = to_ns(fault.slow_ms)
+                disk.slowest_ns = max(disk.slowest_ns, disk.slow_ns)
             case "rot" | "rot-in-log":
                 # Rot keeps a peer from starting, which is the loss of its disk at an unknown time.
                 if not (self._may_go(world, peer) and self._may_lose(world, fault, peer)):

@@ -52,6 +52,8 @@ class JobHanded(msgspec.Struct, frozen=True):
     attempt: int
     skill: str
     token: int = 0
+    has_deadline: bool = False
+    """False also for an attempt that runs undo steps, to which no deadline applies."""
 
 
 class JobFinished(msgspec.Struct, frozen=True):

@@ -35,7 +35,7 @@ from simulations.checkers.board import (
 from simulations.checkers.children import ChildrenFollow
 from simulations.checkers.claims import ClaimsAreHonoured
 from simulations.checkers.cut_links import WorkPassesCutLinks, has_only_lasting_cuts
-from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons
+from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons, NoLateStarts
 from simulations.checkers.keys import OneKeyOneTask
 from simulations.checkers.membership import (
     MembershipConverges,
@@ -205,6 +205,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         ClaimsAreHonoured(),
         AcknowledgedResultsCount(),
         EndsHaveReasons(_can_fail(plan)),
+        NoLateStarts(),
         CancelledStaysCancelled(),
         ChildrenFollow(settings.tasks.claim_ns),
         WorkflowsGoOn(),

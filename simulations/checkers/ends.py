@@ -5,6 +5,8 @@ Invariants:
         can go wrong.
     deadline-kept: no task is undecided for long after its deadline, unless it is a workflow that
         shows by then that its undo steps are due, and ends after them without a result.
+    no-late-start: no attempt that its leader sends long after the task's deadline reaches a
+        handler, unless it runs undo steps.
     cancel-ends: who cancels a task is told an end of it, unless it is a workflow that ends after
         its undo steps, without a result.
     cancelled-stays: what was told as cancelled is never done after all, unless it is a child that
@@ -18,6 +20,7 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, Instant
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.events import (
+    AttemptsStarted,
     CancelAnswered,
     ChildrenAccepted,
     Settled,
@@ -26,10 +29,10 @@ from protocols.tasks.events import (
     TasksResumed,
     TasksSettled,
 )
-from protocols.tasks.ids import LOCAL
+from protocols.tasks.ids import LOCAL, keyed_id
 from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNDECIDED
 from simulations.clock import SKEW_MOST_NS
-from simulations.observations import Asked, CancelAsked, RequestRefused
+from simulations.observations import Asked, CancelAsked, JobHanded, RedriveAsked, RequestRefused
 from simulations.peer import SimulatedPeer
 from simulations.replica_disks import has_committed_undo
 from simulations.world import Violation, World
@@ -194,6 +197,70 @@ def _early_ns(world: World, task: str, spec: TaskSpec, asked_at: Instant) -> int
     # After a failover or an import, another peer's wall clock says when a deadline is over.
     may_have_moved = world.promises.changed_at >= asked_at or world.promises.began_alone(task)
     return drift + jumps + (2 * SKEW_MOST_NS if may_have_moved else 0)
+
+
+class NoLateStarts:
+    """Compares when attempts leave their leaders with the deadlines that clients have asked for.
+
+    The time from then until a handler starts does not count, because no peer can tell how long a
+    message was under way, or unread at a paused peer.
+    """
+
+    hears = (Asked, TasksAccepted, ChildrenAccepted, RedriveAsked, AttemptsStarted, JobHanded)
+
+    def __init__(self) -> None:
+        self._accepted: dict[str, tuple[Instant, int]] = {}
+        """When each task that has a deadline was acknowledged, and how long it may take."""
+        self._late: dict[tuple[bytes, str, int], int] = {}
+        """How long after the deadline an attempt was sent, by its leader, task and number."""
+        self._redriven: set[str] = set()
+
+    def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
+        """Note deadlines and late attempts, and object if one of those is run."""
+        match event:
+            case Asked():
+                # The key may make a new task, if the one before it was lost or forgotten.
+                for spec in world.requests[event.request]:
+                    if spec.key:
+                        self._accepted.pop(keyed_id(spec.space, spec.key), None)
+            case TasksAccepted() | ChildrenAccepted() if event.request:
+                for task, spec in zip(event.tasks, world.requests[event.request], strict=True):
+                    if spec.deadline_ms and not spec.parent:
+                        self._accepted[task] = (world.now, spec.deadline_ms * MILLISECOND_NS)
+            case RedriveAsked():
+                self._redriven.add(event.task)
+            case AttemptsStarted():
+                for key in event.attempts:
+                    self._late.pop((peer.peer, key.task, key.attempt), None)
+                    if (late_ns := self._late_ns(world, peer, key.task)) > LATE_NS:
+                        world.coverage["an attempt is sent after its deadline"] += 1
+                        self._late[peer.peer, key.task, key.attempt] = late_ns
+            case JobHanded(custodian, task, attempt) if event.has_deadline:
+                if late_ns := self._late.get((custodian, task, attempt), 0):
+                    raise Violation(f"no-late-start: {task} starts {late_ns} ns after its deadline")
+
+    def _late_ns(self, world: World, leader: SimulatedPeer, task: str) -> int:
+        """Return by how much a deadline has passed at a leader, whichever peer's clock set it."""
+        promises = world.promises
+        if task not in self._accepted or task in self._redriven or task in promises.shared:
+            return 0
+        if promises.may_repeat(task) or promises.may_be_lost(task):
+            return 0
+        accepted_at, allowed_ns = self._accepted[task]
+        clocks = [peer.clocks for peer in world.peers]
+        passed = world.now - accepted_at
+        latest_wall = max(each.at(world.now).wall_ns for each in clocks)
+        behind = latest_wall - leader.clocks.at(world.now).wall_ns
+        drift = passed * max(each.drift_most_ppm for each in clocks) // 250_000
+        moved = 2 * sum(each.moved_ns for each in clocks)
+        # What a leader has decided in time still waits for its journal, or for a pause to end.
+        held_up = 2 * leader.disk.slowest_ns
+        if world.now <= leader.paused_until + held_up + LATE_NS:
+            return 0
+        return passed - allowed_ns - behind - drift - moved - held_up
+
+    def finish(self, world: World) -> None:
+        """Do nothing, because every start was judged when it happened."""
 
 
 class CancelledStaysCancelled:

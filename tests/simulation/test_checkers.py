@@ -34,13 +34,14 @@ from simulations.checkers.acknowledged import AcknowledgedResultsCount
 from simulations.checkers.answers import ENDED_ATTEMPT, PATIENCE_NS, RequestsAreAnswered
 from simulations.checkers.attempts import AttemptsRunOnce, ResultsAreEarned
 from simulations.checkers.blame import NobodyHonestIsBlamed
-from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons
+from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons, NoLateStarts
 from simulations.checkers.keys import OneKeyOneTask
 from simulations.checkers.membership import MembershipConverges, NobodyIsBuriedAlive
 from simulations.checkers.nothing_left import NothingIsLeft
 from simulations.checkers.promptness import LossesAreSeenAtOnce
 from simulations.checkers.results import ResultsAreRight
 from simulations.checkers.slots import OneWinnerPerSlot
+from simulations.clock import Clocks
 from simulations.observations import (
     Asked,
     DiskForgot,
@@ -202,6 +203,21 @@ def test_a_deadline_that_passes_unseen_is_caught() -> None:
         stage.finish()
     with pytest.raises(Violation, match="deadline-kept"):
         stage.tell(settled())
+
+
+@pytest.mark.parametrize("excuse", ["", "in time", "undo steps", "slow clock"])
+def test_an_attempt_that_is_sent_after_its_deadline_and_runs_is_caught(excuse: str) -> None:
+    stage = Stage(NoLateStarts)
+    stage.one.clocks = Clocks(0)
+    stage.two.clocks = Clocks(5 * SECOND_NS if excuse == "slow clock" else 0)
+    stage.world.requests[1] = (msgspec.structs.replace(SPEC, deadline_ms=100),)
+    started = AttemptsStarted(stage.one.peer, "", "work", (JobKey("t", 1),))
+    stage.tell(ACCEPTED, started)
+    stage.world.run(SECOND_NS)
+    if excuse != "in time":
+        stage.tell(started)
+    with nullcontext() if excuse else pytest.raises(Violation, match="no-late-start"):
+        stage.tell(JobHanded(stage.one.peer, "t", 1, "work", has_deadline=excuse != "undo steps"))
 
 
 @pytest.mark.parametrize(("after_ms", "is_early"), [(100, False), (99, True)])
