@@ -420,6 +420,8 @@ class AsyncCalls:
             Refused: The task was not accepted, for example because the skill is unknown, the inputs
                 are invalid, or the partition is ``Unavailable``. Only if the kind is
                 ``OutcomeUnknown`` may the task have been accepted anyway.
+            TaskFailed: The deadline passed, and the client's peer has not answered. See the
+                error's ``outcome_unknown``.
             NoPeer: No peer of the mesh can be reached any more.
         """
         _refuse_unnamed(args)

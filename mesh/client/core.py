@@ -24,6 +24,7 @@ from typing import Any, NoReturn, Protocol
 
 import msgspec
 
+from mesh.client.outcome import PresumedExpired
 from mesh.limits import DRAWN_MARK
 from mesh.local.codec import ProtocolError, encode_value, pack, withdrawal
 from mesh.local.errors import Refused
@@ -501,14 +502,15 @@ class ClientCore:
             text = f"{busy.message}; {why} in time"
             self._fail(entry, Refused(busy.kind, text, busy.index, busy.retry_after))
         else:
+            kind: type[SettledTask] = PresumedExpired
             if entry.id:
                 what = "the peer has not reported its outcome"
             elif entry.is_sent or entry.is_elsewhere:
                 what = f"no peer has confirmed it: {advice_for(entry)}"
             else:
-                what = "no peer has accepted it"
+                kind, what = SettledTask, "no peer has accepted it"
             text = f"its deadline passed, and {what}"
-            end = SettledTask(entry.id, "expired", error_kind="Expired", error_message=text)
+            end = kind(entry.id, "expired", error_kind="Expired", error_message=text)
             self._by_id.pop(entry.id, None)
             self._end(entry, end)
 

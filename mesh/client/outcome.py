@@ -12,6 +12,10 @@ from mesh.local.values import value_of_done
 MILLION = 1_000_000
 
 
+class PresumedExpired(SettledTask, frozen=True):
+    """The end that a client gives a task that a peer may have, if it hears of none in time."""
+
+
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """How a task ended: its final state, and its result or error.
 
@@ -82,4 +86,7 @@ def value_of(end: SettledTask | Refused, read: ReadValue | None = None) -> Any:
 
 def error_of(end: SettledTask) -> TaskFailed:
     """What is raised for a task that ended without a value."""
-    return TaskFailed(end.task, end.state, end.error_kind, end.error_message, end.attempts)
+    error = TaskFailed(end.task, end.state, end.error_kind, end.error_message, end.attempts)
+    if isinstance(end, PresumedExpired):
+        error.outcome_unknown = True
+    return error

@@ -165,7 +165,11 @@ class TaskFailed(MeshError):
         kind: The name of the handler's exception, or another reason, such as ``Timeout``.
         message: The error's message, with the end of its traceback.
         attempts: The number of attempts that were made.
+        outcome_unknown: Whether the client stopped waiting at the deadline, because its peer had
+            not answered. The task may have been accepted, and may even have succeeded.
     """
+
+    outcome_unknown = False
 
     def __init__(self, task: str, state: str, kind: str, message: str, attempts: int) -> None:
         first_line = message.partition("\n")[0]

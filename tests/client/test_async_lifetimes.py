@@ -270,5 +270,6 @@ def test_a_deadline_holds_whoever_is_silent(peer: FakePeer, backend: str) -> Non
             with pytest.raises(TaskFailed, match="its deadline passed") as caught:
                 await soon.call("echo", n=1)
             assert caught.value.state == "expired"
+            assert caught.value.outcome_unknown
 
     anyio.run(main, backend=backend)

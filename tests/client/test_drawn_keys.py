@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from mesh.client.core import GRACE_S, ClientCore, ClientTask
+from mesh.client.outcome import error_of
 from mesh.limits import DRAWN_MARK
 from mesh.local.codec import encode_value, for_peer
 from mesh.local.errors import Refused
@@ -13,6 +14,7 @@ from mesh.local.messages import Accepted, Answer, Ask, SettledTask, Submit
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import Options
 from mesh.local.values import encode_inputs
+from protocols.tasks.requests.submissions import OVERTIME_NS
 
 
 class Talk:
@@ -232,6 +234,25 @@ def test_a_deadline_that_passes_without_an_answer_says_that_the_outcome_is_unkno
     end = talk.expire(talk.submit(key="order-7", deadline=2))
     assert end.state == "expired"
     assert "the outcome is unknown" in end.error_message
+    assert error_of(end).outcome_unknown
+
+
+def test_a_deadline_that_passes_before_anything_was_sent_leaves_no_doubt() -> None:
+    talk = Talk()
+    talk.core.disconnected()
+    assert not error_of(talk.expire(talk.submit(key="order-7", deadline=2))).outcome_unknown
+
+
+@pytest.mark.parametrize(
+    ("kind", "told"), [("Unconfirmed", "OutcomeUnknown"), ("Unavailable", "Unavailable")]
+)
+def test_a_refusal_that_comes_just_after_the_deadline_is_reported(kind: str, told: str) -> None:
+    talk = Talk()
+    entry = talk.submit(key="order-7", deadline=2)
+    talk.now = 2 + OVERTIME_NS / 1e9
+    assert not talk.core.is_overdue(entry)
+    talk.refuse(kind)
+    assert talk.expire(entry).kind == told
 
 
 def test_an_acknowledged_task_is_followed_by_its_id_if_the_next_home_refuses_it() -> None:

@@ -45,6 +45,8 @@ SOON_NS = 50 * MILLISECOND_NS
 RETRY_NS = 100 * MILLISECOND_NS
 DRAWN_PATIENCE_NS = 2 * SECOND_NS
 """How long work without a caller's key waits for a leader before it may start locally."""
+OVERTIME_NS = 500 * MILLISECOND_NS
+"""How long a submission waits for its leaders beyond its deadline. A client waits for longer."""
 LAGGING = ("UnknownSkill", "UnknownPeer", "MissingLabel")
 """Refusals of a leader that may only mean that gossip has not reached it yet."""
 
@@ -72,20 +74,24 @@ class _Order:
             are real.
         since: When it began to wait for its present leaders.
         due: When it is looked at next.
+        answer_by: When it is given up at the latest, because all its deadlines have passed.
         may_exist: Some of its tasks have been accepted, or may have been before it came here.
         has_callers_keys: Others may submit the same tasks.
         lacks_host: This peer knows no host for it, so only tasks that exist already are wanted.
     """
 
     __slots__ = (
-        "begun", "command", "due", "has_callers_keys", "ids", "is_dry_run", "is_fast",
+        "answer_by", "begun", "command", "due", "has_callers_keys", "ids", "is_dry_run", "is_fast",
         "lacks_host", "may_exist", "parts", "sent", "since", "size", "specs",
     )  # fmt: skip
 
     def __init__(self, command: SubmitTasks, begun: int) -> None:
         self.command = command
         self.begun = self.since = begun
-        self.due = NEVER
+        self.due = self.answer_by = NEVER
+        if command.request and command.tasks and all(spec.deadline_ms for spec in command.tasks):
+            longest_ms = max([spec.deadline_ms for spec in command.tasks])
+            self.answer_by = begun + longest_ms * MILLISECOND_NS + OVERTIME_NS
         self.size = sum([len(spec.input) for spec in command.tasks])
         self.specs: list[TaskSpec] = []
         self.ids: list[str] = []
@@ -325,7 +331,7 @@ class ClientSubmissions:
                 ),
             )  # fmt: skip
         dues = [part.due for part in order.parts if not part.copies]
-        self._look_by(order, min(self._patience_ends(order), *dues, NEVER))
+        self._look_by(order, min(self._patience_ends(order), *dues, order.answer_by))
 
     def _look_by(self, order: _Order, due: int) -> None:
         order.due = min(order.due, due)
@@ -503,7 +509,7 @@ class ClientSubmissions:
         is_hopeless = is_stranded and may_go_elsewhere and not self._may_be_electing(mono)
         waited_ms = (mono - order.begun) // MILLISECOND_NS
         is_overdue = is_stranded and 0 < order.command.wait_ms <= waited_ms
-        if is_hopeless or is_overdue or mono >= self._patience_ends(order):
+        if is_hopeless or is_overdue or mono >= min(self._patience_ends(order), order.answer_by):
             self._give_up(order)
         else:
             self._send(order, mono)

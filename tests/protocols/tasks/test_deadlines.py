@@ -1,6 +1,9 @@
 """No handler starts after its task's deadline, wherever the task or its attempt has waited."""
 
+import pytest
+
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks import events
 from protocols.tasks.messages import CancelJobs, Outcome
 from tests.protocols.tasks.mesh import Mesh, echo, hanging, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
@@ -78,3 +81,22 @@ def test_a_job_that_was_handed_to_the_agents_ahead_is_stopped_at_its_deadline():
     worker.mesh.run(500 * MILLISECOND_NS)
     assert [job.task for job in worker.running.values()] == [first]
     assert worker.mesh["a"].settled[late].state == "expired"
+
+
+@pytest.mark.parametrize("name", "aw")
+def test_a_submission_that_is_not_committed_by_its_deadline_is_unconfirmed(name):
+    """The answer has to come within the second for which a client waits beyond the deadline."""
+    made = founded()
+    made.submit(name, spec())
+    made.stall_disks()
+    request = made.offer(name, spec(key="k", deadline_ms=2000))
+    made.run(2900 * MILLISECOND_NS)
+    (answer,) = made.answers(name, request)
+    assert isinstance(answer, events.SubmissionRefused)
+    assert answer.kind == "Unconfirmed"
+
+
+def test_a_healthy_partition_accepts_a_task_with_the_shortest_deadline_and_expires_it():
+    made = founded(hanging)
+    (task,) = made.submit("w", spec(key="k", deadline_ms=1))
+    assert made.result(task)[0] == "expired"
