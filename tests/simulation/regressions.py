@@ -177,6 +177,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody", 38464601),
     ("custody", 38464705),
     ("custody", 38464727),
+    # An attempt leaves its leader over a second after the deadline of its task, and runs.
+    ("pair", 5012),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.
