@@ -12,9 +12,10 @@ from typing import Any, NamedTuple
 from mesh.agent.journal import Journal
 from mesh.agent.loop import LoopHost
 from mesh.local.messages import Stuck
+from mesh.local.slots import JOB
 
 CHECKS_LIMIT = 60
-"""A replay is given up when so many checks in a row have found the event loop blocked."""
+"""A replay is given up when so many checks in a row have found it blocking the event loop."""
 
 
 class UndoReplay(NamedTuple):
@@ -34,22 +35,23 @@ class BlockedReplays:
         """Takes the loop, and how many seconds pass between two checks."""
         self._loop = loop
         self._interval_s = interval_s
+        self._suspect: UndoReplay | None = None
         self._unanswered = 0
 
     def check(self, replays: Sequence[UndoReplay]) -> Stuck | None:
         """Return what to tell the peer, if one of these replays has blocked the loop too long."""
-        # Nobody sees when a task that a handler has started by itself has the loop.
-        suspects = [each for each in replays if each.journal.scheduler.current is not None] or [
-            each for each in replays if not each.journal.scheduler.is_all_watched
-        ]
-        if not suspects:
+        suspect = next(filter(self._has_loop, replays), None)
+        if suspect != self._suspect:
+            # Several replays can run in one turn of the loop, and their times must not add up.
+            self._suspect = suspect
             self._reset()
+        if suspect is None:
             return None
         if self._unanswered < CHECKS_LIMIT:
             self._unanswered += 1
             self._loop.post(self._reset)
             return None
-        journal, handler = suspects[0]
+        journal, handler = suspect
         journal.halt()  # If it wakes just now, it must not be killed in an undo step.
         return Stuck(
             job=journal.job.job,
@@ -60,6 +62,12 @@ class BlockedReplays:
                 f"`mesh redrive {journal.job.task}`"
             ),
         )
+
+    def _has_loop(self, replay: UndoReplay) -> bool:
+        if replay.journal.scheduler.current is not None:
+            return True
+        # The scheduler does not see the tasks that a handler has started by itself.
+        return self._loop.running_context().get(JOB) == replay.journal.job.job
 
     def _reset(self) -> None:
         self._unanswered = 0

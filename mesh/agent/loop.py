@@ -6,6 +6,8 @@ import traceback
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextvars import Context
+from types import FrameType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from mesh.agent.agent import Loop
@@ -46,8 +48,27 @@ class LoopHost:
 
     def stack(self) -> traceback.StackSummary:
         """Return the calls that the loop's thread is in, the outermost first; from any thread."""
+        return traceback.StackSummary.extract(self._frames())
+
+    def running_context(self) -> Context:
+        """Return the context variables of the task that has the loop, if any; from any thread.
+
+        Neither asyncio nor trio offers this to another thread, so it is read from their frames.
+        """
+        for frame, _ in self._frames():
+            place = frame.f_globals.get("__name__"), frame.f_code.co_name
+            found = None
+            if place == ("asyncio.events", "_run"):
+                found = getattr(frame.f_locals.get("self"), "_context", None)
+            elif place == ("trio._core._run", "unrolled_run"):
+                found = getattr(frame.f_locals.get("task"), "context", None)
+            if isinstance(found, Context):
+                return found
+        return Context()
+
+    def _frames(self) -> list[tuple[FrameType, int]]:
         frame = sys._current_frames().get(self._thread)  # noqa: SLF001  # It is documented.
-        return traceback.StackSummary() if frame is None else traceback.extract_stack(frame)
+        return [] if frame is None else list(traceback.walk_stack(frame))[::-1]
 
     def make_event(self) -> "Event":
         """Make an event of the caller's loop, which may be one that a plain handler runs itself."""

@@ -98,6 +98,30 @@ async def slow_undo(ctx: Context, ledger: str) -> None:
     await ctx.receive("go")
 
 
+@agent.workflow
+async def pauses_in_replay(ctx: Context, ledger: str, blocks: bool) -> None:
+    ctx.compensate(note, ledger, "unbook")
+    if Path(ledger + ".pauses").exists():
+        await note(ledger, "replaying")
+        if blocks:
+            time.sleep(CHECKS_LIMIT * worker.WAITING_S / 3)
+        else:
+            await anyio.sleep(0.5)
+    await ctx.receive("go")
+
+
+@agent.skill
+async def blocks_beside_replay(ledger: str) -> None:
+    async def block() -> None:
+        await note(ledger, "watching")
+        while "replaying" not in Path(ledger).read_text():
+            await anyio.sleep(0.01)
+        time.sleep(2 * CHECKS_LIMIT * worker.WAITING_S)
+
+    async with anyio.create_task_group() as group:
+        group.start_soon(block)
+
+
 @agent.skill
 async def barrier() -> None:
     pass
@@ -155,3 +179,31 @@ def test_an_undo_step_may_block_for_longer_than_a_replay(client, ledger) -> None
     run.cancel()
     assert "undo steps" not in str(run.outcome(30).error)
     assert ledger.read_text().split() == ["unbook"]
+
+
+def pausing_runs(client: Client, ledger: Path, count: int, *, blocks: bool) -> list:
+    """Return suspended runs whose next replay pauses."""
+    runs = [
+        client.submit("pauses_in_replay", ledger=str(ledger), blocks=blocks) for _ in range(count)
+    ]
+    until(lambda: all(client.task(run.id)["state"] == "waiting" for run in runs), "all to wait")
+    Path(f"{ledger}.pauses").touch()
+    return runs
+
+
+def test_a_replay_is_not_blamed_when_another_task_blocks_the_loop(client, ledger) -> None:
+    (run,) = pausing_runs(client, ledger, 1, blocks=False)
+    other = client.submit("blocks_beside_replay", ledger=str(ledger))
+    until(lambda: "watching" in ledger.read_text(), "the other task to start")
+    run.cancel()
+    assert "undo steps" not in str(run.outcome(30).error)
+    assert other.outcome(30).state == "done"
+    assert ledger.read_text().split() == ["watching", "replaying", "unbook"]
+
+
+def test_replays_that_each_block_briefly_are_not_added_up(client, ledger) -> None:
+    runs = pausing_runs(client, ledger, 10, blocks=True)
+    for run in runs:
+        run.cancel()
+    assert not [run for run in runs if "undo steps" in str(run.outcome(30).error)]
+    assert ledger.read_text().split().count("unbook") == len(runs)
