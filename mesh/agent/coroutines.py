@@ -1,8 +1,8 @@
 """Coroutine handlers: a task per job on the worker's loop.
 
-A handler may block that loop, so any thread may call `take`, `give_back`, `waiting`, `halt` and
-`replays`. The rest is confined to the loop. Whoever pops a job from `_waiting`, which is atomic, is
-the one to end it, so a job that was given back never begins.
+A handler may block that loop, so any thread may call `take`, `give_back`, `stop_waiting`,
+`waiting`, `halt` and `replays`. The rest is confined to the loop. Whoever pops a job from
+`_waiting`, which is atomic, is the one to end it, so a job that was taken out never begins.
 """
 
 from collections import deque
@@ -77,20 +77,19 @@ class CoroutineRunner:
         if (journal := journal_of(self._contexts.get(job))) is not None:
             journal.halt()
 
+    def stop_waiting(self, job: int, reason: str) -> JobEnd | None:
+        """Take out a job if it has not begun, and return its end."""
+        return None if self._waiting.pop(job, None) is None else end_stopped(job, 0, reason)
+
     def stop(self, job: int, reason: str) -> None:
-        """Stops a job: a queued one ends at once, a running one is cancelled."""
+        """Cancel a job that has begun, unless it has ended."""
         if (journal := journal_of(self._contexts.get(job))) is not None:
             journal.is_halted = False  # A step in its cleanup code would wait for ever.
-        if job in self._cancels:
+        if job in self._started:
             self._stops[job] = reason
             if job in self._contexts:
                 self._contexts[job].stop(reason)
-            if job in self._started:
-                # One that has not begun sees its stop when it does.
-                self._cancels[job]()
-            return
-        if self._waiting.pop(job, None) is not None:
-            self._ended(end_stopped(job, 0, reason))
+            self._cancels[job]()
 
     def give_back(self, jobs: list[int]) -> list[JobEnd]:
         """Take out those of these jobs that have not begun, and return their ends."""
@@ -112,18 +111,14 @@ class CoroutineRunner:
 
     async def _run(self, number: int) -> None:
         job = self._waiting.pop(number, None)
-        if job is None:  # It was given back before this task had its first turn.
+        if job is None:  # It was taken out before this task had its first turn.
             del self._cancels[number]
-            self._stops.pop(number, None)
             self.slot_changed(True)
             return
         skill = self._skill
         started_ns = clock_ns()
         end: JobEnd | None = None
         context: Context | None = None
-        if job.job in self._stops:
-            self._finish(job, started_ns, None)
-            return
         self._started.add(job.job)
         JOB.set(job.job)
         CURRENT.set(partial(self._context, job))

@@ -363,6 +363,11 @@ class Worker:
             runner.stop(job, reason)
             if self._scopes.get(job):
                 self._loop.post(self._cancel_waits, job)
+        elif runner is not None and (end := runner.stop_waiting(job, reason)):
+            # If this waited for a blocked loop, the peer would kill the worker with all its jobs.
+            self._outbox.add(end)
+            self._forget(job)
+            self._outbox.flush()
         elif runner is not None:
             runner.halt(job)
             self._loop.post_or_call(runner.stop, job, reason)

@@ -19,6 +19,7 @@ import anyio
 from mesh import Agent, Context
 from mesh.agent.blocked_replays import CHECKS_LIMIT
 from mesh.local.messages import Kept, Stop
+from mesh.runtime.workers.host import STOP_GRACE_S
 
 agent = Agent("travel", loop=LOOP)
 has_read_cancel = threading.Event()
@@ -123,6 +124,13 @@ async def blocks_beside_replay(ledger: str) -> None:
 
 
 @agent.skill
+async def blocks_beyond_a_stop(ledger: str) -> None:
+    await block_until_cancelled(ledger)
+    time.sleep(1.5 * STOP_GRACE_S)
+    await note(ledger, "done")
+
+
+@agent.skill
 async def barrier() -> None:
     pass
 """
@@ -207,3 +215,11 @@ def test_replays_that_each_block_briefly_are_not_added_up(client, ledger) -> Non
         run.cancel()
     assert not [run for run in runs if "undo steps" in str(run.outcome(30).error)]
     assert ledger.read_text().split().count("unbook") == len(runs)
+
+
+def test_a_task_that_expires_behind_a_blocked_loop_gets_no_other_task_killed(client, ledger):
+    healthy = client.submit("blocks_beyond_a_stop", ledger=str(ledger))
+    until(lambda: "blocking" in ledger.read_text(), "it to block")
+    assert client.options(deadline=1).submit("barrier").outcome(30).state == "expired"
+    outcome = healthy.outcome(30)
+    assert (outcome.state, outcome.attempts) == ("done", 1)
