@@ -97,6 +97,7 @@ def test_a_task_goes_on_once_after_all_peers_were_killed(
         until(lambda: held.starts == 2, "the handler to begin again")
         held.gate.touch()
         # Attempts that peer-3 refuses until its agents are up have numbers, and do not count.
-        assert held.result() >= 2
-        assert client.task(held.id)["attempts"] == 2
+        # One does count if the leader changes before it has recorded the refusal.
+        number = held.result()
+        assert 2 <= client.task(held.id)["attempts"] <= number
     assert held.starts == 2

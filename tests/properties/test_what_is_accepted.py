@@ -27,7 +27,7 @@ from protocols.partitions.placement import Site
 from protocols.partitions.store import Write, Written
 from protocols.tasks.commands import HostSkills, JobsEnded, LookUpTask
 from protocols.tasks.events import RunJobs, TaskLookedUp
-from protocols.tasks.messages import Assign, Job, Results
+from protocols.tasks.messages import NO_TIME_MS, Assign, Job, Results
 from protocols.tasks.skills import SkillSpec
 from protocols.wire import BULK_LIMIT, Codec, encode
 from simulations.store import SimulatedStore
@@ -139,6 +139,9 @@ def follow(peer, message):
     assert isinstance(answer, Accepted)
     (task,), (value,) = answer.tasks, message.inputs
     restarted = peer.restarted()
+    if message.deadline_ms == NO_TIME_MS:
+        assert (restarted.view(task).state, peer.jobs) == ("waiting", [])
+        return True
     assert restarted.view(task).state in ("accepted", "running")
 
     (run,) = peer.jobs
