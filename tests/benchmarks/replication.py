@@ -1,7 +1,6 @@
 """What replication costs beside another version, and how soon tasks of a lost peer go on."""
 
 import contextlib
-import itertools
 import os
 import signal
 import statistics
@@ -55,7 +54,10 @@ async def count(ctx: Context, steps: int) -> int:
     return number
 '''
 TASKS = 120
-SECONDS = 0.05
+APART_S = 0.02
+"""The tasks of a takeover are due this far apart, which is the resolution of its figure."""
+LEAD_S = 1.0
+"""The first of them is due this long after it is submitted."""
 BEGUN = 20
 """So many have begun when their leader is lost."""
 LOST_S = 60.0
@@ -64,15 +66,14 @@ import time
 
 from mesh import Agent
 
-agent = Agent("nap")
+agent = Agent("starts")
 
 
 @agent.skill(slots=1, retries=5)
-def nap(path: str, number: int, seconds: float) -> int:
-    """Sleeps."""
+def start(path: str, number: int) -> int:
+    """Notes its start."""
     with open(path, "a") as file:
         file.write(f"{number} {time.monotonic()}\\n")
-    time.sleep(seconds)
     return number
 '''
 
@@ -179,18 +180,23 @@ def _measuring(python: str, agent: Path) -> Iterator[Callable[[str], Turn]]:
 def _taken_over(number: signal.Signals) -> float:
     """Seconds from a signal to the peer that leads submitted tasks until they go on elsewhere.
 
-    Whoever submitted them is gone by then, so nobody submits them again.
+    Whoever submitted them is gone by then, so nobody submits them again. The tasks are due one
+    after the other, so none is sent ahead to a worker, and the one that begins latest after its
+    time shows for how long there was no leader.
     """
     with tempfile.TemporaryDirectory(prefix="stigmesh-bench-") as scratch:
-        agent, path = Path(scratch) / "nap.py", Path(scratch) / "begun"
+        agent, path = Path(scratch) / "starts.py", Path(scratch) / "begun"
         agent.write_text(AGENT)
         with local_mesh(PEERS, [str(agent)]) as (folder, up):
             with Client(dir=folder) as client:
                 (home,) = [peer["pid"] for peer in up["peers"] if peer["name"] == client.home]
                 _until_copied(client, str(path))
                 path.write_text("")
-                for each in range(TASKS):
-                    client.submit("nap", path=str(path), number=each, seconds=SECONDS)
+                first = time.monotonic() + LEAD_S
+                dues = [first + each * APART_S for each in range(TASKS)]
+                for each, due in enumerate(dues):
+                    later = client.options(delay=max(due - time.monotonic(), 0))
+                    later.submit("start", path=str(path), number=each)
             _until(lambda: len(_begun(path)) >= BEGUN, "the first tasks to begin")
             lost = time.monotonic()
             os.kill(home, number)
@@ -199,10 +205,7 @@ def _taken_over(number: signal.Signals) -> float:
             finally:
                 if number == signal.SIGSTOP:
                     os.kill(home, signal.SIGCONT)
-        moments = [lost, *sorted(moment for _, moment in _begun(path) if moment > lost)]
-    # What was given out before begins at once. Then nothing does, until they have a leader.
-    _, since = max((later - one, later) for one, later in itertools.pairwise(moments))
-    return since - lost
+        return max(moment - max(lost, dues[int(each)]) for each, moment in _begun(path))
 
 
 def _begun(path: Path) -> list[tuple[str, float]]:
@@ -215,7 +218,7 @@ def _until_copied(client: Client, path: str) -> None:
     """Waits until what is submitted now is on three disks."""
 
     def is_copied() -> bool:
-        task = client.submit("nap", path=path, number=0, seconds=0)
+        task = client.submit("start", path=path, number=0)
         task.result(LOST_S)
         return int(client.task(task.id).get("copies", 1)) == 3
 
