@@ -28,7 +28,7 @@ from tests.simulation.regressions import BRIEF_SEEDS, LOADS_THEN, SEEDS
 
 FRESH_SEEDS = int(os.environ.get("MESH_SIM_SEEDS", "144"))
 PARTS = 8
-"""Tests that the fresh seeds are dealt to, so that every worker of pytest has some."""
+"""Tests that the fresh seeds are dealt to. All but the first are slow ones."""
 BRIEF_S = 4
 BRIEF_SUBMISSIONS = 25
 BRIEF_VOTES = 12
@@ -72,7 +72,9 @@ def test_a_scenario_holds_under_a_fresh_seed(name: str, run_seed: int, tmp_path:
     assert held(brief(name, run_seed), tmp_path) > 0
 
 
-@pytest.mark.parametrize("part", range(PARTS))
+@pytest.mark.parametrize(
+    "part", [0, *(pytest.param(part, marks=pytest.mark.slow) for part in range(1, PARTS))]
+)
 def test_everything_at_once_holds_under_fresh_seeds(
     part: int, run_seed: int, tmp_path: Path
 ) -> None:
