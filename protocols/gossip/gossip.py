@@ -179,7 +179,7 @@ class Gossip:
             return None
         member = self._roster.members.get(peer)
         if member is not None:
-            return door_of(member.record)
+            return door_of(member.stale_record or member.record)
         return self._contacts.door(peer)
 
     def remembered_names(self) -> dict[bytes, str]:
@@ -359,12 +359,18 @@ class Gossip:
             return
         before = self._roster.members.get(record.peer)
         if before is not None and before.envelope == envelope:
+            if link == author:
+                before.stale_record = None
             self._rumours.heard_again(record.peer, link)
             return  # a rumour comes from many sides
         if self._roster.is_refused(record):
             return  # whoever passed it on has not heard of it yet
         was = before.state if before is not None else None
         if self._roster.merge(record, envelope, at) is not Merge.NEWER:
+            if link == author and before is not None and not before.present:
+                # It can outbid its own newer record only once that has reached it where it is now.
+                before.stale_record = record
+                self._anti_entropy.answer_lost(before, at)
             return
         self._rumours.add_record(record.peer, envelope, link, at)
         if record.leaving and record.for_good:

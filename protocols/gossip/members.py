@@ -153,6 +153,9 @@ class Member:
     """Accusations that a dead member died of."""
     retry_at: Instant = 0
     retry_after_ns: int = 0
+    stale_record: MemberRecord | None = None
+    """The record that it has sent itself while it was dead or had left, if that is no newer than
+    `record`. It then runs on an older copy of its disk, and may have another address."""
 
     @property
     def peer(self) -> bytes:
@@ -333,7 +336,7 @@ class Roster:
         before, was = member.record, member.state
         member.record, member.envelope = record, envelope
         self._marks = None
-        member.suspicion, member.evidence = None, ()
+        member.suspicion, member.evidence, member.stale_record = None, (), None
         self._suspects.pop(record.peer, None)
         member.state = LEFT if record.leaving else ALIVE
         if member.state is not was:

@@ -7,8 +7,9 @@ from protocols.gossip.parameters import ACQUAINTANCES_LIMIT, GossipParameters
 from protocols.gossip.records import AcquaintanceMade
 from protocols.machine import SECOND_NS
 from protocols.signals import DepartureLearned, MemberForgotten, MembersRemembered
+from protocols.wire import Signed
 from tests.protocols.gossip.mesh import mesh_of, peer_id
-from tests.protocols.gossip.one import One, events, record
+from tests.protocols.gossip.one import One, events, record, sent
 
 FORGET_S = 60
 
@@ -119,3 +120,18 @@ def test_stopped_members_are_bounded_and_leave_room_for_live_ones():
     one.hear(5000, record(5000))
     stored = [each for each in one.gossip.snapshot() if isinstance(each, AcquaintanceMade)]
     assert len(stored) == ACQUAINTANCES_LIMIT + 1
+
+
+@pytest.mark.parametrize("incarnation", [2, 5])
+def test_a_departed_member_on_an_older_disk_is_shown_its_newer_record_at_its_new_address(
+    incarnation,
+):
+    one = One(members=2)
+    one.hear(1, record(1, 5, leaving=True))
+    restored = record(1, incarnation, door="tcp://elsewhere:1")
+    assert not sent(one.hear(1, restored, link=2), Signed, 1)
+    assert one.gossip.contact(peer_id(1)).door == "tcp://peer:1", "others cannot move it"
+    assert len(sent(one.hear(1, restored), Signed, 1)) == 1
+    assert (one.state(1), one.gossip.contact(peer_id(1)).door) == ("left", "tcp://elsewhere:1")
+    one.hear(1, record(1, 6, door="tcp://later:1"), link=2)
+    assert (one.state(1), one.gossip.contact(peer_id(1)).door) == ("alive", "tcp://later:1")
