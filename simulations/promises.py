@@ -5,7 +5,8 @@ always leave each partition a majority of its disks. There are only two exceptio
 
 - A call on the fast path may run twice or vanish if its partition changes leaders before the call
   is recorded, or if its client submits it again before that. Until it is recorded, other peers
-  may also deny it while a fault keeps them from asking its peer.
+  may also deny it while a fault keeps them from asking its peer. A partition with a single voter
+  does not record it, however long it runs.
 - A task in a peer's local store depends on that peer's journal. If the journal loses writes before
   the task is recorded, the task may run twice, and it may vanish if they include its acceptance.
   It may also run twice if the journal is rolled back to a time at which the task was still there.
@@ -27,7 +28,7 @@ from protocols.tasks.events import AttemptsStarted, ChildrenAccepted, TasksAccep
 from protocols.tasks.ids import keyed_id, partition_of
 from simulations.observations import ChildTold, DiskForgot, PeerStarted, PeerStopped, TasksLost
 from simulations.peer import SimulatedPeer
-from simulations.replica_disks import committed_keys
+from simulations.replica_disks import committed_keys, partitions_on
 
 if TYPE_CHECKING:
     from simulations.world import World
@@ -68,6 +69,8 @@ class Promises:
         self._asked: set[str] = set()
         self._fast: dict[str, None] = {}
         """Calls that may still be on the fast path."""
+        self._awaited: set[str] = set()
+        """Calls that began on the fast path."""
         self._alone: dict[str, dict[SimulatedPeer, Instant]] = {}
         """Tasks that began on one disk: the peers that have had them, and since when."""
         self._parents: dict[str, dict[str, None]] = {}
@@ -99,6 +102,23 @@ class Promises:
             return False
         is_fast = any(each in self._fast for each in self.lineage(task))
         return is_fast and task.encode() not in committed_keys(world.peers)
+
+    def may_stay_local(self, world: "World") -> list[str]:
+        """Return the fast-path calls and their descendants whose partition has a single voter.
+
+        Such a partition could not give them a second copy.
+        """
+        count = len(self._leaders)
+        is_lone = [
+            any(len(configuration.voters) == 1 for configuration in each.configurations)
+            for each in partitions_on(world.holders, count)
+        ]
+        return [
+            task
+            for task in sorted({*self._awaited, *self._parents})
+            if is_lone[partition_of(task, count)]
+            and not self._awaited.isdisjoint(self.lineage(task))
+        ]
 
     def began_alone(self, task: str) -> bool:
         """Return whether a task was on only one disk at first."""
@@ -137,6 +157,7 @@ class Promises:
                 self._end_fast_path(world, [task])
             elif task not in self._asked and _may_take_fast_path(world, command, spec):
                 self._fast[task] = None
+                self._awaited.add(task)
                 if len(self._leaders[partition_of(task, len(self._leaders))]) > 1:
                     self._end_fast_path(world, [task])
             self._asked.add(task)

@@ -7,7 +7,7 @@ Invariants:
     on-two-disks: a task that is acknowledged with more than one copy is in the stores of two peers.
     partitions-are-led: when faults are over, every partition has exactly one leader.
     local-stores-drain: when faults are over, the open tasks of a local store are soon moved into
-        their partitions.
+        their partitions, except for fast-path calls whose partition has a single voter.
 """
 
 from functools import partial
@@ -17,6 +17,9 @@ import msgspec
 
 from protocols.machine import SECOND_NS, Instant
 from protocols.tasks.events import ChildrenAccepted, TasksAccepted
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.state.task import UNDECIDED
+from protocols.tasks.tasks import Tasks
 from simulations.observations import DiskForgot, PeerStarted
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World
@@ -76,13 +79,20 @@ class PartitionsServeTasks:
         for peer in world.honest if is_whole else ():
             if peer.core is not None and peer.is_running and peer.core.tasks.undecided:
                 since = self._since[peer] = before.get(peer, world.now)
-                if since + IMPORTED_NS < world.now and peer.peer not in world.revoked:
+                is_overdue = since + IMPORTED_NS < world.now and peer.peer not in world.revoked
+                if is_overdue and (count := _movable(world, peer.core.tasks)):
                     raise Violation(
-                        f"local-stores-drain: {peer.name} still has {peer.core.tasks.undecided} "
-                        "open tasks in its local store"
+                        f"local-stores-drain: {peer.name} still has {count} open tasks in its "
+                        "local store"
                     )
 
     def finish(self, world: World) -> None:
         """Allow for a transfer of leadership that is under way."""
         if not world.run_until(world.promises.is_led, LOOKED_EVERY_NS, LOOKED_EVERY_NS // 20):
             raise Violation("partitions-are-led: a partition has no leader, or two")
+
+
+def _movable(world: World, tasks: Tasks) -> int:
+    """Return how many open tasks of a peer's local store belong in their partitions."""
+    views = filter(None, map(tasks.view, world.promises.may_stay_local(world)))
+    return tasks.undecided - sum(v.partition == LOCAL and v.state in UNDECIDED for v in views)

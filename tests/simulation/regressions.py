@@ -179,6 +179,12 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody", 38464727),
     # An attempt leaves its leader over a second after the deadline of its task, and runs.
     ("pair", 5012),
+    # A peer stops in good order, and comes back at another address with an empty disk.
+    ("custody-brief", 31001002),
+    # A call on the fast path of a lone peer hangs until its timeout.
+    ("single", 31000214),
+    # A message is sent to a task that only the local store of a revoked peer has.
+    ("custody", 9300118),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.
