@@ -203,5 +203,7 @@ BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     ("failover", 2596067065),
     # What waited to be counted is sent to a peer that was revoked meanwhile.
     ("revoked", 4229073862),
+    # A slow fast-path call overtakes an assignment that waits for its commit, and holds it up.
+    ("mixed-durations", 935677178),
 )
 """Those that failed in the brief runs of fresh seeds."""

@@ -413,7 +413,11 @@ class Pool:
     # Reclaiming tasks that were sent ahead.
 
     def behind(self, now: int) -> Iterator[tuple[Slots, list[Task]]]:
-        """Yield the tasks that are waiting at slow slots while other slots are idle."""
+        """Yield the tasks of slow slots at which some wait, while other slots are idle.
+
+        Only the worker knows which of them wait: an assignment that is held for its commit is
+        overtaken by those of the fast path.
+        """
         if self.running < 2 or len(self.queue) or self.to:
             return
         idle = self._idle()
@@ -428,7 +432,7 @@ class Pool:
                 self._look_again(worth_at)
                 continue
             tasks: list[Task] = []
-            for task in islice(slots.running, self._begun(slots), None):
+            for task in slots.running:
                 assert task.current is not None, "slots-add-up: a running task has an attempt"
                 asked_at = task.current.reclaimed_at
                 if not asked_at or now >= asked_at + RECLAIMED_NS:
@@ -445,7 +449,7 @@ class Pool:
         ]
 
     def _begun(self, slots: Slots) -> int:
-        """Estimate how many attempts have started at these slots. They are the first ones sent."""
+        """Estimate how many attempts have started at these slots."""
         return slots.count
 
     def _left(self, slots: Slots) -> float:
