@@ -99,7 +99,7 @@ def revoke(
             ask_peer(local, "renew", None, RENEW_S)
     is_elector = bool(subject) and text_id(subject) in electors
     # It leaves by the log first: once it is cut off it would be one of the f until then.
-    has_left = is_elector and not take_off(folder, entry, root_key, text_id(subject))
+    has_left = is_elector and take_off(folder, entry, root_key, text_id(subject)) == ""
     ask_peer(entry, "proclaim", {"statement": statement})
     row = {
         "id": text_id(subject) if subject else None,

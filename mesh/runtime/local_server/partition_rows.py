@@ -51,13 +51,13 @@ def partition_row(
         return sorted(name_of(peer) for peer in set(map(peer_of, replicas)))
 
     route = route if report is None else report.route
-    holders = [] if route is None else map(peer_of, route.replicas)
+    replica_peers = [] if route is None else map(peer_of, route.replicas)
     row: dict[str, Any] = {
         "partition": partition,
         "leader": None,
         "term": 0 if route is None else route.term,
         "replicas": [] if route is None else names(route.replicas),
-        "names": {text_id(peer): name_of(peer) for peer in holders},
+        "names": {text_id(peer): name_of(peer) for peer in replica_peers},
         "healthy": False,
         "voters": [] if route is None else names(route.voters),
         "generation": 0 if route is None else route.generation.number,
