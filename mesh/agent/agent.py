@@ -4,6 +4,7 @@ import inspect
 import json
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import timedelta
 from functools import cached_property
 from importlib import import_module
 from typing import Any, Literal, TypedDict, TypeVar, Unpack, overload
@@ -14,6 +15,7 @@ from mesh.agent.pricing import EVERY_S, HEALTH_TIMEOUT_S, TIMEOUT_S, Handler, as
 from mesh.agent.signature import Signature, compile_signature
 from mesh.agent.yielding import collecting, yields
 from mesh.local.amounts import REQUESTS, amounts_of, rate_of
+from mesh.local.durations import retention_ms_of
 from mesh.local.messages import SkillDeclaration
 from mesh.local.options import (
     Backoff,
@@ -41,6 +43,7 @@ class Bounds(TypedDict, total=False):
     cache: float | None
     reserve: Mapping[str, float] | None
     repeats: int | None
+    retention: float | str | timedelta | None
 
 
 class Skill:
@@ -79,6 +82,7 @@ class Skill:
         cache: float | None = None,
         reserve: Mapping[str, float] | None = None,
         repeats: int | None = None,
+        retention: float | str | timedelta | None = None,
     ) -> None:
         try:
             name, version = typed("name", name, str), typed("version", version, str)
@@ -88,6 +92,8 @@ class Skill:
             self.backoff = None if backoff is None else backoff_of(backoff)
             self.target = _duration("target", target)
             self._terms = _terms_of(rate, cache, reserve, repeats)
+            if retention is not None:
+                self._terms["retention_ms"] = retention_ms_of(retention)
             if is_workflow and reserve:
                 raise ValueError(
                     "a workflow cannot use reserve=: reserve around its steps with "
@@ -258,7 +264,8 @@ class Agent:
                 ``"60/min"``. ``cache`` is the number of seconds for which equal calls share a
                 result. ``reserve`` is the most that an attempt may cost, such as ``{"tokens":
                 2000}``. ``repeats`` is the maximum number of equal calls below the task. ``target``
-                is a latency target in seconds.
+                is a latency target in seconds. ``retention`` is how long a task is kept after it
+                has ended: seconds, a `timedelta`, or a text such as ``"7d"``.
 
         Raises:
             ValueError: The agent already has this name and version, or a limit is invalid.

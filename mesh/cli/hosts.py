@@ -18,6 +18,7 @@ from mesh.cli.options import (
     NoReplicasOption,
     PartitionsOption,
     ReplicasOption,
+    RetentionOption,
     RoleOption,
     roles_to_grant,
 )
@@ -276,11 +277,13 @@ def serve(
             "repeated.",
         ),
     ] = None,
+    retention: RetentionOption = None,
     at: DirOption = None,
 ) -> None:
     """Run one peer in the foreground, under systemd, in a container or in a terminal."""
     import msgspec
 
+    from mesh.local.durations import retention_ms_of
     from mesh.local.sizes import bytes_of, worker_limit
     from mesh.runtime.process.launcher import place_agents
     from mesh.runtime.process.serve_file import ServeFile, command, read_serve_file, with_hosts
@@ -308,6 +311,7 @@ def serve(
         known = ", ".join(entry.name for entry in entries) or "none"
         raise ConfigurationError(f"say which peer of {folder.path} to serve, by --name: {known}")
     folder.peer(peer)
+    kept_for = retention or wanted.retention
     folder.update_peer(
         peer,
         agents=None if wanted.agents is None else place_agents(wanted.agents, [peer])[peer],
@@ -318,6 +322,7 @@ def serve(
         labels=wanted.labels,
         secrets=wanted.secrets and checked_secrets(Path(wanted.secrets)),
         notify=wanted.notify and checked_target(wanted.notify),
+        retention_ms=None if kept_for is None else retention_ms_of(kept_for),
     )
     sys.stdout.flush()
     sys.stderr.flush()

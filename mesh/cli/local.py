@@ -22,6 +22,7 @@ from mesh.cli.options import (
     PythonOption,
     RecordingOption,
     ReplicasOption,
+    RetentionOption,
     SecretsOption,
 )
 from mesh.cli.output import (
@@ -65,6 +66,7 @@ def up(
     recording: RecordingOption = None,
     memory: MemoryOption = None,
     blobs: BlobsOption = None,
+    retention: RetentionOption = None,
     python: PythonOption = None,
     labels: LabelsOption = None,
     secrets: SecretsOption = None,
@@ -88,7 +90,7 @@ def up(
     from protocols.errors import ConfigurationError
 
     begin = time.monotonic()
-    workers = peer_settings(memory, blobs, python, secrets, notify)
+    workers = peer_settings(memory, blobs, python, secrets, notify, retention)
     founding = founding_settings(partitions, replicas)
     path = at or Path(os.environ.get("MESH_DIR") or ".mesh")
     # It imports while keys are made, and ends with this process at the latest.
@@ -105,7 +107,7 @@ def up(
     given = {
         "--agents": agents, "--recording": recording, "--memory": memory, "--blobs": blobs,
         "--python": python, "--labels": labels, "--secrets": secrets,
-        "--notify": notify,
+        "--notify": notify, "--retention": retention,
     }  # fmt: skip
     _tell_kept(runs, [option for option, value in given.items() if value is not None])
     try:

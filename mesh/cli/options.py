@@ -9,9 +9,6 @@ from typer.core import TyperCommand
 
 LARGEST = 1_000_000_000
 """Of seconds, and of what is counted in fractions; about 31 years."""
-_UNITS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400}
-_PART = r"([0-9]{1,9}(?:\.[0-9]{1,9})?)(ms|[smhd])"
-_WHOLE = re.compile(f"(?:{_PART})+")
 DirOption = Annotated[
     Path | None,
     typer.Option(
@@ -181,16 +178,12 @@ def parse_seconds(text: str) -> float:
     Raises:
         typer.BadParameter: it is none of these.
     """
-    word = text.strip().lower()
-    if _WHOLE.fullmatch(word):
-        return sum(float(number) * _UNITS[unit] for number, unit in re.findall(_PART, word))
+    from mesh.local.durations import seconds_of
+
     try:
-        seconds = float(word)
-    except ValueError:
-        seconds = -1
-    if not 0 <= seconds < float("inf"):
-        raise typer.BadParameter(f"{text!r} is not a duration: write 90s, 15m, 2h or 7d")
-    return seconds
+        return seconds_of(text)
+    except ValueError as error:
+        raise typer.BadParameter(str(error)) from None
 
 
 def duration_option(flag: str, help: str, least: float = 0, most: float = LARGEST) -> Any:
@@ -210,3 +203,14 @@ def duration_option(flag: str, help: str, least: float = 0, most: float = LARGES
         return found
 
     return typer.Option(flag, parser=seconds, metavar="TIME", help=help)
+
+
+RetentionOption = Annotated[
+    float | None,
+    duration_option(
+        "--retention",
+        "How long ended runs are kept, such as 12h or 90d, unless their skill sets its own "
+        "retention. Defaults to 30d.",
+        least=1,
+    ),
+]

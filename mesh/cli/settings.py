@@ -17,6 +17,7 @@ def peer_settings(
     python: Path | None,
     secrets: Path | None,
     notify: str | None,
+    retention_s: float | None,
 ) -> dict[str, Any]:
     """The changes to every peer's entry; None leaves what is set."""
     return {
@@ -25,6 +26,7 @@ def peer_settings(
         "python": _interpreter(python),
         "secrets": secrets and checked_secrets(secrets),
         "notify": notify and checked_target(notify),
+        "retention_ms": None if retention_s is None else round(retention_s * 1000),
     }
 
 

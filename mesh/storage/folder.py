@@ -293,6 +293,7 @@ class MeshFolder:
         labels: Sequence[str] | None = None,
         secrets: str | None = None,
         notify: str | None = None,
+        retention_ms: int | None = None,
     ) -> PeerEntry:
         """Changes what is said of a peer; None leaves as it is, and no change writes nothing.
 
@@ -314,6 +315,7 @@ class MeshFolder:
                 labels=old.labels if labels is None else list(labels),
                 secrets=old.secrets if secrets is None else secrets,
                 notify=old.notify if notify is None else notify,
+                retention_ms=old.retention_ms if retention_ms is None else retention_ms,
             )
             if new != old:
                 peers = [new if each.name == name else each for each in mesh.peers]

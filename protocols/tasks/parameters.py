@@ -115,7 +115,7 @@ class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):
     histories_bytes: int = 1024 * 1024 * 1024
     runs_tasks: int = 100_000
     runs_bytes: int = 256 * 1024 * 1024
-    runs_age_ns: int = 7 * 24 * 3600 * SECOND_NS
+    runs_age_ns: int = 30 * 24 * 3600 * SECOND_NS
     observe_ns: int = 50 * MILLISECOND_NS
     load_ns: int = 200 * MILLISECOND_NS
     claim_window_ns: int = 2 * MILLISECOND_NS

@@ -77,7 +77,11 @@ ANYTHING = (b"{}", b"true")
 
 
 class KnownSkill:
-    """A spec with its compiled validators. A validator is None if every value is valid."""
+    """A spec with its compiled validators. A validator is None if every value is valid.
+
+    Attributes:
+        retention_ms: How long the skill's ended tasks are kept, or 0 for the mesh's default.
+    """
 
     __slots__ = (
         "backoff",
@@ -85,6 +89,7 @@ class KnownSkill:
         "check_output",
         "is_strict",
         "is_workflow",
+        "retention_ms",
         "spec",
         "target_ms",
         "terms",
@@ -103,6 +108,7 @@ class KnownSkill:
         schema = spec.input_schema
         parsed = json.loads(schema) if KIND in schema else None
         self.target_ms = target_of(parsed)
+        self.retention_ms = _duration_of(parsed, "retention_ms")
         self.is_strict = _is_strict(parsed)
 
 
@@ -137,9 +143,16 @@ def _kind_of(schema: bytes) -> tuple[bool, tuple[int, ...], SkillTerms]:
 
 def target_of(schema: object) -> int:
     """Return the latency target of an input schema in ms, or 0 if it has no valid one."""
+    return _duration_of(schema, "target_ms")
+
+
+def _duration_of(schema: object, option: str) -> int:
+    """Return an option of an input schema in ms, or 0 if it is missing or not a valid duration."""
     match schema:
-        case {"x-mesh": {"target_ms": int(target_ms)}} if 0 < target_ms <= DURATION_LIMIT_MS:
-            return int(target_ms)
+        case {"x-mesh": dict(options)}:
+            duration_ms = options.get(option)
+            if type(duration_ms) is int and 0 < duration_ms <= DURATION_LIMIT_MS:
+                return duration_ms
     return 0
 
 

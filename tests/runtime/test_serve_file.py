@@ -96,6 +96,8 @@ def test_what_is_left_out_is_as_with_up(tmp_path: Path) -> None:
         ('dir = "."\n[listen]\ndoor = 70000', "listen.door: Expected `int` <= 65535"),
         ('dir = "."\nlisten = 7400', "listen: Expected `object`, got `int`"),
         ('dir = "."\ndurability = "ram"', "durability: Invalid enum value 'ram'"),
+        ('dir = "."\nretention = "long"', "retention: 'long' is not a duration"),
+        ('dir = "."\nretention = 0', "retention: a retention must be between one second"),
         ('dir = "."\nblobs = "lots"', "blobs: 'lots' is not an amount of memory"),
         (
             'dir = "."\nnotify = "ftp://x"',

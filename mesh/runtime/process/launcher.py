@@ -42,7 +42,7 @@ PEERS_LIMIT = 256
 LOCK = "launcher.lock"
 SETTINGS = (
     "agents", "recording_mb", "worker_memory", "blob_quota", "python", "labels", "secrets",
-    "notify",
+    "notify", "retention_ms",
 )  # fmt: skip
 """What peers of one folder usually have in common."""
 

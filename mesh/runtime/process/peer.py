@@ -92,8 +92,9 @@ from protocols.errors import ConfigurationError, MeshError, StorageCorrupt
 from protocols.gossip.commands import Contact, Join
 from protocols.identity import Ed25519Keyring, peer_of_text, text_id
 from protocols.invitations.messages import Seed
-from protocols.machine import SECOND_NS
+from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.store import Write
+from protocols.tasks.parameters import TaskParameters
 
 CONTACTS_LIMIT = 16
 """Whom a peer meets first, at most."""
@@ -251,7 +252,7 @@ class PeerProcess:
 
         def make_core() -> PeerCore:
             return PeerCore(
-                CoreSettings(blobs=BlobParameters(quota_bytes=self._entry.blob_quota)),
+                core_settings(self._entry),
                 RecordedKeyring(self._keyring, tape),
                 self._material.credential,
                 self._material.root,
@@ -627,6 +628,14 @@ class PeerProcess:
         ready = all(agent["state"] in SETTLED_AGENT_STATES for agent in agents)
         own = {"ready": ready, "agents": agents, "ailing": self._workers.ailing}
         return self._draining.shown(self._views.status()) | own
+
+
+def core_settings(entry: PeerEntry) -> CoreSettings:
+    """Return the parameters of a core, with the settings that are saved for its peer."""
+    tasks = TaskParameters()
+    if entry.retention_ms:
+        tasks = TaskParameters(runs_age_ns=entry.retention_ms * MILLISECOND_NS)
+    return CoreSettings(tasks=tasks, blobs=BlobParameters(quota_bytes=entry.blob_quota))
 
 
 def bind(serving: Serving, transport: Transport, known: str) -> tuple[str, str]:

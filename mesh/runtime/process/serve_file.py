@@ -4,13 +4,14 @@ import difflib
 import os
 import re
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
 import msgspec
 
 from mesh.local.discovery import SeedEntry
+from mesh.local.durations import retention_ms_of
 from mesh.local.options import labels
 from mesh.local.sizes import bytes_of, worker_limit
 from mesh.local.texts import parse_toml, read_at_most
@@ -86,6 +87,7 @@ class ServeFile(msgspec.Struct, frozen=True):
     python: str | None = None
     memory: str | int | None = None
     blobs: str | int | None = None
+    retention: str | float | None = None
     recording: Annotated[int, msgspec.Meta(ge=0)] | None = None
     labels: list[str] | None = None
     secrets: str | None = None
@@ -182,21 +184,18 @@ def command(folder: Path, name: str, serving: Serving) -> list[str]:
 
 
 def _refuse_unfit(found: ServeFile) -> None:
-    if found.labels is not None:
-        try:
-            labels(found.labels)
-        except ValueError as error:
-            raise ValueError(f"{error} - at `$.labels`") from None
-    if found.memory is not None:
-        try:
-            worker_limit(found.memory)
-        except ValueError as error:
-            raise ValueError(f"{error} - at `$.memory`") from None
-    if found.blobs is not None:
-        try:
-            bytes_of(found.blobs)
-        except ValueError as error:
-            raise ValueError(f"{error} - at `$.blobs`") from None
+    checks: dict[str, Callable[[Any], object]] = {
+        "labels": labels,
+        "memory": worker_limit,
+        "blobs": bytes_of,
+        "retention": retention_ms_of,
+    }
+    for key, check in checks.items():
+        if (value := getattr(found, key)) is not None:
+            try:
+                check(value)
+            except ValueError as error:
+                raise ValueError(f"{error} - at `$.{key}`") from None
     if found.notify:
         try:
             placed(found.notify, Path())
