@@ -41,6 +41,10 @@ ITEMS_LIMIT = 1024 * 1024
 """Elements of lists and fields of objects, in all of one value: more floats than fit into it."""
 DURATION_LIMIT_MS = 2**40
 """Milliseconds in any duration that is asked for: 34 years."""
+TAGS_LIMIT, TAG_NAME_LIMIT, TAG_VALUE_LIMIT = 16, 64, 256
+"""The most tags that one task can have, and the most characters in a tag's name and value."""
+Tags = tuple[tuple[str, str], ...]
+"""The tags of a task, as (name, value) pairs that are sorted by name."""
 
 SCHEMA_DEPTH_LIMIT = 256
 """Lists and objects within each other, in one JSON Schema."""
@@ -56,6 +60,36 @@ class TooMuchWork(ValueError):
 
 class NotAValue(ValueError):
     """Bytes that are no value, or one that is beyond the limits; says which."""
+
+
+def fault_of_tags(tags: Tags) -> str | None:
+    """Return what is wrong with the tags of a task, or None if they are valid."""
+    if len(tags) > TAGS_LIMIT:
+        return (
+            f"a task can have at most {TAGS_LIMIT} tags, including those that it inherits, and "
+            f"this one would have {len(tags)}"
+        )
+    previous = ""
+    for name, value in tags:
+        if not 0 < len(name) <= TAG_NAME_LIMIT or "=" in name or not name.isprintable():
+            return (
+                f"{name[:TAG_NAME_LIMIT]!r} is not a valid name for a tag: use 1 to "
+                f"{TAG_NAME_LIMIT} printable characters, without '='"
+            )
+        if len(value) > TAG_VALUE_LIMIT:
+            return (
+                f"the value of the tag {name!r} has {len(value)} characters, and at most "
+                f"{TAG_VALUE_LIMIT} are allowed"
+            )
+        if name <= previous:
+            return "tags must be sorted by name, and each name may appear only once"
+        previous = name
+    return None
+
+
+def merged_tags(inherited: Tags, own: Tags) -> Tags:
+    """Return both sets of tags together. Where both have a name, the value of `own` is used."""
+    return tuple(sorted(dict(inherited + own).items())) if own else inherited
 
 
 def check_value(value: msgspec.Raw | bytes, around: int = 0) -> None:

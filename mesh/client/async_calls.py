@@ -203,6 +203,7 @@ class AsyncCalls:
         at: datetime | str | float | None = None,
         repeats: int | None = None,
         depth: int | None = None,
+        tags: Mapping[str, str | int] | None = None,
     ) -> Self:
         """Returns a view of this client whose calls use the given options, such as a timeout.
 
@@ -244,6 +245,9 @@ class AsyncCalls:
             at: The earliest start time, as a datetime, ISO 8601 text or seconds since 1970.
             repeats: The maximum number of calls of one skill with equal inputs below a task.
             depth: The maximum depth of nested calls below a task.
+            tags: Names and values by which `tasks` finds a task later, such as
+                ``{"ticket": "T-7"}``. They are added to those of earlier calls of `options`, and
+                a task's children inherit them.
         """
         changes = {name: value for name, value in locals().items() if name != "self"}
         options, home = self._options.changed(changes), self._transport.welcome

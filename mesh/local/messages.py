@@ -147,6 +147,7 @@ class Submit(LocalMessage, frozen=True, tag="submit"):
     submitted to another peer."""
     wait_ms: int = 0
     """The longest that the peer may wait for a partition without a leader; 0 leaves it to it."""
+    tags: dict[str, str] = {}
 
 
 class Accepted(LocalMessage, frozen=True, tag="accepted"):

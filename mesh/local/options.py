@@ -5,11 +5,12 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime, timedelta
 from functools import partial
+from numbers import Integral
 from typing import Any, TypedDict, TypeVar, cast
 
 import msgspec
 
-from mesh.limits import LATEST_MS
+from mesh.limits import LATEST_MS, Tags, fault_of_tags, merged_tags
 from mesh.local.amounts import budget_of
 from mesh.local.messages import Terms
 
@@ -51,6 +52,7 @@ class Changes(TypedDict, total=False):
     at: datetime | str | float | None
     repeats: int | None
     depth: int | None
+    tags: Mapping[str, str | int] | None
 
 
 class HandlerChanges(Changes, total=False):
@@ -134,6 +136,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         repeats: The maximum number of calls of one skill with equal inputs below the task.
         depth: The maximum depth of nested calls below the task.
         name: The name that identifies a step within its run. Only workflows have it.
+        tags: Names and values by which tasks can be found later. Children inherit them. In
+            ``options(…)`` they are a dict, which is merged over the tags that are already set.
     """
 
     timeout: float = 0
@@ -161,11 +165,13 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     repeats: int = 0
     depth: int = 0
     name: str = ""
+    tags: Tags = ()
 
     def over(self, others: "Options") -> "Options":
         """Returns these options, with the values of `others` wherever these have their defaults."""
         defaults = msgspec.structs.asdict(Options())
-        chosen = msgspec.structs.asdict(self).items()
+        tags = merged_tags(others.tags, self.tags)
+        chosen = (msgspec.structs.asdict(self) | {"tags": tags}).items()
         return msgspec.structs.replace(
             others, **{name: value for name, value in chosen if value != defaults[name]}
         )
@@ -186,6 +192,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             given["requires"] = labels(given["requires"])
         if "exclusive" in given:
             given["exclusive"] = exclusive_key(given["exclusive"])
+        if "tags" in given:
+            given["tags"] = tags_of(dict(merged_tags(self.tags, given["tags"])))
         if "traceparent" in given:
             given.setdefault("tracestate", "")
         for name in ("timeout", "deadline", "weight", "patience", "delay"):
@@ -247,6 +255,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             fields["backoff"] = self.backoff.numbers()
         if self.principal:
             fields["principal"] = self.principal
+        if self.tags:
+            fields["tags"] = dict(self.tags)
         fields["terms"] = self.terms
         return fields
 
@@ -262,6 +272,8 @@ def _option(name: str, value: Any) -> Any:
         return backoff_of(value)
     if name == "budget":
         return budget_of(value)
+    if name == "tags":
+        return tags_of(value)
     if name == "at":
         return _moment_of(value)
     return typed(name, value, _NUMBERS.get(name, str))
@@ -379,6 +391,29 @@ def labels(given: str | Iterable[str]) -> tuple[str, ...]:
                 "spaces or commas"
             )
     return tuple(found)
+
+
+def tags_of(given: object) -> Tags:
+    """Returns tags as they are sent to peers. A whole number is converted to text.
+
+    Raises:
+        TypeError: They are not a dict of texts.
+        ValueError: There are too many, or a name or a value is not valid.
+    """
+    if not isinstance(given, Mapping):
+        raise TypeError(f"tags={given!r}: expected a dict, such as {{'ticket': 'T-7'}}")
+    pairs = [
+        (typed("tag", name, str), typed(f"tags[{name!r}]", _digits(value), str))
+        for name, value in given.items()
+    ]
+    tags = tuple(sorted(pairs))
+    if fault := fault_of_tags(tags):
+        raise ValueError(fault)
+    return tags
+
+
+def _digits(value: object) -> object:
+    return value if isinstance(value, bool) or not isinstance(value, Integral) else f"{value}"
 
 
 def checked_seconds(name: str, seconds: float) -> float:

@@ -95,6 +95,8 @@ def _option_fields(options: Options) -> dict[str, Any]:
             raise ValueError(f"a schedule does not support the option {option}=: leave it out")
     fields = msgspec.to_builtins(options.fields())
     del fields["to"], fields["strategy"], fields["retries"]
+    if options.tags:
+        fields["tags"] = options.tags
     retries = None if options.retries < 0 else options.retries
     return {"deadline_ms": milliseconds(options.deadline), "retries": retries, **fields}
 

@@ -2,6 +2,7 @@
 
 import msgspec
 
+from mesh.limits import Tags
 from protocols.tasks.bounds import Amounts
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
@@ -389,6 +390,7 @@ class TaskView(msgspec.Struct, frozen=True):
     """It has ended without finishing its undo steps, which a redrive would try again."""
     stands_for: str = ""
     """The task in another partition whose end this one takes, if it is a stand-in."""
+    tags: Tags = ()
 
 
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):
@@ -415,6 +417,8 @@ class TasksListed(msgspec.Struct, frozen=True, tag="tasks.listed"):
     """How many older tasks were left out."""
     unavailable: tuple[int, ...] = ()
     """The partitions for which no leader has answered."""
+    unsearched_before: tuple[int, str] | None = None
+    """Set if the search ran out of time: the `Selection.before` with which it can be continued."""
 
 
 class TasksAttached(msgspec.Struct, frozen=True, tag="tasks.attached"):

@@ -9,7 +9,7 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.limits import VALUE_LIMIT
+from mesh.limits import TAG_NAME_LIMIT, TAG_VALUE_LIMIT, TAGS_LIMIT, VALUE_LIMIT
 from protocols.tasks.bounds import Amount, Amounts, Duration
 from protocols.tasks.ids import LOCAL
 from protocols.trace_context import TRACESTATE_LIMIT
@@ -32,6 +32,12 @@ VersionField = Annotated[str, msgspec.Meta(max_length=32)]
 PlaceField = Annotated[str, msgspec.Meta(max_length=128)]
 """The position of a step in its handler; see docs/protocols/runs.md."""
 DigestField = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
+KeyField = Annotated[str, msgspec.Meta(max_length=256)]
+TagField = tuple[
+    Annotated[str, msgspec.Meta(max_length=TAG_NAME_LIMIT)],
+    Annotated[str, msgspec.Meta(max_length=TAG_VALUE_LIMIT)],
+]
+TagsField = Annotated[tuple[TagField, ...], msgspec.Meta(max_length=TAGS_LIMIT)]
 FingerprintField = Annotated[bytes, msgspec.Meta(max_length=512)]
 """Identifies the arguments of a step. Workers write and compare it; peers only store it."""
 PLACES_LIMIT = 50_000
@@ -686,6 +692,12 @@ class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
     """Overrides all other fields: this task and its descendants, level by level, with steps."""
     warned: bool = False
     """Only workflows that have warnings."""
+    key: KeyField = ""
+    """The whole idempotency key."""
+    tags: TagsField = ()
+    """Only tasks that have all of these tags, with these values."""
+    until_ns: CountField = 0
+    """Only tasks that were accepted before this time."""
 
 
 class TasksWanted(Message, frozen=True, array_like=True, tag="tasks.list"):

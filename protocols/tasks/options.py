@@ -15,9 +15,9 @@ from typing import Annotated, Any, TypeVar
 
 import msgspec
 
-from mesh.limits import DURATION_LIMIT_MS
+from mesh.limits import DURATION_LIMIT_MS, Tags, fault_of_tags
 from protocols.tasks.bounds import Bounds, Terms
-from protocols.tasks.messages import VersionField
+from protocols.tasks.messages import KeyField, TagsField, VersionField
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT
 from protocols.tasks.skills import LABEL_LIMIT, REQUIRES_LIMIT, fault_of_backoff
 from protocols.trace_context import TRACESTATE_LIMIT
@@ -79,6 +79,7 @@ class TaskSpec(msgspec.Struct, frozen=True):
     """Set only by peers, when the id is fixed before the task is accepted."""
     stands_for: str = ""
     """Set only by peers; see `Envelope`."""
+    tags: Tags = ()
 
 
 class Call(msgspec.Struct, frozen=True, array_like=True):
@@ -87,7 +88,7 @@ class Call(msgspec.Struct, frozen=True, array_like=True):
     skill: NameField
     input: msgspec.Raw
     version: VersionField = ""
-    key: Annotated[str, msgspec.Meta(max_length=256)] = ""
+    key: KeyField = ""
     strategy: Annotated[str, msgspec.Meta(max_length=16)] = "auction"
     to: Annotated[bytes, msgspec.Meta(max_length=32)] = b""
     timeout_ms: CountField = 0
@@ -103,6 +104,8 @@ class Call(msgspec.Struct, frozen=True, array_like=True):
     """The first delay (ms), growth factor (thousandths), longest delay (ms); empty: the skill's."""
     budget: CountField = 0
     terms: Terms | None = None
+    tags: TagsField = ()
+    """The child's own tags, which are merged over those of its parent."""
 
 
 class Envelope(msgspec.Struct, frozen=True, array_like=True):
@@ -138,6 +141,8 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     """Nobody hosted its skill when it was accepted, and its caller named no version."""
     stands_for: str = ""
     """The id of a task in another partition whose end it shares, instead of running."""
+    tags: Tags = ()
+    """Its own tags, and those that it has inherited."""
 
 
 def converter(source: type[msgspec.Struct], target: type[Target]) -> Callable[..., Target]:
@@ -166,7 +171,7 @@ def likeness_of(spec: TaskSpec) -> tuple[object, ...]:
         spec.skill, spec.version, spec.strategy, spec.to, spec.timeout_ms, spec.deadline_ms,
         spec.retries, spec.priority, spec.budget, spec.traceparent, spec.parent, spec.depth,
         spec.space, spec.principal, spec.requires, spec.submitter, spec.exclusive, spec.tracestate,
-        spec.backoff, spec.terms, spec.stands_for,
+        spec.backoff, spec.terms, spec.stands_for, spec.tags,
     )  # fmt: skip
 
 
@@ -197,6 +202,8 @@ def fault_of_options(spec: TaskSpec) -> tuple[str, str] | None:
         )
     if spec.backoff and (fault := fault_of_backoff(spec.backoff)):
         return "InvalidInput", fault
+    if spec.tags and (bad_tags := fault_of_tags(spec.tags)):
+        return "InvalidInput", bad_tags
     if spec.requires and (
         len(spec.requires) > REQUIRES_LIMIT
         or any(not 0 < len(label) <= LABEL_LIMIT for label in spec.requires)

@@ -51,9 +51,9 @@ ACCOUNT = Account(
 FROZEN = [
     (
         Envelope("s", "1", "auction", b"", 0, 0, 0, 0, 0, "", "", 0, "", "", bounds=BOUNDS),
-        "dc0017a173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c29684a472617465933ca674"
+        "dc0018a173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c29684a472617465933ca674"
         "6f6b656e73cd03e8a863616368655f6d7301a7726573657276659401020304a7726570656174730203919494"
-        "05060708c3a170a17404a17205c2a0",
+        "05060708c3a170a17404a17205c2a090",
     ),
     (
         AccountsRecorded((("t", ACCOUNT),)),
@@ -78,11 +78,11 @@ FROZEN = [
     ),
     (
         Schedule(name="n", cron="@daily", skill="s", input=SEVEN),
-        "de0012a46e616d65a16ea463726f6ea6406461696c79a5736b696c6ca173a5696e70757407a47a6f6e65a355"
+        "de0013a46e616d65a16ea463726f6ea6406461696c79a5736b696c6ca173a5696e70757407a47a6f6e65a355"
         "5443a66d6973736564a46f6e6365a87265706c61636573c0a776657273696f6ea0aa74696d656f75745f6d73"
         "00ab646561646c696e655f6d7300a772657472696573c0a87072696f7269747900a8726571756972657390a9"
-        "6578636c7573697665c0a76261636b6f666690a97072696e636970616ca0a57465726d73c0a76f7665726c6170a5616c6c6f"
-        "77",
+        "6578636c7573697665c0a76261636b6f666690a97072696e636970616ca0a57465726d73c0a76f7665726c61"
+        "70a5616c6c6f77a47461677390",
     ),
     (
         CacheWanted(key=KEY, round=1),
@@ -117,7 +117,7 @@ def test_records_without_their_newest_field_are_read() -> None:
     assert msgspec.msgpack.decode(account, type=Account) == ACCOUNT
     schedule = Schedule(name="n", cron="@daily", skill="s", input=SEVEN)
     fields = msgspec.structs.asdict(schedule)
-    del fields["overlap"]
+    del fields["overlap"], fields["tags"]
     assert msgspec.msgpack.decode(encode(fields), type=Schedule) == schedule
 
 

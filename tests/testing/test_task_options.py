@@ -51,6 +51,7 @@ EXAMPLES = {
     "at": (YEAR_2099, lambda task: task.bounds.not_before_wall_ns == YEAR_2099 * SECOND_NS),
     "repeats": (6, lambda task: task.bounds.repeats == 6),
     "depth": (2, lambda task: task.bounds.deepest == task.envelope.depth + 2),
+    "tags": ({"ticket": 7}, lambda task: task.envelope.tags == (("ticket", "7"),)),
 }
 """For each option, a value, and whether a stored task shows that value."""
 NOT_STORED = {"patience", "awaited", "fresh", "repeatable", "name"}

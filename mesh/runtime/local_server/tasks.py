@@ -552,6 +552,7 @@ class TaskService:
         alike = _spec_of(
             message, input=NIL, to=to, traceparent=traceparent, tracestate=tracestate, terms=terms,
             requires=tuple(message.requires), backoff=tuple(message.backoff), submitter=submitter,
+            tags=tuple(sorted(message.tags.items())),
         )  # fmt: skip
         keys = message.keys or [""] * count
         weights = message.weights_us or [0] * count

@@ -316,6 +316,7 @@ class Views:
             "parent": view.parent or None,
             "trace": view.traceparent or None,
             "key": view.key or None,
+            "tags": dict(view.tags),
             "strategy": view.strategy,
             "progress": view.progress or None,
             "confidence": view.confidence / 1_000_000 if view.confidence >= 0 else None,

@@ -239,6 +239,7 @@ def view_of(
         stands_for=task.envelope.stands_for,
         holds_key=task.lease is not None and task.lease.is_suspended,
         has_undo_left=has_undo_left(task),
+        tags=envelope.tags,
     )
 
 

@@ -538,6 +538,7 @@ class Checks:
             return Envelope(
                 spec.skill, version, STRATEGIES[0], b"", 0, 0, 0, 0, 0, spec.traceparent,
                 spec.parent, spec.depth, spec.space, spec.principal, stands_for=spec.stands_for,
+                tags=spec.tags,
             )  # fmt: skip
         deadline = now.wall_ns + spec.deadline_ms * MILLISECOND_NS if spec.deadline_ms else 0
         return envelope_of(

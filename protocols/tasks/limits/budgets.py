@@ -320,6 +320,7 @@ class Budgets:
         spec = TaskSpec(
             PEOPLE, msgspec.Raw(encode(Put(text, ("yes", "no")))), key=key, parent=task.id,
             traceparent=envelope.traceparent, space=envelope.space, principal=envelope.principal,
+            tags=envelope.tags,
         )  # fmt: skip
         with suppress(Refused):  # If there is no room, it is tried again later.
             self._submissions.call(task, (spec,), now)

@@ -13,7 +13,7 @@ import msgspec
 from mesh.cron import next_after
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import Amount, Duration, QueuedRun, ScheduleState, Terms
-from protocols.tasks.messages import NIL, VersionField
+from protocols.tasks.messages import NIL, TagsField, VersionField
 from protocols.tasks.options import TaskSpec, converter
 from protocols.tasks.skills import KnownSkill, SkillSpec
 from protocols.tasks.state.task import UNDECIDED, Task
@@ -32,6 +32,7 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         replaces: the value that a schedule which is gone has left under the key of this name.
         skill: this field and those after it describe the task to submit, as in `TaskSpec`.
         overlap: what happens when a run is due and the previous one has not ended.
+        tags: the tags of each task that it submits.
     """
 
     name: Annotated[str, msgspec.Meta(min_length=1, max_length=128)]
@@ -52,6 +53,7 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     principal: NameField = ""
     terms: Terms | None = None
     overlap: Literal["allow", "skip", "queue"] = "allow"
+    tags: TagsField = ()
 
     def spec(self, key: str = "", traceparent: str = "") -> TaskSpec:
         """Return the spec of the task that one firing submits."""

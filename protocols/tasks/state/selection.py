@@ -9,6 +9,10 @@ def selected(tasks: list[Task], only: Selection) -> list[Task]:
     """Return the tasks that match. There may be 100,000, so the cheap filters run first."""
     if since := only.since_ns:
         tasks = [task for task in tasks if task.accepted_wall >= since]
+    if until := only.until_ns:
+        tasks = [task for task in tasks if task.accepted_wall < until]
+    if key := only.key:
+        tasks = [task for task in tasks if task.key == key]
     if only.roots:
         tasks = [task for task in tasks if not task.envelope.parent]
     if only.warned:
@@ -17,6 +21,8 @@ def selected(tasks: list[Task], only: Selection) -> list[Task]:
         tasks = [task for task in tasks if task.envelope.skill == skill]
     if principal := only.principal:
         tasks = [task for task in tasks if task.envelope.principal == principal]
+    for tag in only.tags:
+        tasks = [task for task in tasks if tag in task.envelope.tags]
     if before := only.before:
         tasks = [task for task in tasks if (task.accepted_wall, task.id) < before]
     if text := only.text.casefold():

@@ -13,6 +13,7 @@ from itertools import islice
 
 import msgspec
 
+from mesh.limits import merged_tags
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.commands import TaskSpec
@@ -532,12 +533,13 @@ def _check_same(index: int, step: Step, kind: str, label: str) -> None:
 
 
 def _spec_of(task: Task, step: Step, call: Call) -> TaskSpec:
-    """Return the spec of a child. It inherits its parent's space, principal and submitter."""
+    """Return the spec of a child. It inherits its parent's space, principal, submitter and tags."""
     envelope = task.envelope
     return spec_of(
         call, input=call.input.copy(), place=step.place, fingerprint=step.fingerprint,
         parent=task.id, depth=envelope.depth + 1, space=envelope.space,
         principal=envelope.principal, submitter=envelope.submitter,
+        tags=merged_tags(envelope.tags, call.tags),
     )  # fmt: skip
 
 

@@ -26,6 +26,19 @@ def test_each_condition_narrows_the_list_at_every_custodian():
     assert ids(made, text=new[2:9], principal="ada") == []
 
 
+def test_a_list_is_narrowed_by_key_tags_and_latest_time():
+    made = plain("a", "b")
+    red, small = ("colour", "red"), ("size", "small")
+    (old,) = made["b"].submit(spec(key="order-1", tags=(red, small)))
+    made.run(SECOND_NS)
+    (new,) = made["a"].submit(spec(key="order-12", tags=(red,)))
+    assert ids(made, key="order-1") == ids(made, tags=(red, small)) == [old]
+    assert ids(made, tags=(red,)) == [new, old]
+    assert ids(made, tags=(("colour", "small"),)) == []
+    assert ids(made, until_ns=made["a"].view(new).accepted_wall_ns) == [old]
+    assert made["a"].view(new).tags == (red,)
+
+
 def test_pages_of_tasks_that_were_accepted_at_one_instant_have_each_once():
     made = plain("a", "b")
     tasks = [task for name in "ab" for task in made[name].submit(*[spec()] * 7)]
