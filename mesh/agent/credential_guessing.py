@@ -1,7 +1,7 @@
 """Masks what looks like a credential in the description of a step's arguments.
 
-That description is recorded, and the arguments are not. They may hold a password that nobody has
-declared a secret, so this errs towards masking.
+That description is recorded, and `mesh steps` shows it. The arguments may hold a password that
+nobody has declared a secret, so this errs towards masking.
 """
 
 import os

@@ -1,7 +1,7 @@
 """Fingerprints of steps: what a step was asked for with, so that a replay can compare it.
 
 A fingerprint is a digest of the function, a digest of the arguments, and a short description for
-error messages. It is the same in every process, under every hash seed and Python version. The body
+people. It is the same in every process, under every hash seed and Python version. The body
 of a named function is no part of it, because fixing a step's code is normal. Objects that are no
 data, such as clients and connections, count by their type alone.
 """
@@ -33,7 +33,13 @@ from mesh.agent.redaction import redactor
 from mesh.local.sensitive import KEY as SENSITIVE
 
 FUNCTION_BYTES, ARGUMENTS_BYTES, INPUT_BYTES = 4, 8, 2
-DESCRIPTION_LIMIT = 100
+DESCRIPTION_BYTES = 400
+CLEANED_BYTES = 6400
+"""More than is recorded is cleaned, so that no secret is cut in two before it is found."""
+SENSITIVE_ARGUMENTS = "sensitive arguments"
+"""The description of a function whose annotations mark something as sensitive."""
+SENSITIVE_VALUE = "!"
+"""How a recorded fingerprint starts if the step's value has to be masked."""
 INPUTS_LIMIT = 6
 """Inputs of a call that its description tells apart."""
 DEPTH_LIMIT = 32
@@ -53,26 +59,29 @@ class Fingerprint(NamedTuple):
 
     Attributes:
         whole: a digest of the collections that the other two only sample, in a strict workflow.
+        is_sensitive: the type of the step's value has a sensitive part. A replay ignores this.
     """
 
     function: str = ""
     arguments: str = ""
     description: str = ""
     whole: str = ""
+    is_sensitive: bool = False
 
     @property
     def text(self) -> str:
         """As it is recorded."""
         arguments = f"{self.arguments}+{self.whole}" if self.whole else self.arguments
-        return f"{self.function} {arguments} {self.description}" if self.arguments else ""
+        mark = SENSITIVE_VALUE if self.is_sensitive else ""
+        return f"{mark}{self.function} {arguments} {self.description}" if self.arguments else mark
 
     @classmethod
     def of_text(cls, text: str) -> "Fingerprint":
         """The fingerprint that a record has."""
-        function, _, rest = text.partition(" ")
+        function, _, rest = text.removeprefix(SENSITIVE_VALUE).partition(" ")
         digests, _, description = rest.partition(" ")
         arguments, _, whole = digests.partition("+")
-        return cls(function, arguments, description, whole)
+        return cls(function, arguments, description, whole, text.startswith(SENSITIVE_VALUE))
 
     def differs_beyond_sample(self, other: "Fingerprint") -> bool:
         """Whether both cover their large collections in full, and these differ."""
@@ -132,7 +141,7 @@ def of_function(
         b", ".join([prefix + without_credentials(name, data) for name, prefix, data in pieces])
     )
     if isinstance(plain, FunctionType) and _takes_sensitive(plain):
-        description = "sensitive arguments"
+        description = SENSITIVE_ARGUMENTS
     elif not said and len(identity) > 2 and identity[2]:
         description = _shown(" ".join(identity[2]).encode())
     is_by_type = owner is not None and "self" not in captured and not isinstance(owner, ModuleType)
@@ -153,7 +162,7 @@ def _of_scalars(
     code = function.__code__
     pieces = [_encoded(each) for each in args]
     if _takes_sensitive(function):
-        description = "sensitive arguments"
+        description = SENSITIVE_ARGUMENTS
     else:
         names = chain(code.co_varnames[: code.co_argcount], repeat(""))
         description = _shown(b", ".join(map(without_credentials, names, pieces)))
@@ -195,9 +204,11 @@ def _digest(data: bytes, size: int) -> str:
 
 
 def _shown(data: bytes) -> str:
-    # More than is shown is cleaned, so that no secret is cut in two before it is found.
-    text = redactor.clean(data[: 64 * DESCRIPTION_LIMIT].decode(errors="ignore"))
-    return text if len(text) <= DESCRIPTION_LIMIT else f"{text[: DESCRIPTION_LIMIT - 1]}…"
+    text = redactor.clean(data[:CLEANED_BYTES].decode(errors="ignore"))
+    cleaned = text.encode()
+    if len(cleaned) <= DESCRIPTION_BYTES:
+        return text
+    return f"{cleaned[:DESCRIPTION_BYTES].decode(errors='ignore')}…"
 
 
 # Functions.

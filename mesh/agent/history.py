@@ -12,7 +12,7 @@ from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from mesh.agent.fingerprints import UNKNOWN, Fingerprint, differing_inputs
+from mesh.agent.fingerprints import SENSITIVE_VALUE, UNKNOWN, Fingerprint, differing_inputs
 from mesh.agent.notes import ASK, BEGIN, CALL, NOTE, OPEN, RECEIVE, SLEEP
 from mesh.agent.outcome import WorkflowChanged
 from mesh.agent.places import UNDO, is_added, is_in_lane
@@ -24,6 +24,8 @@ WARNINGS_LIMIT = 8
 WARNING_LIMIT = 1000
 """Characters of a warning."""
 UNREAD_SHOWN = 3
+ARGUMENTS_SHOWN = 100
+"""Characters of a step's arguments in a warning or an error."""
 _WORDS = {
     CALL: "a call of", NOTE: "the step", BEGIN: "the step", SLEEP: "a", ASK: "the question",
     RECEIVE: "a message",
@@ -50,6 +52,8 @@ class Request(NamedTuple):
 
     def __str__(self) -> str:
         words, said = _WORDS.get(self.kind, self.kind), self.fingerprint.description
+        if len(said) > ARGUMENTS_SHOWN:
+            said = f"{said[: ARGUMENTS_SHOWN - 1]}…"
         if self.kind == ASK:
             return f"{words} {said or self.label!r}"
         return f"{words} {self.label}" + (f"({said})" if said and self.kind != CALL else "")
@@ -159,7 +163,8 @@ class History:
         self.compare(request, step)
         if place in self._unread:
             del self._unread[place]
-            if self._keeps_order and step.fingerprint and self._ended_before(step, released):
+            is_known = step.fingerprint.removeprefix(SENSITIVE_VALUE)
+            if self._keeps_order and is_known and self._ended_before(step, released):
                 self.differs(
                     f"{request} at place {place} begins later than it did the first time, so the "
                     "handler may see its steps end in another order: it waits for something that "

@@ -330,7 +330,10 @@ class Journal:
             self._making[place] = []
             try:
                 if is_repeatable:
+                    began = self.host.clock()
                     noted = await make(wait)
+                    elapsed_us = max(0, round((self.host.clock() - began) * 1e6))
+                    noted = msgspec.structs.replace(noted, elapsed_us=elapsed_us)
                 elif place in self.history.steps and not self.is_between_tries(place):
                     noted = UNKNOWN_OUTCOME
                 else:

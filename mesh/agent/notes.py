@@ -25,6 +25,7 @@ class Noted(msgspec.Struct, frozen=True, array_like=True):
     value: msgspec.Raw = NIL
     error_kind: str = ""
     error_message: str = ""
+    elapsed_us: int = 0
 
     def body(self) -> msgspec.Raw:
         """As it travels."""

@@ -20,7 +20,7 @@ import msgspec
 
 from mesh.agent.outcome import Result
 from mesh.agent.outputs import InvalidOutput as InvalidOutput
-from mesh.agent.outputs import ReadOutput, compile_output
+from mesh.agent.outputs import Output, ReadOutput, compile_output
 from mesh.agent.outputs import WriteOutput as WriteOutput
 from mesh.agent.redaction import redactor
 from mesh.local.conversion import Converter, schema_hook, with_choices
@@ -112,7 +112,7 @@ def compile_signature(function: Callable[..., Any], context: type) -> Signature:
 
 
 @lru_cache(FUNCTIONS_REMEMBERED)
-def returned_by(function: Callable[..., Any]) -> tuple[WriteOutput, ReadOutput]:
+def returned_by(function: Callable[..., Any]) -> Output:
     """How what a function returns travels, and comes back as its annotation says.
 
     Raises:
@@ -124,8 +124,7 @@ def returned_by(function: Callable[..., Any]) -> tuple[WriteOutput, ReadOutput]:
         hint = typing.get_type_hints(function, include_extras=True).get("return", Any)
     except Exception:  # noqa: BLE001  # a callable without hints, or with names that are not there
         hint = Any
-    _, write, read = compile_output(_returned(hint), is_step=True)
-    return write, read
+    return compile_output(_returned(hint), is_step=True)
 
 
 def _discreet(read: ReadInput, marks: Marks) -> ReadInput:

@@ -49,10 +49,11 @@ from mesh.agent.workflow_run import WorkflowRun
 from mesh.local.async_blobs import AsyncBlobs
 from mesh.local.board_requests import BoardAsked
 from mesh.local.codec import encode_value
-from mesh.local.conversion import SENT, read_sent
+from mesh.local.conversion import SENT, read_sent, schema_of
 from mesh.local.errors import Refused, may_have_arrived, with_unknown_outcome
 from mesh.local.messages import INPUT_LIMIT, NIL, JobEnd, KeptStep, LocalJob, Log, WorkflowReport
 from mesh.local.options import Options, milliseconds, seconds_left, timeout_ms, typed
+from mesh.local.sensitive import is_marked
 from mesh.local.strong_requests import Grant
 from mesh.local.values import KEPT, decode_value, encode_plain
 
@@ -120,7 +121,7 @@ class Steps(Shared):
                 running it.
         """
         journal = self._workflow("step")
-        write, read = returned_by(function)
+        schema, write, read = returned_by(function)
         name = name_of_function(function)
         options = self._options
         if options.delay or options.at or options.deadline:
@@ -158,6 +159,8 @@ class Steps(Shared):
             function, args, kwargs, self._handler, not options.repeatable,
             is_strict=journal.history.is_strict,
         )  # fmt: skip
+        if is_marked(schema):
+            fingerprint = fingerprint._replace(is_sensitive=True)
         step = await self._noted(name, make, fingerprint)
         if step.state == DONE:
             return read(decode_value(step.value))
@@ -222,7 +225,9 @@ class Steps(Shared):
         self._workflow("receive")
         self._check_timeout("receive", timeout)
         body = encode_value(timeout_ms(timeout))
-        return self._value_of(await self._kept(RECEIVE, _message_name(name), body), type)
+        fingerprint = Fingerprint(is_sensitive=_is_sensitive(type))
+        step = await self._kept(RECEIVE, _message_name(name), body, fingerprint=fingerprint)
+        return self._value_of(step, type)
 
     async def send(self, task: str, name: str, value: Any = None) -> None:
         """Sends a message to a workflow, which reads it with `receive`. It is delivered once.
@@ -347,6 +352,8 @@ class Steps(Shared):
         asked = [text, question.options, about], [question.schema, question.who]
         described = f"{text} {list(question.options)}" if question.options else text
         fingerprint = of_values(*asked, described)
+        if is_marked(question.schema.decode()):
+            fingerprint = fingerprint._replace(is_sensitive=True)
         step = await self._kept(ASK, label, body_of(question), fingerprint=fingerprint)
         is_none = default is None and step.state == DONE and decode_value(step.value) is None
         return self._value_of(step, None if is_none else type)
@@ -658,7 +665,8 @@ class Steps(Shared):
         journal, options = self._journal, self._options
         if journal is None:
             async with self._port.parking(self._job.job).waiting():
-                return await self._port.children.keep(self._job, "", kind, label, body)
+                keep = self._port.children.keep
+                return await keep(self._job, "", kind, label, body, fingerprint.text)
         what = f"receive {label}" if kind == RECEIVE else label
         with journal.step(
             what, options.key, options.name, is_harmless=kind != RECEIVE, may_retry=True
@@ -760,6 +768,16 @@ def _message_name(name: str) -> str:
     if not 0 < len(name := typed("name", name, str)) <= LABEL_LIMIT:
         raise ValueError(f"the name of a message must have 1 to {LABEL_LIMIT} characters")
     return name
+
+
+def _is_sensitive(kind: Any) -> bool:
+    """Whether the type of a message has a sensitive part, or may have one."""
+    if kind in (None, str, int, float, bool):
+        return False
+    try:
+        return is_marked(msgspec.json.encode(schema_of(kind)).decode())
+    except (TypeError, NameError):
+        return True
 
 
 def _as_it_is(answer: Any) -> Any:

@@ -186,6 +186,7 @@ MESH = Group(
             "redrive": Verb("tasks:redrive"),
             "why": Verb("tasks:why"),
             "workflows": Verb("workflows:workflows"),
+            "steps": Verb("steps:steps"),
             "export": Verb("versions:export"),
             "move": Verb("versions:move"),
             "send": Verb("workflows:send", takes_numbers=True),

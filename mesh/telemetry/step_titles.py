@@ -9,6 +9,10 @@ from typing import Any
 
 NOUNS = {"begin": "step", "note": "step", "ask": "question", "receive": "message"}
 """The display names of the step kinds whose internal names would not be understood."""
+ALL_MASKED = (
+    "All values are masked, because any of them may be sensitive: the task's result is marked as "
+    "sensitive, or the mesh cannot tell which values are."
+)
 
 
 def title_of(step: Mapping[str, Any]) -> str:

@@ -178,7 +178,7 @@ def _ending(
     value: Any, error: Exception | None, function: Callable[..., Any], how: Options
 ) -> Ending:
     if error is None:
-        write, _ = returned_by(function)
+        write = returned_by(function).write
         return Ending(value=decode_value(write(value)))
     is_final = isinstance(error, NoRetry) or not (
         how.backoff is None or how.backoff.is_worth(error)
@@ -190,7 +190,7 @@ def _ending(
 def _replayed(ending: Ending, function: Callable[..., Any], how: Options) -> Any:
     """The recorded value, as the function's annotation says; its error is raised."""
     if ending.status == "ok":
-        _, read = returned_by(function)
+        read = returned_by(function).read
         return read(ending.value)
     worth = how.backoff.errors if how.backoff is not None else ()
     base = NoRetry if ending.status == "rejected" else (*worth, Exception)[0]

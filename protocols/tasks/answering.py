@@ -60,7 +60,7 @@ class Answering:
     def _carry_out(self, link: bytes, message: AboutOne, task: Task, now: Now) -> None:
         custodian = self._custodian
         match message:
-            case messages.ExportWanted() | messages.MoveWanted():
+            case messages.ExportWanted() | messages.DetailsWanted() | messages.MoveWanted():
                 custodian.run_requests.answer(link, message, task, now)
             case messages.AnswerGiven():
                 custodian.answers.answer(link, message, now)

@@ -5,8 +5,7 @@ import msgspec
 from protocols.identity import PEER_ID_BYTES
 from protocols.tasks.messages import (
     QUESTIONS_LIMIT,
-    ExportWanted,
-    MoveWanted,
+    AboutRun,
     Outcome,
     PartsWanted,
     Selection,
@@ -75,10 +74,10 @@ class SwapRegister(msgspec.Struct, frozen=True):
 
 
 class AskAboutRun(msgspec.Struct, frozen=True):
-    """Ask the leader of a run to export or move it; answered by `RunAnswered`."""
+    """Ask the leader of a run to show, export or move it; answered by `RunAnswered`."""
 
     request: int
-    wanted: ExportWanted | MoveWanted
+    wanted: AboutRun
 
 
 class ListTasks(msgspec.Struct, frozen=True):

@@ -168,7 +168,7 @@ class Custodian:
             Budgets(store, gate, registers, self.settlements, self.attempts, self.submissions),
             firing, cache,
         )  # fmt: skip
-        self.run_requests = RunRequests(catalogue, self.versions, self.open_steps, outbox)
+        self.run_requests = RunRequests(store, catalogue, self.versions, self.open_steps, outbox)
         self.shared = SharedChildren(store, outcomes, self.stopping, following)
         self.claims = KeyClaims(leaders, ids, store, partitions, self.shared, rng, outbox)
         self.forwarded = Forwarded(

@@ -39,7 +39,7 @@ TagField = tuple[
 ]
 TagsField = Annotated[tuple[TagField, ...], msgspec.Meta(max_length=TAGS_LIMIT)]
 FingerprintField = Annotated[bytes, msgspec.Meta(max_length=512)]
-"""Identifies the arguments of a step. Workers write and compare it; peers only store it."""
+"""Identifies the arguments of a step. Workers write and compare it; peers store and show it."""
 PLACES_LIMIT = 50_000
 Places = Annotated[tuple[PlaceField, ...], msgspec.Meta(max_length=PLACES_LIMIT)]
 WARNINGS_LIMIT = 8
@@ -422,6 +422,8 @@ class Noted(msgspec.Struct, frozen=True, array_like=True):
     value: msgspec.Raw = NIL
     error_kind: NameField = ""
     error_message: TextField = ""
+    elapsed_us: CountField = 0
+    """How long it took in this attempt, with its retries; 0 if its beginning was recorded."""
 
 
 class Question(msgspec.Struct, frozen=True, array_like=True):
@@ -794,6 +796,48 @@ class MoveWanted(Message, frozen=True, array_like=True, tag="tasks.move"):
     partition: AskedField = LOCAL
 
 
+class DetailsWanted(Message, frozen=True, array_like=True, tag="tasks.details"):
+    """Asks for the step at `place`, or else for the steps after the one that `after` names."""
+
+    request: CountField
+    task: TaskId
+    place: PlaceField = ""
+    after: tuple[CountField, PlaceField] = (0, "")
+    """When the last step of the previous page began, and its place."""
+    partition: AskedField = LOCAL
+
+
+class StepDetail(msgspec.Struct, frozen=True, array_like=True):
+    """A step with its times, who answered it (see `records.KeptStep`), and a call's input."""
+
+    step: StepTold
+    begun_wall_ns: CountField
+    ended_wall_ns: CountField
+    due_wall_ns: CountField
+    by: TextField
+    input: msgspec.Raw
+
+
+class MarkedValue(msgspec.Struct, frozen=True, array_like=True):
+    """A value, and the JSON Schema that marks parts of it as sensitive."""
+
+    schema: Annotated[bytes, msgspec.Meta(max_length=48 * 1024)]
+    value: msgspec.Raw
+
+
+class DetailsPage(msgspec.Struct, frozen=True, array_like=True):
+    """Some steps of a task, which `left` more follow.
+
+    `marked` has the values of the whole task with sensitive parts. If it is None, they are not all
+    known, and every value has to be masked.
+    """
+
+    task: TaskId
+    steps: Annotated[tuple[StepDetail, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+    left: CountField
+    marked: Annotated[tuple[MarkedValue, ...], msgspec.Meta(max_length=BATCH_LIMIT)] | None
+
+
 class RunSummary(msgspec.Struct, frozen=True, array_like=True):
     """What a replay needs to know of a run besides its values and steps.
 
@@ -830,12 +874,13 @@ class HistoryPage(msgspec.Struct, frozen=True, array_like=True):
 
 
 class RunAnswer(Message, frozen=True, array_like=True, tag="tasks.run-answer"):
-    """The answer to `ExportWanted` or `MoveWanted`. With a `refusal` nothing has changed."""
+    """The answer to a request `AboutRun`. With a `refusal` nothing has changed."""
 
     request: CountField
     refusal: NameField = ""
     message: TextField = ""
     page: HistoryPage | None = None
+    details: DetailsPage | None = None
 
 
 # Tasks on their way into a partition: submissions, imports, and claims on keys.
@@ -1008,7 +1053,9 @@ class PartsTold(Message, frozen=True, array_like=True, tag="tasks.parts-told"):
     is_replay: bool
 
 
-AboutOne = FindTask | CancelTask | ExportWanted | MoveWanted | MessageGiven | AnswerGiven
+AboutRun = ExportWanted | DetailsWanted | MoveWanted
+"""Requests that `RunAnswer` answers."""
+AboutOne = FindTask | CancelTask | AboutRun | MessageGiven | AnswerGiven
 """Requests about one task, which go to its partition."""
 AboutAll = TasksWanted | RedriveWanted | QuestionsWanted | KeeperWanted
 """Requests that go to all members."""
@@ -1023,5 +1070,5 @@ KINDS = (
     GivenTaken, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress,
-    ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer,
+    ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
 )  # fmt: skip

@@ -261,7 +261,9 @@ class Port:
             )  # fmt: skip
         if asked.kind == "note" and step.state == "open":
             await anyio.sleep(custody.pause(place))
-            _, value, kind, message = decode(asked.body, type=tuple[str, msgspec.Raw, str, str])
+            _, value, kind, message, _ = decode(
+                asked.body, type=tuple[str, msgspec.Raw, str, str, int]
+            )
             step = custody.end(place, decode(value), kind, message)
         if asked.kind == "sleep" and step.state == "open":
             await anyio.sleep(decode(asked.body) / 1000)

@@ -61,7 +61,7 @@ def function_of(hint):
 
 
 def as_step(value, hint):
-    write, read = returned_by(function_of(hint))
+    _, write, read = returned_by(function_of(hint))
     return read(decode_value(write(value)))
 
 
@@ -344,7 +344,7 @@ def test_post_init_runs_on_what_is_given_and_must_not_change_an_instance_again(w
 
 def test_values_that_earlier_versions_stored_are_read():
     def stored(plain, hint):
-        return returned_by(function_of(hint))[1](plain)
+        return returned_by(function_of(hint)).read(plain)
 
     assert stored({"cents": 5, "reason": "broken"}, Payment) == Payment(5)
     assert stored({"dryRun": True}, Out).dry_run is True

@@ -23,7 +23,7 @@ ASKING: dict[str, list[str]] = {
     "redrive": ["abcdefghij"], "drain": ["peer-1"], "renew": [], "revoke": ["peer-1"],
     "connect": ["127.0.0.1:7400"], "remove": ["peer-1"], "workflows": [],
     "send": ["abcdefghij", "name", "value"], "questions": [], "answer": ["abcdefghij", "yes"],
-    "export": ["abcdefghij", "run.json"], "move": ["order", "2"],
+    "export": ["abcdefghij", "run.json"], "move": ["order", "2"], "steps": ["abcdefghij"],
     "budget": ["acme"], "schedule add": ["@daily", "echo"], "schedule ls": [],
     "schedule rm": ["echo"], "schedule pause": ["echo"], "schedule resume": ["echo"],
     "schedule trigger": ["echo"], "schedule edit": ["echo", "--cron", "@daily"],

@@ -1,28 +1,42 @@
-"""The bytes by which peers export and move runs, and the file of a history, stay readable."""
+"""The bytes by which peers show, export and move runs, and the file of a history, stay readable."""
 
 import msgspec
 import pytest
 
 from mesh.local.run_history import RunHistory
 from protocols.tasks.messages import (
+    NIL,
+    DetailsPage,
+    DetailsWanted,
     ExportWanted,
     HistoryPage,
+    MarkedValue,
     MoveWanted,
     RunAnswer,
     RunSummary,
+    StepDetail,
     StepTold,
 )
 from protocols.wire import encode
 
 RUN = RunSummary("t", "order", "1", "r", "waiting", "", "", False, 2, False, "", None, 0)
 PAGE = HistoryPage(RUN, (b"\x80",), (StepTold("1", "note", "now", "done"),), 3)
+DETAILS = DetailsPage(
+    "t", (StepDetail(PAGE.steps[0], 1, 2, 3, "by", NIL),), 4, (MarkedValue(b"{}", NIL),)
+)
 FROZEN = [
     (ExportWanted(1, "t", 2, True, 3), "96ac7461736b732e6578706f727401a17402c303"),
     (MoveWanted(1, "t", "2", "r", True, 3), "97aa7461736b732e6d6f766501a174a132a172c303"),
     (
         RunAnswer(1, page=PAGE),
-        "95b07461736b732e72756e2d616e7377657201a0a0949da174a56f72646572a131a172a777616974696e67a0"
-        "a0c202c2a0c00091c40180919ba131a46e6f7465a36e6f77a4646f6e65c0a0a0a000c400c203",
+        "96b07461736b732e72756e2d616e7377657201a0a0949da174a56f72646572a131a172a777616974696e67a0"
+        "a0c202c2a0c00091c40180919ba131a46e6f7465a36e6f77a4646f6e65c0a0a0a000c400c203c0",
+    ),
+    (DetailsWanted(1, "t", "p", (2, "q"), 3), "96ad7461736b732e64657461696c7301a174a1709202a17103"),
+    (
+        RunAnswer(1, details=DETAILS),
+        "96b07461736b732e72756e2d616e7377657201a0a0c094a17491969ba131a46e6f7465a36e6f77a4646f6e65"
+        "c0a0a0a000c400c2010203a26279c0049192c4027b7dc0",
     ),
 ]
 FILE = """{"format": "mesh-history", "format_version": 1, "run": {
@@ -32,7 +46,9 @@ FILE = """{"format": "mesh-history", "format_version": 1, "run": {
     "blobs": {"b": "aGk="}}}"""
 
 
-@pytest.mark.parametrize(("message", "frozen"), FROZEN, ids=["export", "move", "answer"])
+@pytest.mark.parametrize(
+    ("message", "frozen"), FROZEN, ids=["export", "move", "answer", "details", "shown"]
+)
 def test_a_message_has_its_frozen_bytes(message, frozen):
     assert encode(message).hex() == frozen
     assert msgspec.msgpack.decode(bytes.fromhex(frozen), type=type(message)) == message

@@ -189,7 +189,7 @@ def observed(seed: int) -> list[Any]:
     @given(typed_values())
     def observe(typed):
         value, hint = typed
-        write, _ = returned_by(function_of(hint))
+        write = returned_by(function_of(hint)).write
         seen.append((
             repr(spelt(value)),
             bytes(write(value)),

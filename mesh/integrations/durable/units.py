@@ -33,7 +33,7 @@ Body = Callable[[], Awaitable[Any]]
 RETRY_AFTER_LIMIT_S = 300
 """If a provider asks for a longer wait than this, the request fails instead of waiting."""
 
-_write_plain, _ = returned_by(lambda: None)
+_write_plain = returned_by(lambda: None).write
 
 
 def in_workflow() -> bool:

@@ -1,4 +1,4 @@
-"""The verbs ``export`` and ``move``, which the leader of a run answers, whichever peer that is."""
+"""The verbs ``steps``, ``export`` and ``move``, which a run's leader answers, wherever it is."""
 
 from collections.abc import Callable
 from typing import Any
@@ -9,12 +9,30 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import unavailable, unknown_task
+from mesh.runtime.local_server.step_rows import step_rows
 from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
 from protocols.tasks.commands import AskAboutRun
 from protocols.tasks.events import RunAnswered
-from protocols.tasks.messages import ExportWanted, MoveWanted, RunAnswer, TaskId, VersionField
+from protocols.tasks.messages import (
+    AboutRun,
+    DetailsWanted,
+    ExportWanted,
+    MoveWanted,
+    PlaceField,
+    RunAnswer,
+    TaskId,
+    VersionField,
+)
 from protocols.wire import CountField, NameField
+
+
+class _Steps(msgspec.Struct, forbid_unknown_fields=True):
+    """The arguments of ``steps``; `after` is the ``next`` of the previous page."""
+
+    task: TaskId
+    place: PlaceField = ""
+    after: tuple[CountField, PlaceField] = (0, "")
 
 
 class _Export(msgspec.Struct, forbid_unknown_fields=True):
@@ -46,12 +64,20 @@ class RunService:
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """What it answers, by verb."""
-        return {"export": self.export, "move": self.move}
+        return {"steps": self.steps, "export": self.export, "move": self.move}
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""
         if isinstance(event, RunAnswered):
             self._requests.answer(event.request, event)
+
+    async def steps(self, arguments: Any) -> dict[str, Any]:
+        """Returns one step of a task, or one page of its steps."""
+        asked = checked(arguments, _Steps)
+        page = (await self._ask(DetailsWanted(0, asked.task, asked.place, asked.after))).details
+        if page is None:
+            raise Refused("Malformed", "the leader of the run answered without its steps")
+        return step_rows(page, self._name_of)
 
     async def export(self, arguments: Any) -> dict[str, Any]:
         """Returns one page of the history of a run."""
@@ -73,7 +99,7 @@ class RunService:
         await self._ask(MoveWanted(0, asked.task, asked.version, asked.revision, asked.dry_run))
         return {"task": asked.task, "version": asked.version}
 
-    async def _ask(self, wanted: ExportWanted | MoveWanted) -> RunAnswer:
+    async def _ask(self, wanted: AboutRun) -> RunAnswer:
         event = await self._requests.ask(lambda number: AskAboutRun(number, wanted))
         answer = event.answer
         if answer is None and event.unavailable:

@@ -7,6 +7,7 @@ added, and none is ever renamed.
 import platform
 import re
 import time
+from collections.abc import Callable
 from functools import cached_property, lru_cache
 from typing import Any
 
@@ -26,7 +27,7 @@ from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import total
 from protocols.tasks.events import AttemptView, BreakerView, ClaimsDecided, StepView, TaskView
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.messages import NOTE, SLEEP
+from protocols.tasks.messages import NOTE, SLEEP, StepTold
 from protocols.tasks.skills import version_order
 from protocols.tasks.state.steps import is_undo
 
@@ -397,7 +398,7 @@ class Views:
             "lots": list(lots.values()),
             "claims": [self._decision(decided) for decided in view.claims],
             "children": list(view.children),
-            "journal": [self._step(step) for step in view.steps if _role(step) != BOOKKEEPING],
+            "journal": [self._step(step) for step in view.steps if role_of(step) != BOOKKEEPING],
             "breakers": [self._breaker(breaker) for breaker in view.breakers],
         }
 
@@ -427,7 +428,7 @@ class Views:
             "attempts": step.attempts or None,
             "error": step.error_kind or None,
             "by": self.person(step.by),
-            "role": _role(step),
+            "role": role_of(step),
             "withdrawn": step.is_withdrawn,
         }
 
@@ -439,14 +440,7 @@ class Views:
         Args:
             by: as `records.KeptStep` has it.
         """
-        if not by:
-            return None
-        peer, _, user = by.partition(" ")
-        try:
-            name = self.name_of(peer_of_text(peer))
-        except ValueError:
-            name = peer
-        return f"{user}@{name}" if user else name
+        return person_of(by, self.name_of)
 
     def _decision(self, decided: ClaimsDecided) -> dict[str, Any]:
         return {
@@ -481,12 +475,24 @@ class Views:
         }
 
 
+def person_of(by: str, name_of: Callable[[bytes], str]) -> str | None:
+    """As `Views.person`, with a function that names peers."""
+    if not by:
+        return None
+    peer, _, user = by.partition(" ")
+    try:
+        name = name_of(peer_of_text(peer))
+    except ValueError:
+        name = peer
+    return f"{user}@{name}" if user else name
+
+
 def _exclusive(view: TaskView) -> str | None:
     """The key of an exclusive task; None for any other."""
     return None if view.exclusive is None else view.exclusive or view.task
 
 
-def _role(step: StepView) -> str | None:
+def role_of(step: StepView | StepTold) -> str | None:
     """What a step is for, where the handler did not ask for it directly."""
     found = _MARK.search(step.place)
     role = found and ADDED_STEPS.get((step.kind, found[1], step.label.partition(" ")[0]))

@@ -223,7 +223,7 @@ class Lookups:
         return lookup.claimed_by if is_claimed else self._leaders.partition_of(lookup.task)
 
     def _ask(self, lookup: _Lookup, now: int) -> None:
-        is_export = isinstance(lookup.message, messages.ExportWanted)
+        is_export = isinstance(lookup.message, messages.ExportWanted | messages.DetailsWanted)
         lookup.again_at = now + (EXPORT_AGAIN_NS if is_export else AGAIN_NS)
         partition, me = LOCAL, self._keyring.peer
         if lookup.phase == HERE:
@@ -325,7 +325,8 @@ class Lookups:
             case commands.SendToTask() | commands.AnswerQuestion(), messages.GivenTaken():
                 return events.GivenAnswered(request, answer.refusal, answer.message, answer.by)
             case commands.AskAboutRun(), messages.RunAnswer():
-                if answer.page is None or answer.page.run.task == lookup.task:
+                about = (answer.page.run if answer.page else None, answer.details)
+                if all(each is None or each.task == lookup.task for each in about):
                     return events.RunAnswered(request, answer)
                 self._outbox.blame(link, "the history of a task that was not asked for")
             case commands.LookUpTask() | commands.CancelTasks(), messages.TaskFound():

@@ -31,7 +31,7 @@ from protocols.wire import encode
 PAGE_BYTES = 4 * 1024 * 1024
 """The size at which a page ends. A larger item has a page of its own."""
 REVISION_BYTES = 12
-_SENSITIVE = re.compile(rb'"sensitive"\s*:\s*true')
+SENSITIVE = re.compile(rb'"sensitive"\s*:\s*true')
 
 
 def revision_of(task: Task) -> str:
@@ -111,10 +111,10 @@ def _marked_skill(task: Task, catalogue: Catalogue) -> str:
     """Return the workflow or a called skill whose schema has sensitive fields, or ""."""
     skill, version = task.envelope.skill, task.envelope.version
     own = catalogue.spec(skill, version)
-    if own is not None and _SENSITIVE.search(own.input_schema + own.output_schema):
+    if own is not None and SENSITIVE.search(own.input_schema + own.output_schema):
         return skill
     steps = steps_of(task).by_place.values()
     for called in dict.fromkeys(step.label for step in steps if step.kind == CALL):
-        if _SENSITIVE.search(catalogue.output_schema(called, catalogue.last_version(called) or "")):
+        if SENSITIVE.search(catalogue.output_schema(called, catalogue.last_version(called) or "")):
             return called
     return ""

@@ -1,4 +1,4 @@
-"""Answers requests to export the history of a run, and to move a run to another version.
+"""Answers requests to show a run's steps, to export its history, and to move it to another version.
 
 A move is a compare-and-set. The caller has replayed the history against the new code, and names the
 revision that it replayed. The answer leaves once the new version is committed. A request that
@@ -12,38 +12,45 @@ Invariants:
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.messages import ExportWanted, MoveWanted, RunAnswer
+from protocols.tasks.messages import AboutRun, DetailsWanted, ExportWanted, MoveWanted, RunAnswer
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.records import Envelope
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, RUNNING, UNDECIDED, WAITING, Task
 from protocols.tasks.workflows.exports import check_workflow, page_of, revision_of
 from protocols.tasks.workflows.open_steps import OpenSteps
+from protocols.tasks.workflows.step_details import details_of
 
 MESSAGE_LIMIT = 4096
 
 
 class RunRequests:
-    """Exports and moves the runs of one custodian."""
+    """Shows, exports and moves the runs of one custodian."""
 
     def __init__(
         self,
+        store: TaskStore,
         catalogue: Catalogue,
         versions: Versions,
         open_steps: OpenSteps,
         outbox: CustodianOutbox,
     ) -> None:
+        self._store = store
         self._open_steps = open_steps
         self._catalogue = catalogue
         self._versions = versions
         self._outbox = outbox
 
-    def answer(self, link: bytes, wanted: ExportWanted | MoveWanted, task: Task, now: Now) -> None:
+    def answer(self, link: bytes, wanted: AboutRun, task: Task, now: Now) -> None:
         """Answer a member's request about a task."""
         answer = RunAnswer(wanted.request)
         try:
             if isinstance(wanted, ExportWanted):
                 answer = RunAnswer(wanted.request, page=page_of(task, wanted, self._catalogue))
+            elif isinstance(wanted, DetailsWanted):
+                details = details_of(task, wanted, self._store.tasks, self._catalogue)
+                answer = RunAnswer(wanted.request, details=details)
             else:
                 self._move(task, wanted, now)
         except Refused as error:

@@ -485,7 +485,7 @@ class StepRequests:
                 steps.put(ended_call(kept, child, child.settled_wall))
         for _, step, body in fresh.values():
             if isinstance(body, Noted):
-                kept = _noted(steps, step, body, wall)
+                kept = _noted(task, steps, step, body, wall)
                 steps.put(kept)
                 recorded.append(kept)
             elif not isinstance(body, Call):
@@ -543,10 +543,11 @@ def _spec_of(task: Task, step: Step, call: Call) -> TaskSpec:
     )  # fmt: skip
 
 
-def _noted(steps: Steps, step: Step, body: Noted, wall: int) -> KeptStep:
+def _noted(task: Task, steps: Steps, step: Step, body: Noted, wall: int) -> KeptStep:
     """Return the record of a step that ran in the handler, keeping any recorded start time."""
     there = steps.by_place.get(step.place)
-    begun = there.begun_wall_ns if there is not None else wall
+    earliest = wall if task.current is None else min(wall, task.current.started_wall)
+    begun = max(earliest, wall - body.elapsed_us * 1000) if there is None else there.begun_wall_ns
     return KeptStep(
         step.place, step.kind, step.label, body.state, body.value.copy(), body.error_kind,
         body.error_message, "", NIL, begun, wall, fingerprint=step.fingerprint,

@@ -1,0 +1,91 @@
+"""The command that shows the steps of a workflow: steps."""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from mesh.cli.options import DirOption, JsonOption
+from mesh.cli.output import fail_refused, json_text, line_of, print_json, say
+from mesh.cli.tasks import TaskArgument
+
+if TYPE_CHECKING:
+    from mesh.client import Client
+
+LINE_LIMIT = 200
+"""How many characters of a value or an error are shown in the list of all steps."""
+INDENT = "    "
+
+
+def steps(
+    task_id: TaskArgument,
+    place: Annotated[
+        str, typer.Option("--place", help="Show only the step at this place, and show it in full.")
+    ] = "",
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Show the steps of a workflow, with their arguments, values, errors and timing.
+
+    The steps are listed in the order in which they began. Sensitive values are masked.
+    """
+    from mesh.client import Client, Refused
+
+    with Client(dir=folder) as client:
+        try:
+            if not as_json and not place:
+                print(line_of(_heading(client.task(task_id))))
+            for step in _read(client, task_id, place):
+                if as_json:
+                    print_json(step)
+                else:
+                    print(*map(line_of, _lines(step, is_whole=bool(place))), sep="\n")
+        except Refused as error:
+            fail_refused(error.kind, line_of(error.message))
+
+
+def _read(client: "Client", task: str, place: str) -> Iterator[dict[str, Any]]:
+    from mesh.telemetry.step_titles import ALL_MASKED
+
+    page = client.ask("steps", {"task": task, "place": place})
+    if page["all_masked"] and page["steps"]:
+        say(ALL_MASKED)
+    yield from page["steps"]
+    while page["next"]:
+        page = client.ask("steps", {"task": task, "after": page["next"]})
+        yield from page["steps"]
+
+
+def _heading(task: dict[str, Any]) -> str:
+    facts = (
+        task["state"],
+        f"submitted at {task['accepted_by']}",
+        task["principal"] and f"for {task['principal']}",
+        task["cancelled_by"] and f"cancelled by {task['cancelled_by']}",
+        "" if task["steps"] else "no steps are recorded",
+    )
+    return f"{task['skill']}: {', '.join(filter(None, facts))}"
+
+
+def _lines(step: dict[str, Any], *, is_whole: bool) -> Iterator[str]:
+    from mesh.telemetry.step_titles import state_of, title_of
+
+    took = "" if step["seconds"] is None else f" after {step['seconds']:.3f} s"
+    by = f", answered by {step['by']}" if step["by"] else ""
+    child = f", task {step['task']}" if step["task"] else ""
+    title = title_of({**step, "label": step["name"]})
+    yield f"{step['place']}  {title}, {state_of(step)}{took}{by}{child}"
+    value, error = step["value"], step["error"]
+    parts = {
+        "arguments": step["arguments"],
+        "value": None if value is None else json_text(value, 2 if is_whole else None),
+        "error": error and f"{error['kind']}: {error['message']}".removesuffix(": "),
+    }
+    for name, text in parts.items():
+        if not text:
+            continue
+        first, *rest = text.rstrip("\n").split("\n")
+        if not is_whole and (rest or len(first) > LINE_LIMIT):
+            first, rest = f"{first[:LINE_LIMIT]}…", []
+        yield f"{INDENT}{name}: {first}"
+        yield from (INDENT * 2 + line for line in rest)

@@ -1,0 +1,135 @@
+"""Hands out the steps of a task for people to read, a page at a time, in the order they began.
+
+The leader does not mask anything, because it does not interpret values. With every page it sends
+the values of the whole task that a schema marks as sensitive, and the peer that asked masks them
+wherever they appear. Nothing is changed here.
+"""
+
+import heapq
+from collections.abc import Iterator, Mapping
+from functools import cache
+
+import msgspec
+
+from protocols.errors import Refused
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.messages import (
+    BATCH_LIMIT,
+    CALL,
+    DONE,
+    NIL,
+    UNDO,
+    DetailsPage,
+    DetailsWanted,
+    MarkedValue,
+    StepDetail,
+)
+from protocols.tasks.records import KeptStep
+from protocols.tasks.state.people import PEOPLE
+from protocols.tasks.state.steps import steps_of, told_bytes, told_of
+from protocols.tasks.state.task import Task
+from protocols.tasks.workflows.exports import PAGE_BYTES, SENSITIVE
+
+INPUT_SHOWN_BYTES = 4096
+"""The largest input of a call that is sent with its step."""
+MARKED_BYTES = 256 * 1024
+"""The size of the marked values and their schemas from which all values are withheld."""
+ALL_MARKED = b'{"sensitive":true}'
+"""The schema of a value whose own schema is not known here."""
+SENSITIVE_VALUE = b"!"
+"""A worker starts a step's fingerprint with this if the type of its value has a sensitive part."""
+
+
+def details_of(
+    task: Task, wanted: DetailsWanted, tasks: Mapping[str, Task], catalogue: Catalogue
+) -> DetailsPage:
+    """Return a page of a task's steps. `tasks` has the task's children.
+
+    Raises:
+        Refused: UnknownStep.
+    """
+    by_place = steps_of(task).by_place
+    if not wanted.place:
+        after = _order(*wanted.after)
+        keys = (_order(step.begun_wall_ns, place) for place, step in by_place.items())
+        later = [key for key in keys if key > after and key[-1] != UNDO]
+    elif wanted.place in by_place:
+        later = [_order(0, wanted.place)]
+    else:
+        raise Refused("UnknownStep", f"the task {task.id} has no step at place {wanted.place!r}")
+    details: list[StepDetail] = []
+    size = 0
+    for *_, place in heapq.nsmallest(BATCH_LIMIT, later):
+        if size >= PAGE_BYTES:
+            break
+        step = by_place[place]
+        child = _child_of(step, tasks)
+        is_shown = child is not None and len(child.input) <= INPUT_SHOWN_BYTES
+        details.append(
+            StepDetail(
+                told_of(step), step.begun_wall_ns, step.ended_wall_ns, step.due_wall_ns, step.by,
+                child.input if child is not None and is_shown else NIL,
+            )
+        )  # fmt: skip
+        size += told_bytes(step) + len(details[-1].input)
+    marked = _marked_values(task, tasks, catalogue)
+    return DetailsPage(task.id, tuple(details), len(later) - len(details), marked)
+
+
+def _order(begun_wall_ns: int, place: str) -> tuple[int, int, str]:
+    """Of steps that began together, the one at ``1.9`` comes before the one at ``1.10``."""
+    return begun_wall_ns, len(place), place
+
+
+def _child_of(step: KeptStep, tasks: Mapping[str, Task]) -> Task | None:
+    return tasks.get(step.child or step.source) if step.kind == CALL else None
+
+
+def _marked_values(
+    task: Task, tasks: Mapping[str, Task], catalogue: Catalogue
+) -> tuple[MarkedValue, ...] | None:
+    """Return the values that have sensitive parts, or None if any value may be sensitive."""
+    found: list[MarkedValue] = []
+    size = 0
+    for schema, value in _values(task, tasks, catalogue):
+        if not schema:
+            continue
+        size += len(schema) + len(value or NIL)
+        if value is None or size > MARKED_BYTES or len(found) == BATCH_LIMIT:
+            return None
+        found.append(MarkedValue(schema, value))
+    return tuple(found)
+
+
+def _values(
+    task: Task, tasks: Mapping[str, Task], catalogue: Catalogue
+) -> Iterator[tuple[bytes, msgspec.Raw | None]]:
+    """Yield the values of a task, or None for a missing one, each after its schema if marked."""
+
+    @cache
+    def marked_schemas(skill: str, version: str) -> list[bytes]:
+        spec = catalogue.spec(skill, version or catalogue.last_version(skill) or "")
+        if spec is None:
+            return [b"", b""] if skill == PEOPLE else [ALL_MARKED, ALL_MARKED]
+        schemas = (spec.input_schema, spec.output_schema)
+        return [schema if SENSITIVE.search(schema) else b"" for schema in schemas]
+
+    of_input, of_result = marked_schemas(task.envelope.skill, task.envelope.version)
+    if task.envelope.skill == PEOPLE and SENSITIVE.search(task.input):
+        of_result = ALL_MARKED
+    yield of_input, _input_of(task)
+    # The result is made from the values of the steps, and nobody knows from which.
+    yield of_result, None
+    for step in steps_of(task).by_place.values():
+        of_result = ALL_MARKED if step.fingerprint.startswith(SENSITIVE_VALUE) else b""
+        if step.kind == CALL and (step.child or step.source):
+            child = _child_of(step, tasks)
+            version = "" if child is None else child.envelope.version
+            of_input, of_result = marked_schemas(step.label, version)
+            yield of_input, _input_of(child)
+        if of_result and step.state == DONE:
+            yield of_result, step.value
+
+
+def _input_of(task: Task | None) -> msgspec.Raw | None:
+    return None if task is None or task.input == NIL else task.input

@@ -1,0 +1,68 @@
+"""`mesh steps` on real peers."""
+
+import pytest
+
+from tests.processes.rig import finish, local_mesh, start_cli, until
+from tests.web import help_desk
+
+FORGED = "\x1b[2J\u202e\nforged"
+
+
+@pytest.fixture(scope="module")
+def mesh(tmp_path_factory):
+    with local_mesh(tmp_path_factory.mktemp("steps"), 3, [help_desk.__file__]) as made:
+        yield made
+
+
+def printed(mesh, *words):
+    with start_cli("steps", *words, "--dir", str(mesh.path)) as process:
+        return finish(process).out
+
+
+def answer(client, run, value):
+    def asked():
+        return [each["id"] for each in client.questions() if each["task"] == run.id]
+
+    until(asked, "the question")
+    return client.answer(asked()[0], value)
+
+
+def test_every_step_has_its_arguments_and_its_value_or_error(mesh):
+    with mesh.client("peer-2") as client:
+        run = client.options(principal="ann").submit("ticket", text=FORGED)
+        by = answer(client, run, "yes")["by"]
+        until(lambda: client.task(run.id)["steps"] == 5, "the wait for a message")
+    rows = mesh.cli("steps", run.id).rows
+    assert [[row[key] for key in ("place", "kind", "name", "state", "value")] for row in rows] == [
+        ["1", "note", "look_up", "done", {"plan": "gold", "said": FORGED}],
+        ["2", "call", "classify", "done", "billing"],
+        ["3", "note", "refund", "failed", None],
+        ["4", "ask", "Refund by hand?", "done", "yes"],
+        ["5", "receive", "close", "open", None],
+    ]
+    function, call, failure, question, _ = rows
+    assert function["arguments"].startswith('42, "')
+    assert function["begun"] < function["ended"]
+    assert call["arguments"].startswith('{"text":')
+    assert (failure["error"]["kind"], question["by"]) == ("NoRetry", by)
+    for text in (printed(mesh, run.id), printed(mesh, run.id, "--place", "3")):
+        assert "forged" in text
+        assert not any(each in text for each in ("\x1b", "\u202e", "\nforged"))
+    assert "submitted at peer-2, for ann" in printed(mesh, run.id)
+    assert "no step at place '9'" in mesh.cli("steps", run.id, "--place", "9", expect=1).err
+
+
+def test_sensitive_values_are_masked_in_every_step_that_they_reach(mesh):
+    with mesh.client() as client:
+        run = client.submit("discreet", user="ann", phrase="hush-input")
+        client.send(run.id, "login", {"user": "bob", "code": "hush-message"})
+        answer(client, run, {"user": "eve", "code": "hush-answer"})
+        assert run.outcome(60).state == "dead"
+        minted = client.submit("mint")
+        minted.result(60)
+    rows = mesh.cli("steps", run.id).rows
+    echoed = [row["value"] for row in rows if row["name"] == "echo"]
+    assert echoed == ["<ann>", *["<[sensitive]>"] * 5]
+    assert "hush" not in str(rows)
+    (row,) = mesh.cli("steps", minted.id).rows
+    assert (row["value"], row["arguments"]) == ("[sensitive]", "[sensitive]")

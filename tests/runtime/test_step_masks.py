@@ -1,0 +1,56 @@
+"""A sensitive value of a task is masked wherever its steps repeat it."""
+
+import pytest
+
+from mesh.local.codec import encode_value
+from mesh.local.sensitive import MASK
+from mesh.runtime.local_server.step_masks import SEARCHED_BYTES, SECRETS_LIMIT, StepMasks
+from protocols.tasks.messages import MarkedValue
+
+SCHEMA = b'{"properties": {"secret": {"sensitive": true}}}'
+
+
+def masks_of(secret, schema=SCHEMA):
+    return StepMasks([MarkedValue(schema, encode_value({"user": "ann", "secret": secret}))])
+
+
+@pytest.mark.parametrize(
+    ("secret", "value", "shown"),
+    [
+        ("hunter22", {"hunter22": ["as hunter22!", "ann"]}, {MASK: [f"as {MASK}!", "ann"]}),
+        ("hunter22", b"\x00hunter22\xff", MASK),
+        ("hunter22", ["x" * SEARCHED_BYTES, "hunter22"], MASK),
+        (4711, [4711, "pin 4711", 47], [MASK, f"pin {MASK}", 47]),
+        ("no", ["no", "note"], [MASK, "note"]),
+        (1, [1, True], [MASK, True]),
+        (b"\xff\xfe", [b"\x00\xff\xfe", b"\x00"], [MASK, b"\x00"]),
+        ({"keys": ["first", "second"]}, "first, second", f"{MASK}, {MASK}"),
+        (True, {"user": "ann", "secret": True}, {"user": "ann", "secret": MASK}),
+    ],
+)
+def test_a_value_is_shown_without_the_secret(secret, value, shown):
+    assert masks_of(secret).value(encode_value(value)) == shown
+
+
+@pytest.mark.parametrize(
+    ("secret", "recorded", "shown"),
+    [
+        ("hunter22", '"ann", 7', '"ann", 7'),
+        ('a "long" secret', r'"ann", "a \"long\" secret"', MASK),
+        ("a long secret", '"ann", "a long sec…', MASK),
+        ("a long secret", '"annabel", "a long…', '"annabel", …'),
+        ("no", '"no"', MASK),
+        (b"\xff" * 9, '"////////////"', MASK),
+    ],
+)
+def test_arguments_are_shown_without_the_secret_or_its_beginning(secret, recorded, shown):
+    assert masks_of(secret).arguments(recorded) == shown
+
+
+@pytest.mark.parametrize(
+    "masks",
+    [StepMasks(None), masks_of(list(range(SECRETS_LIMIT + 1))), masks_of("x", b'"sensitive":true')],
+    ids=["unknown", "too many", "no schema"],
+)
+def test_everything_is_masked_where_the_secrets_are_not_known(masks):
+    assert (masks.value(encode_value("plain")), masks.arguments("1")) == (MASK, MASK)
