@@ -40,6 +40,23 @@ def parse_inputs(words: list[str]) -> dict[str, Any]:
     return inputs
 
 
+def tags_given(words: list[str] | None) -> dict[str, str] | None:
+    """Returns the tags of repeated ``--tag NAME=VALUE`` options, or None if there are none.
+
+    Raises:
+        typer.BadParameter: A word has no name and value, or a name is given twice.
+    """
+    tags: dict[str, str] = {}
+    for word in words or ():
+        name, equals, value = word.partition("=")
+        if not (name and equals):
+            raise typer.BadParameter(f"{word!r} is not NAME=VALUE", param_hint="--tag")
+        if name in tags:
+            raise typer.BadParameter(f"{name!r} is given twice", param_hint="--tag")
+        tags[name] = value
+    return tags or None
+
+
 def json_given(text: str, option: str) -> Any:
     """The JSON that is given for an argument or option.
 

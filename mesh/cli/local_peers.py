@@ -108,7 +108,11 @@ def tasks_of_all(folder: Path | None, arguments: dict[str, Any]) -> list[dict[st
     Raises:
         NoPeer: no local peer answers.
     """
-    told = told_everywhere(folder, "tasks", arguments)
+    return merged_tasks(told_everywhere(folder, "tasks", arguments))
+
+
+def merged_tasks(told: list[Any]) -> list[dict[str, Any]]:
+    """Return the tasks in several peers' answers, newest first, and say whose are missing."""
     rows: dict[str, dict[str, Any]] = {}
     for answer in told:
         for row in answer["tasks"] if isinstance(answer, dict) else answer:

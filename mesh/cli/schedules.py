@@ -5,7 +5,7 @@ from typing import Annotated, Any
 import typer
 
 from mesh.cli.budgets import BudgetOption, PrincipalOption, budget_given
-from mesh.cli.inputs import parse_inputs
+from mesh.cli.inputs import parse_inputs, tags_given
 from mesh.cli.local_peers import tasks_of_all
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import USAGE, fail, print_json, print_table, print_value
@@ -16,6 +16,7 @@ from mesh.cli.work import (
     RequiresOption,
     RetriesOption,
     SkillArgument,
+    TagOption,
     TimeoutOption,
     exclusive_of,
     with_options,
@@ -53,6 +54,7 @@ def add(
     exclusive: ExclusiveOption = None,
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
+    tag: TagOption = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -64,6 +66,7 @@ def add(
         view = with_options(
             client, timeout=timeout, deadline=deadline, retries=retries, requires=requires,
             exclusive=exclusive_of(exclusive), budget=limits, principal=principal,
+            tags=tags_given(tag),
         )  # fmt: skip
         try:
             row = view.schedule(
@@ -144,6 +147,7 @@ def edit(
     exclusive: ExclusiveOption = None,
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
+    tag: TagOption = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -161,6 +165,7 @@ def edit(
         view = with_options(
             client, timeout=timeout, deadline=deadline, retries=retries, requires=requires,
             exclusive=exclusive_of(exclusive), budget=limits, principal=principal,
+            tags=tags_given(tag),
         )  # fmt: skip
         try:
             row = view.edit_schedule(

@@ -1,4 +1,4 @@
-"""The commands for existing tasks: tasks, task, cancel, why, redrive."""
+"""The commands for existing tasks: task, cancel, why, redrive."""
 
 import time
 from pathlib import Path
@@ -9,11 +9,9 @@ import typer
 from mesh.cli.bounds import bounds_lines, target_lines
 from mesh.cli.interrupts import on_interrupt, one_goes_on
 from mesh.cli.local_peers import (
-    LISTED_LIMIT,
     UNSETTLED,
     open_tasks,
     say_silent,
-    tasks_of_all,
     told_everywhere,
 )
 from mesh.cli.options import DirOption, JsonOption, duration_option
@@ -25,7 +23,6 @@ from mesh.cli.output import (
     fail_refused,
     line_of,
     print_json,
-    print_table,
     print_value,
     say,
 )
@@ -51,38 +48,6 @@ FIRST_PAUSE_S = 0.05
 LONGEST_PAUSE_S = 1.0
 """`task --wait` asks again after pauses that grow from the one to the other."""
 TaskArgument = Annotated[str, typer.Argument(metavar="TASK", help="The task's id.")]
-
-
-def tasks(
-    state: Annotated[
-        list[str] | None,
-        typer.Option("--state", help="List only tasks in this state. Can be repeated."),
-    ] = None,
-    limit: Annotated[
-        int,
-        typer.Option(
-            "--limit", min=1, max=LISTED_LIMIT, help="List at most this many tasks, newest first."
-        ),
-    ] = 50,
-    folder: DirOption = None,
-    as_json: JsonOption = False,
-) -> None:
-    """List the tasks of the mesh, newest first, from all partitions."""
-    for word in state or []:
-        if word not in STATES:
-            raise typer.BadParameter(f"{word!r} is not a state; choose from {', '.join(STATES)}")
-    rows = tasks_of_all(folder, {"states": state or [], "limit": limit})[:limit]
-    if as_json:
-        for row in rows:
-            print_json(row)
-        return
-    for row in rows:
-        row["age"] = age(row.get("accepted"))
-        row["at"] = row.get("peer") or row["producer"]
-    columns = ["task", "state", "skill", "attempts", "at", "custodian", "age"]
-    if any(row.get("reason") for row in rows):
-        columns.insert(2, "reason")
-    print_table(rows, columns)
 
 
 def task(

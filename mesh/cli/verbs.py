@@ -180,7 +180,7 @@ MESH = Group(
             "call": Verb("work:call"),
             "submit": Verb("work:submit"),
             "map": Verb("work:map_inputs"),
-            "tasks": Verb("tasks:tasks"),
+            "tasks": Verb("search:tasks"),
             "task": Verb("tasks:task"),
             "cancel": Verb("tasks:cancel"),
             "redrive": Verb("tasks:redrive"),

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from mesh.cli.budgets import BudgetOption, PrincipalOption, budget_given
-from mesh.cli.inputs import parse_inputs
+from mesh.cli.inputs import parse_inputs, tags_given
 from mesh.cli.interrupts import many_go_on, on_interrupt, one_goes_on
 from mesh.cli.options import DirOption, JsonOption, duration_option
 from mesh.cli.output import (
@@ -108,6 +108,14 @@ AtOption = Annotated[
         help="Do not start the task before this time, such as 2027-01-31T08:00.",
     ),
 ]
+TagOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--tag",
+        metavar="NAME=VALUE",
+        help="A tag by which `mesh tasks --tag` finds the task and its children. Can be repeated.",
+    ),
+]
 SHORTEST_S = 0.001
 """Stands for `--wait 0` where an option takes 0 for no limit."""
 WaitOption = Annotated[
@@ -132,6 +140,7 @@ def call(
     principal: PrincipalOption = None,
     delay: DelayOption = None,
     at: AtOption = None,
+    tag: TagOption = None,
     wait: WaitOption = None,
     stream: Annotated[
         bool,
@@ -155,7 +164,7 @@ def call(
             timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
             retries=retries, priority=priority, requires=requires,
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
-            exclusive=alone,
+            exclusive=alone, tags=tags_given(tag),
             patience=None if wait is None else max(wait, SHORTEST_S),
             # With --wait it may be left alone, and has to be there when somebody looks for it.
             awaited=key is None and wait is None,
@@ -234,6 +243,7 @@ def submit(
     principal: PrincipalOption = None,
     delay: DelayOption = None,
     at: AtOption = None,
+    tag: TagOption = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -247,7 +257,7 @@ def submit(
             timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
             retries=retries, priority=priority, requires=requires,
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
-            exclusive=alone,
+            exclusive=alone, tags=tags_given(tag),
         )  # fmt: skip
         with say_if_slow(NOT_ACCEPTED_YET):
             handle = view.submit(skill, **values)
@@ -280,6 +290,7 @@ def map_inputs(
     principal: PrincipalOption = None,
     delay: DelayOption = None,
     at: AtOption = None,
+    tag: TagOption = None,
     decimal: Annotated[
         str,
         typer.Option(
@@ -320,7 +331,7 @@ def map_inputs(
             timeout=timeout, deadline=deadline, to=to, strategy=strategy,
             retries=retries, priority=priority, requires=requires,
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
-            exclusive=alone,
+            exclusive=alone, tags=tags_given(tag),
         )  # fmt: skip
         schema = _taken(client, skill)
         columns = Columns(schema, decimal)

@@ -7,6 +7,7 @@ from mesh.client.client import Client
 from mesh.client.outcome import Outcome
 from mesh.local.deciding import Decision, Vote
 from mesh.local.errors import ConnectionLost, MeshError, NoPeer, Refused, TaskFailed
+from mesh.local.searching import TaskPage
 
 if TYPE_CHECKING:
     from mesh.client.async_client import AsyncClient as AsyncClient
@@ -34,5 +35,6 @@ __all__ = [
     "Outcome",
     "Refused",
     "TaskFailed",
+    "TaskPage",
     "Vote",
 ]

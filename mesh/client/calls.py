@@ -46,6 +46,7 @@ from mesh.local.escalating import (
 from mesh.local.messages import Ask, Cancel, LocalMessage, Ping, SettledTask
 from mesh.local.options import Backoff, Options, SkillLike, skill_named, typed
 from mesh.local.schedules import LISTED, SCHEDULE, schedule_changes, schedule_input, schedule_row
+from mesh.local.searching import Moment, TaskPage, page_of, selection
 from mesh.local.streams import PARTS, StreamReader
 from mesh.local.values import decode_value, encode_inputs
 
@@ -692,7 +693,7 @@ class Calls:
         Its keys include ``name``, ``next`` (when the schedule fires next, in seconds since 1970)
         and ``fired`` (how often it has fired).
         """
-        rows = [schedule_row(task) for task in self._listed(LISTED, True) if task["schedule"]]
+        rows = [schedule_row(task) for task in self._listed(LISTED) if task["schedule"]]
         return sorted(rows, key=lambda row: row["name"])
 
     def unschedule(self, name: str) -> None:
@@ -835,14 +836,47 @@ class Calls:
         return dict(self.ask("task", {"task": task}))
 
     def tasks(
-        self, *states: str, limit: int = 100, everywhere: bool = True
-    ) -> list[dict[str, Any]]:
-        """Lists up to `limit` tasks of the whole mesh, newest first.
+        self,
+        *states: str,
+        limit: int = 100,
+        everywhere: bool = True,
+        skill: SkillLike | None = None,
+        key: str | None = None,
+        tags: Mapping[str, str | int] | None = None,
+        principal: str | None = None,
+        text: str | None = None,
+        since: Moment | None = None,
+        until: Moment | None = None,
+        before: str | None = None,
+    ) -> TaskPage:
+        """Lists one page of the tasks of the whole mesh that match all filters, newest first.
 
-        If `states` are given, only tasks in those states are listed. `everywhere` has no effect:
-        the list always covers the tasks of all peers.
+        Args:
+            states: Only tasks in one of these states.
+            limit: The most tasks on the page.
+            everywhere: Has no effect. The list always covers the tasks of all peers.
+            skill: Only tasks of this skill, in any version.
+            key: Only the task with this idempotency key.
+            tags: Only tasks that have all of these tags.
+            principal: Only tasks that are charged to this principal.
+            text: Only tasks that contain this text, ignoring case.
+            since: Only tasks that were accepted at this time or later. It is a datetime, ISO 8601
+                text or seconds since 1970.
+            until: Only tasks that were accepted before this time.
+            before: The `next` of the previous page.
+
+        Returns:
+            A list with a dict for each task. Unless its `next` is None, more tasks may match, even
+            if the list is empty: a search that runs out of time returns what it has found so far.
+
+        Raises:
+            TypeError, ValueError: A filter is not valid.
         """
-        return self._listed({"states": states, "limit": limit}, everywhere)
+        only = selection(
+            skill=skill, key=key, tags=tags, principal=principal, text=text, since=since,
+            until=until, before=before,
+        )  # fmt: skip
+        return self._listed({"states": states, "limit": limit, "only": only})
 
     def why(self, task: str) -> dict[str, Any]:
         """Returns a task's history, which explains where and how often it ran.
@@ -891,10 +925,10 @@ class Calls:
     ) -> list[dict[str, Any]]:
         """Lists up to `limit` workflow runs of the whole mesh, newest first.
 
-        The arguments are those of `tasks`, which also lists tasks that are not workflows.
+        These arguments mean the same as for `tasks`, which also lists other tasks and has filters.
         """
         wanted = {"workflows": True, "states": states, "limit": limit}
-        return self._listed(wanted, everywhere)
+        return list(self._listed(wanted))
 
     def export(self, task: str, *, sensitive: bool = False) -> "RunHistory":
         """Returns the recorded history of a workflow run, to replay it with `mesh.testing.replay`.
@@ -965,10 +999,9 @@ class Calls:
         move = Move(request, pause, name, typed("version", version, str), dry_run=dry_run)
         return move.run(source, named, progress)
 
-    def _listed(self, wanted: dict[str, Any], everywhere: bool) -> list[dict[str, Any]]:
-        told = self.ask("tasks", {**wanted, "everywhere": everywhere})
-        # A peer of an earlier release tells its own alone.
-        return list(told["tasks"] if isinstance(told, dict) else told)
+    def _listed(self, wanted: dict[str, Any]) -> TaskPage:
+        told = self.ask("tasks", {**wanted, "everywhere": True})
+        return page_of(told, wanted.get("only", {}))
 
     def questions(self, id: str = "") -> list[dict[str, Any]]:
         """Lists the open questions that tasks have asked people with ``ctx.ask``, oldest first.

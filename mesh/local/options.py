@@ -275,20 +275,24 @@ def _option(name: str, value: Any) -> Any:
     if name == "tags":
         return tags_of(value)
     if name == "at":
-        return _moment_of(value)
+        return moment_of(name, value)
     return typed(name, value, _NUMBERS.get(name, str))
 
 
-def _moment_of(given: datetime | str | float) -> float:
-    """Seconds since 1970; a time without a zone is in that of this machine."""
+def moment_of(name: str, given: datetime | str | float) -> float:
+    """Returns a time in seconds since 1970. A time without a zone is in that of this machine.
+
+    Raises:
+        TypeError, ValueError: It is not a time from 1970 to 2100.
+    """
     advice = "give a datetime, a text like 2027-01-31T08:00+01:00, or seconds since 1970"
     try:
         moment = datetime.fromisoformat(given) if isinstance(given, str) else given
-        seconds = moment.timestamp() if isinstance(moment, datetime) else typed("at", moment, float)
+        seconds = moment.timestamp() if isinstance(moment, datetime) else typed(name, moment, float)
     except (TypeError, ValueError) as error:
-        raise type(error)(f"at={given!r} is not a valid time: {advice}") from None
+        raise type(error)(f"{name}={given!r} is not a valid time: {advice}") from None
     if not 0 < seconds * 1000 <= LATEST_MS:
-        raise ValueError(f"at={given!r} is not between 1970 and 2100: {advice}")
+        raise ValueError(f"{name}={given!r} is not between 1970 and 2100: {advice}")
     return seconds
 
 

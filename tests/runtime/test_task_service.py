@@ -259,7 +259,14 @@ def test_tasks_of_all_peers_come_with_the_names_of_those_who_said_nothing() -> N
         )
     here, all_of_them = [msgspec.msgpack.decode(answer.value) for answer in made.heard]
     assert here == ["t"]
-    assert all_of_them == {"tasks": ["t"], "left": 0, "silent": ["anna"], "unavailable": [3]}
+    assert all_of_them == {
+        "tasks": ["t"],
+        "left": 0,
+        "silent": ["anna"],
+        "unavailable": [3],
+        "next": None,
+        "unsearched_before": None,
+    }
 
 
 def test_dead_letters_are_redriven_with_word_of_who_said_nothing() -> None:

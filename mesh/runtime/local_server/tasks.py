@@ -317,8 +317,9 @@ class TaskService:
                 return
 
             def shown() -> Any:
-                tasks = [show(view) for view in event.views]
-                told = {"tasks": tasks, "left": event.left}
+                views, paging = _page_of(event)
+                tasks = [show(view) for view in views]
+                told = {"tasks": tasks, "left": event.left, **paging}
                 return self._with_missing(told, event) if wanted.everywhere else tasks
 
             self._show(connection, request, shown)
@@ -639,6 +640,17 @@ class TaskService:
         connection.send(
             RefusedMessage(request=request, kind=kind, message=message, retry_after_ms=retry_ms)
         )
+
+
+def _page_of(event: events.TasksListed) -> tuple[list[events.TaskView], dict[str, Any]]:
+    """Return the tasks of a page, and the fields of the answer that say where the next begins."""
+    frontier = event.unsearched_before
+    # Beyond the frontier only some partitions were searched, so those tasks are for the next page.
+    views = [v for v in event.views if not frontier or (v.accepted_wall_ns, v.task) >= frontier]
+    if views and event.left and len(views) == len(event.views):
+        last = (views[-1].accepted_wall_ns, views[-1].task)
+        return views, {"next": last, "unsearched_before": None}
+    return views, {"next": frontier, "unsearched_before": frontier}
 
 
 def _refusal(request: int, error: Refused) -> RefusedMessage:

@@ -1,0 +1,154 @@
+"""The command `tasks`, which lists and searches the tasks of the mesh, a page at a time."""
+
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from mesh.cli.inputs import tags_given
+from mesh.cli.local_peers import LISTED_LIMIT, merged_tasks, told_everywhere
+from mesh.cli.options import LARGEST, DirOption, JsonOption
+from mesh.cli.output import USAGE, fail, print_json, print_table, say
+from mesh.cli.tasks import STATES, age
+
+if TYPE_CHECKING:
+    from mesh.local.searching import TaskPage
+
+PAGE = 50
+"""How many tasks are listed by default."""
+LONG_PAGE = 1000
+"""How many tasks `--all` requests at a time by default."""
+WHEN = "a time such as 2027-01-31T08:00, or how long ago, such as 15m or 7d"
+
+
+def tasks(
+    state: Annotated[
+        list[str] | None,
+        typer.Option("--state", help="List only tasks in this state. Can be repeated."),
+    ] = None,
+    skill: Annotated[
+        str | None, typer.Option("--skill", help="List only tasks of this skill.")
+    ] = None,
+    key: Annotated[
+        str | None, typer.Option("--key", help="List only the task with this idempotency key.")
+    ] = None,
+    tag: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--tag",
+            metavar="NAME=VALUE",
+            help="List only tasks with this tag. If it is repeated, all tags must match.",
+        ),
+    ] = None,
+    principal: Annotated[
+        str | None, typer.Option("--principal", help="List only tasks of this principal.")
+    ] = None,
+    since: Annotated[
+        str | None,
+        typer.Option("--since", metavar="WHEN", help=f"List only tasks accepted since {WHEN}."),
+    ] = None,
+    until: Annotated[
+        str | None,
+        typer.Option("--until", metavar="WHEN", help="List only tasks accepted before this time."),
+    ] = None,
+    text: Annotated[
+        str | None,
+        typer.Option("--text", help="List only tasks that contain this text, ignoring case."),
+    ] = None,
+    limit: Annotated[
+        int | None,
+        typer.Option(
+            "--limit",
+            min=1,
+            max=LISTED_LIMIT,
+            help=f"The most tasks on one page. Defaults to {PAGE}.",
+        ),
+    ] = None,
+    before: Annotated[
+        str | None,
+        typer.Option(
+            "--before", metavar="CURSOR", help="Continue at the cursor that the last page printed."
+        ),
+    ] = None,
+    every: Annotated[bool, typer.Option("--all", help="List all pages.")] = False,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """List or search the tasks of the mesh, newest first, from all partitions.
+
+    A task must match all the filters that you give. If there may be more tasks than were listed,
+    a line on stderr says how to continue.
+    """
+    from mesh.local.searching import selection
+
+    for word in state or []:
+        if word not in STATES:
+            raise typer.BadParameter(f"{word!r} is not a state; choose from {', '.join(STATES)}")
+    try:
+        only = selection(
+            skill=skill, key=key, tags=tags_given(tag), principal=principal, text=text,
+            since=_moment(since, "--since"), until=_moment(until, "--until"), before=before,
+        )  # fmt: skip
+    except ValueError as error:
+        fail(str(error), USAGE)
+    limit = limit or (LONG_PAGE if every else PAGE)
+    rows: list[dict[str, Any]] = []
+    while True:
+        page = _page(folder, state or [], limit, only)
+        for row in page:
+            (print_json if as_json else rows.append)(row)
+        if not every or page.next is None:
+            break
+        only |= selection(before=page.next)
+    if not as_json:
+        _print_rows(rows)
+    if page.next is not None:
+        why = "there are more tasks"
+        if page.is_cut_short:
+            why = "the search ran out of time, and older tasks were not searched"
+        say(f"mesh: {why}: add `--before {page.next}` to continue, or `--all` for all pages")
+
+
+def _moment(given: str | None, option: str) -> str | float | None:
+    """Returns the time that an option names, as ISO 8601 text or as seconds since 1970."""
+    from mesh.local.durations import seconds_of
+    from mesh.local.options import moment_of
+
+    if given is None:
+        return None
+    try:
+        return moment_of(option, given)
+    except ValueError:
+        pass
+    try:
+        seconds = seconds_of(given)
+    except ValueError:
+        raise typer.BadParameter(f"{given!r} is not {WHEN}", param_hint=option) from None
+    # No duration is this long, so it is a time as --json prints it.
+    return seconds if seconds > LARGEST else time.time() - seconds
+
+
+def _page(folder: Path | None, states: list[str], limit: int, only: dict[str, Any]) -> "TaskPage":
+    from mesh.local.searching import cursor_of, page_of
+
+    answers = told_everywhere(folder, "tasks", {"states": states, "limit": limit, "only": only})
+    page, rows = page_of(answers[0], only), merged_tasks(answers)
+    # Peers that were asked one by one may have added tasks.
+    page[:] = rows[:limit]
+    if len(rows) > limit and "accepted_ns" in page[-1]:
+        page.next, page.is_cut_short = cursor_of(page[-1]["accepted_ns"], page[-1]["task"]), False
+    return page
+
+
+def _print_rows(rows: list[dict[str, Any]]) -> None:
+    for row in rows:
+        row["age"] = age(row.get("accepted"))
+        row["at"] = row.get("peer") or row["producer"]
+        row["tags"] = " ".join(f"{name}={value}" for name, value in row.get("tags", {}).items())
+    columns = ["task", "state", "skill", "attempts", "at", "custodian", "age"]
+    if any(row.get("reason") for row in rows):
+        columns.insert(2, "reason")
+    if any(row["tags"] for row in rows):
+        columns.append("tags")
+    print_table(rows, columns)
