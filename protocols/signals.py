@@ -3,11 +3,11 @@
 Whoever needs to know takes these as they are; `mesh.core.routing` says who does.
 """
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 
-from protocols.wire import NameField
+from protocols.wire import CountField, NameField
 
 DEAD, LEFT, REVOKED = "dead", "left", "revoked"
 PROCESS_GONE = "its process is gone"
@@ -286,6 +286,30 @@ class PartitionRouted(msgspec.Struct, frozen=True):
     leader: bytes
     voters: tuple[bytes, ...]
     learners: tuple[bytes, ...]
+
+
+SpaceLevel = Literal["ok", "short", "full"]
+
+
+class SpaceUse(msgspec.Struct, frozen=True, array_like=True):
+    """How much disk space a peer's partition store uses, and how much it may use.
+
+    Attributes:
+        is_quota: The limit is the peer's quota, and not the room on its disk.
+    """
+
+    level: SpaceLevel
+    used_bytes: CountField
+    limit_bytes: CountField
+    is_quota: bool
+
+
+class SpaceReported(msgspec.Struct, frozen=True):
+    """A member or this peer is short of disk space, or no longer has to be treated as such."""
+
+    peer: bytes
+    name: str
+    use: SpaceUse
 
 
 class RowsChanged(msgspec.Struct, frozen=True, tag="tasks.rows-changed"):

@@ -17,13 +17,14 @@ from mesh.cli.options import (
     JsonOption,
     NoReplicasOption,
     PartitionsOption,
+    QuotaOption,
     ReplicasOption,
     RetentionOption,
     RoleOption,
     roles_to_grant,
 )
 from mesh.cli.output import FAILED, NO_PEER, dir_words, fail, print_json, say
-from mesh.cli.settings import checked_secrets, checked_target, founding_settings
+from mesh.cli.settings import checked_quota, checked_secrets, checked_target, founding_settings
 
 NameOption = Annotated[
     str | None,
@@ -277,6 +278,7 @@ def serve(
             "repeated.",
         ),
     ] = None,
+    quota: QuotaOption = None,
     retention: RetentionOption = None,
     at: DirOption = None,
 ) -> None:
@@ -318,6 +320,7 @@ def serve(
         recording_mb=wanted.recording,
         worker_memory=None if wanted.memory is None else worker_limit(wanted.memory),
         blob_quota=None if wanted.blobs is None else bytes_of(wanted.blobs),
+        disk_quota=checked_quota(wanted.quota if quota is None else quota),
         python=wanted.python,
         labels=wanted.labels,
         secrets=wanted.secrets and checked_secrets(Path(wanted.secrets)),

@@ -20,6 +20,7 @@ from mesh.cli.options import (
     NotifyOption,
     PartitionsOption,
     PythonOption,
+    QuotaOption,
     RecordingOption,
     ReplicasOption,
     RetentionOption,
@@ -66,6 +67,7 @@ def up(
     recording: RecordingOption = None,
     memory: MemoryOption = None,
     blobs: BlobsOption = None,
+    quota: QuotaOption = None,
     retention: RetentionOption = None,
     python: PythonOption = None,
     labels: LabelsOption = None,
@@ -90,7 +92,7 @@ def up(
     from protocols.errors import ConfigurationError
 
     begin = time.monotonic()
-    workers = peer_settings(memory, blobs, python, secrets, notify, retention)
+    workers = peer_settings(memory, blobs, python, secrets, notify, retention, quota)
     founding = founding_settings(partitions, replicas)
     path = at or Path(os.environ.get("MESH_DIR") or ".mesh")
     # It imports while keys are made, and ends with this process at the latest.
@@ -107,7 +109,7 @@ def up(
     given = {
         "--agents": agents, "--recording": recording, "--memory": memory, "--blobs": blobs,
         "--python": python, "--labels": labels, "--secrets": secrets,
-        "--notify": notify, "--retention": retention,
+        "--notify": notify, "--retention": retention, "--quota": quota,
     }  # fmt: skip
     _tell_kept(runs, [option for option, value in given.items() if value is not None])
     try:

@@ -123,6 +123,15 @@ BlobsOption = Annotated[
         "the peer's next start.",
     ),
 ]
+QuotaOption = Annotated[
+    str | None,
+    typer.Option(
+        "--quota",
+        metavar="AMOUNT",
+        help="The disk space that each peer's tasks and their history may use, such as 20GiB. "
+        "With 0, the default, they may use the disk except for a reserve.",
+    ),
+]
 PythonOption = Annotated[
     Path | None,
     typer.Option(

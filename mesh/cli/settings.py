@@ -18,11 +18,13 @@ def peer_settings(
     secrets: Path | None,
     notify: str | None,
     retention_s: float | None,
+    quota: str | None,
 ) -> dict[str, Any]:
     """The changes to every peer's entry; None leaves what is set."""
     return {
         "worker_memory": _amount(memory),
-        "blob_quota": _quota(blobs),
+        "blob_quota": _blob_quota(blobs),
+        "disk_quota": checked_quota(quota),
         "python": _interpreter(python),
         "secrets": secrets and checked_secrets(secrets),
         "notify": notify and checked_target(notify),
@@ -53,13 +55,23 @@ def _amount(memory: str | None) -> int | None:
         fail(f"--memory: {error}", USAGE)
 
 
-def _quota(blobs: str | None) -> int | None:
+def _blob_quota(blobs: str | None) -> int | None:
     from mesh.local.sizes import bytes_of
 
     try:
         return None if blobs is None else bytes_of(blobs)
     except ValueError as error:
         fail(f"--blobs: {error}", USAGE)
+
+
+def checked_quota(quota: str | int | None) -> int | None:
+    """Return the bytes of a disk quota, or end the command if it is invalid."""
+    from mesh.local.sizes import disk_quota
+
+    try:
+        return None if quota is None else disk_quota(quota)
+    except ValueError as error:
+        fail(f"--quota: {error}", USAGE)
 
 
 def _interpreter(python: Path | None) -> str | None:

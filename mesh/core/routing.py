@@ -54,6 +54,7 @@ from protocols.signals import (
     SlotsReturned,
     SlotsWanted,
     SlotsWon,
+    SpaceReported,
     WorkObserved,
 )
 from protocols.tasks import commands as task_commands
@@ -182,6 +183,7 @@ TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     SlotsLost: (TASKS,),
     SlotsRecalled: (TASKS,),
     SlotsGranted: (TASKS,),
+    SpaceReported: (TASKS,),
     voting_events.LotWanted: (LOG,),
     voting_events.LotDrawn: (VOTING,),
     voting_events.ElectorateHeard: (LOG,),
@@ -233,6 +235,7 @@ INTERNAL = frozenset(
         SlotsReturned,
         WorkObserved,
         RowsChanged,
+        SpaceReported,
         task_events.LoadObserved,
         PeerBarred,
         CapacityChanged,

@@ -1,4 +1,4 @@
-"""Amounts of memory, as people write them."""
+"""Amounts of memory and disk space, as people write them."""
 
 import re
 
@@ -12,6 +12,8 @@ _PATTERN = re.compile(r"\s*([0-9]+(?:\.[0-9]+)?)\s*([A-Za-z]*)\s*")
 
 WORKER_LEAST = 40_000_000
 """The least limit of a worker's memory, in bytes: one whose coroutines run holds 30 MB."""
+QUOTA_LEAST = 32_000_000
+"""The least disk quota of a peer, in bytes: a few of the largest inputs fill it."""
 
 
 def bytes_of(amount: str | int) -> int:
@@ -37,6 +39,18 @@ def worker_limit(amount: str | int) -> int:
     if 0 < limit < WORKER_LEAST:
         raise ValueError(f"a worker needs at least {shown(WORKER_LEAST)}, and {amount} is less")
     return limit
+
+
+def disk_quota(amount: str | int) -> int:
+    """Return how many bytes a peer's partitions may use, or 0 if only its disk limits them.
+
+    Raises:
+        ValueError: It is not an amount, or too little to work with.
+    """
+    quota = bytes_of(amount)
+    if 0 < quota < QUOTA_LEAST:
+        raise ValueError(f"a quota must be at least {shown(QUOTA_LEAST)}, and {amount} is less")
+    return quota
 
 
 def shown(amount: int) -> str:

@@ -13,6 +13,7 @@ import msgspec
 import trio
 
 from mesh.core.peer import PeerCore
+from mesh.runtime.disk_space import DiskSpace
 from mesh.runtime.driver import CommandSink, Driver, end_hung_process
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.threads import StoreThreads
@@ -34,6 +35,7 @@ class PeerStore:
 
     Attributes:
         reader: What the core is given to read from.
+        space: Measures the store's disk space, from `begin` on.
     """
 
     def __init__(self, path: Path, mesh: bytes, peer: bytes, watchdog: Watchdog) -> None:
@@ -51,10 +53,11 @@ class PeerStore:
         self.reader = StoreReader(path, watchdog)
         self._writes_until_retired = 0
 
-    def begin(self, driver: Driver) -> None:
+    def begin(self, driver: Driver, quota_bytes: int = 0) -> None:
         """Start taking writes. Call it before the driver gives the restored core anything else."""
         self._driver = driver
         self.reader.on_failure = driver.fail
+        self.space = DiskSpace(self._writer.path.parent, quota_bytes, self.reader, driver)
         if self._writer.is_copy:
             self._writes_until_retired = RETIREMENT_WRITES
         self._threads = StoreThreads(self._writer)
@@ -74,6 +77,7 @@ class PeerStore:
     def _write_on_loop(self, write: Write) -> None:
         if self._threads.write_here(write):
             self._driver.submit(Written())
+            self.space.measure()
 
     async def run(self, driver: CommandSink) -> None:
         """Give the store's answers to the core until cancelled.
@@ -86,11 +90,13 @@ class PeerStore:
             await trio.lowlevel.wait_readable(self._threads.fileno())
             for answer in self._threads.take_answers():
                 driver.submit(answer)
+            self.space.measure()
             driver.flush()
 
     def close(self) -> None:
         """Finish the write that is under way, and close the store."""
         self._threads.close()
+        self.space.close()
         self.reader.close()
         self._writer.close()
         self._write_watchdog.stop()

@@ -294,6 +294,7 @@ class MeshFolder:
         secrets: str | None = None,
         notify: str | None = None,
         retention_ms: int | None = None,
+        disk_quota: int | None = None,
     ) -> PeerEntry:
         """Changes what is said of a peer; None leaves as it is, and no change writes nothing.
 
@@ -316,6 +317,7 @@ class MeshFolder:
                 secrets=old.secrets if secrets is None else secrets,
                 notify=old.notify if notify is None else notify,
                 retention_ms=old.retention_ms if retention_ms is None else retention_ms,
+                disk_quota=old.disk_quota if disk_quota is None else disk_quota,
             )
             if new != old:
                 peers = [new if each.name == name else each for each in mesh.peers]

@@ -37,6 +37,20 @@ WORK = (
         "Number of unfinished tasks that the peer leads, including its unreplicated tasks.",
     ),
 )
+SPACE = (
+    ("used", "mesh_store_used_bytes", "Bytes of disk space that the peer's partitions use."),
+    (
+        "limit",
+        "mesh_store_limit_bytes",
+        "Bytes that the peer's partitions may use: its quota, or the room on its disk if less.",
+    ),
+    (
+        "level",
+        "mesh_store_space_level",
+        "0 if the peer has enough disk space, 1 if it is short of space, and 2 if it is full.",
+    ),
+)
+SPACE_LEVELS = ("ok", "short", "full")
 PARTITIONS = (
     (
         "healthy",
@@ -229,6 +243,7 @@ def _states(folder: Path, peers: list[PeerEntry], spent: dict[str, Spent]) -> It
         labels=["peer"],
     )
     work = {key: GaugeMetricFamily(name, text, labels=["peer"]) for key, name, text in WORK}
+    space = {key: GaugeMetricFamily(name, text, labels=["peer"]) for key, name, text in SPACE}
     seen = processes()
     members_here: list[PeerEntry] = []
     for entry in peers:
@@ -251,7 +266,11 @@ def _states(folder: Path, peers: list[PeerEntry], spent: dict[str, Spent]) -> It
         for key, value in status.get("work", {}).items():
             if key in work:
                 work[key].add_metric([entry.name], value)
-    yield from (up, members, memory, cpu, *work.values())
+        if use := status.get("space"):
+            values = use | {"level": SPACE_LEVELS.index(use["level"])}
+            for key, family in space.items():
+                family.add_metric([entry.name], values[key])
+    yield from (up, members, memory, cpu, *work.values(), *space.values())
     if members_here:
         asked = members_here[0]
         yield from _partitions(asked.name, ask_partitions([Path(asked.socket)], ASK_S) or [])

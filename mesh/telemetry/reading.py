@@ -80,7 +80,7 @@ def level_of(event: Event) -> str:
     if name == "agent.log":
         level = str(event.get("level", "info"))
         return level if level in LEVELS else "info"
-    if name in WARNINGS:
+    if name in WARNINGS or (name == "partitions.space-changed" and event.get("space") != "ok"):
         return "warning"
     return "debug" if name in DETAILS else "info"
 

@@ -103,6 +103,18 @@ class Recover(msgspec.Struct, frozen=True, tag="partitions.recover"):
     is_empty: bool = False
 
 
+class SpaceMeasured(msgspec.Struct, frozen=True, tag="partitions.space-measured"):
+    """How many bytes this peer's store uses and may use. Until it is given, there is no limit.
+
+    Attributes:
+        is_quota: The limit is the peer's quota, and not the room on its disk.
+    """
+
+    used_bytes: int
+    limit_bytes: int
+    is_quota: bool
+
+
 COMMANDS = (
     Commit,
     ProposeCommits,
@@ -113,6 +125,7 @@ COMMANDS = (
     RetireReplicas,
     SurveyReplicas,
     Recover,
+    SpaceMeasured,
     Written,
     ChecksumComputed,
 )

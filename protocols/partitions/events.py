@@ -5,6 +5,7 @@ import msgspec
 from protocols.partitions.recovery import HeldReplica
 from protocols.partitions.reports import Report
 from protocols.partitions.routes import Generation, Route
+from protocols.signals import SpaceLevel
 
 
 class LeadershipStarted(msgspec.Struct, frozen=True, tag="partitions.leadership-started"):
@@ -99,6 +100,14 @@ class PartitionRecovered(msgspec.Struct, frozen=True, tag="partitions.recovered"
 
     partition: int
     is_empty: bool
+
+
+class SpaceChanged(msgspec.Struct, frozen=True, tag="partitions.space-changed"):
+    """This peer's store has reached another level of its disk space."""
+
+    space: SpaceLevel
+    used_bytes: int
+    limit_bytes: int
 
 
 class BackupSuperseded(msgspec.Struct, frozen=True, tag="partitions.backup-superseded"):

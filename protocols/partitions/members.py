@@ -32,6 +32,7 @@ def site_at(peer: bytes, door: str, labels: Iterable[str]) -> Site:
 class Member(msgspec.Struct):
     """A peer that is up: where it runs, since when it is known, and whether it takes replicas."""
 
+    name: str
     site: Site
     boot: int
     since: Instant
@@ -66,7 +67,7 @@ class Members:
         if known is not None and known.boot == member.boot:
             known.site = site
             return False
-        self.up[member.peer] = Member(site, member.boot, now)
+        self.up[member.peer] = Member(member.name, site, member.boot, now)
         return known is not None
 
     def note_down(self, peer: bytes) -> None:

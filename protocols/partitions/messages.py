@@ -17,6 +17,7 @@ from protocols.partitions.routes import NONCE_BYTES, PartitionField, Route
 from protocols.partitions.store import Change
 from protocols.raft.messages import RaftMessage
 from protocols.raft.storage import Snapshot
+from protocols.signals import SpaceUse
 from protocols.wire import CountField, Message, PeerIdField
 
 ENVELOPES_LIMIT = 256
@@ -50,6 +51,12 @@ class Announcement(Message, frozen=True, array_like=True, tag="partitions.announ
 
 class Available(Message, frozen=True, array_like=True, tag="partitions.available"):
     """Answers an announcement: the sender has a store, and can be asked for replicas."""
+
+
+class SpaceReport(Message, frozen=True, array_like=True, tag="partitions.space-report"):
+    """How much disk space the sender has left; see `space.py`."""
+
+    use: SpaceUse
 
 
 class ReplicaWanted(Message, frozen=True, array_like=True, tag="partitions.replica-wanted"):
@@ -205,8 +212,9 @@ KINDS = (
     RecoveryWanted,
     ReportsWanted,
     Reports,
+    SpaceReport,
 )
-FROM_ANY_MEMBER = (Available, ReplicaMissing, SurveyWanted, ReportsWanted)
+FROM_ANY_MEMBER = (Available, ReplicaMissing, SpaceReport, SurveyWanted, ReportsWanted)
 """These ask a question, or say something about the sender alone."""
 FROM_REPLICAS = tuple(kind for kind in KINDS if kind not in FROM_ANY_MEMBER)
 """These are taken only from peers that may hold replicas; see `mesh/core/replica_rights.py`."""

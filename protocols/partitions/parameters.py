@@ -28,7 +28,8 @@ class PartitionParameters(msgspec.Struct, frozen=True, kw_only=True):
         starting_ns: For this long after its own start, a leader gives way to the preferred voter
             without that delay, so that a mesh that has just started has its final leaders.
         log_entries: A log keeps this many applied entries for followers that fall behind.
-        log_bytes: It keeps fewer if they take more than this many bytes.
+        log_bytes: It keeps fewer if they take more than this many bytes, or more than their
+            share of a small disk quota.
         backlog_bytes: A leader refuses commits while this many bytes wait to be applied, and a
             follower takes no entries.
         snapshot_chunk_bytes: A snapshot travels in chunks of about this size.

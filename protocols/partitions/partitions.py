@@ -50,7 +50,6 @@ from protocols.partitions.parameters import (
     REPLICATION_FACTORS,
     PartitionParameters,
 )
-from protocols.partitions.raft_outbox import RaftOutbox
 from protocols.partitions.recovery import Condition, HeldReplica
 from protocols.partitions.reports import Report
 from protocols.partitions.restored_copy import RestoredCopy
@@ -59,7 +58,6 @@ from protocols.partitions.running_replica import RunningReplica
 from protocols.partitions.status import ReplicaStatus, held_replica, status_of
 from protocols.partitions.store import Change, ChangeRows, ChecksumComputed, Store, Written
 from protocols.partitions.surroundings import Surroundings
-from protocols.partitions.write_queue import WriteQueue
 from protocols.signals import LEFT, CredentialRenewed, MemberDown, MemberUp
 from protocols.wire import encode
 
@@ -82,11 +80,10 @@ class Partitions:
         """Take the peer's id, its store, and views of who is revoked and who may hold replicas."""
         self._me = me
         self._parameters = parameters
-        self._outbox = RaftOutbox()
         self._members = Members(revoked, rights)
-        self._surroundings = Surroundings(
-            me, parameters, store, WriteQueue(), rng, self._outbox, self._members
-        )
+        self._surroundings = Surroundings.of(me, parameters, store, rng, self._members)
+        self._outbox = self._surroundings.outbox
+        self.space = self._surroundings.space
         self._evacuations = Evacuations(self._surroundings)
         self._replicas: LocalReplicas | None = None
         """None until this peer knows the founding."""
@@ -226,6 +223,8 @@ class Partitions:
             case ChecksumComputed():
                 for replica in self._known().running.values():
                     replica.checksum_computed(command.request, command.digest)
+            case commands.SpaceMeasured():
+                self.space.measured(command, self.count)
             case MemberUp():
                 self._on_member_up(command, at)
             case CredentialRenewed():
@@ -233,6 +232,7 @@ class Partitions:
                 self._retire_without_right()
             case MemberDown():
                 self._members.note_down(command.peer)
+                self.space.forget(command.peer)
                 self._separate.discard(command.peer)
                 self._following.note_down(command.peer)
                 self._stop_streaming_to(command.peer)
@@ -262,6 +262,8 @@ class Partitions:
             case messages.Available():
                 self._separate.discard(link)
                 self._members.note_available(link)
+            case messages.SpaceReport():
+                self.space.reported(link, message.use, at)
             case messages.ReplicaWanted():
                 self._on_replica_wanted(link, message, at)
             case messages.EvacuationWanted():
@@ -292,6 +294,7 @@ class Partitions:
             replicas.tick(at, self._is_stopping)
             if self._announce_at <= at:
                 self._announce_at = at + self._parameters.announce_ns
+                self.space.announce(at)
                 if routes := self._own_routes():
                     self._outbox.broadcast(messages.Announcement(replicas.founding, routes))
         return self._end_step(at, should_propose=True)
@@ -395,7 +398,10 @@ class Partitions:
     def _on_member_up(self, member: MemberUp, now: Instant) -> None:
         is_new = member.peer not in self._members.up
         has_restarted = self._members.note_up(member, now)
-        if self._replicas is None or member.peer == self._me or not (is_new or has_restarted):
+        if member.peer == self._me or not (is_new or has_restarted):
+            return
+        self.space.greet(member.peer)
+        if self._replicas is None:
             return
         if has_restarted:
             self._forget_leaders_at(member.peer, now)
@@ -528,8 +534,9 @@ class Partitions:
         if not self._on_routes(link, wanted.founding, (route,), now) or self._is_stopping:
             return
         is_current = route.generation == self._generation_of(route.partition)
+        is_full = self.space.own.level == "full"
         # A leader may have missed this peer's evacuation, and would list it after it has left.
-        if is_current and not self._members.is_evacuated(self._me):
+        if is_current and not self._members.is_evacuated(self._me) and not is_full:
             replica = self._known().offer(route, now)
             if replica is not None:
                 offer = messages.ReplicaOffered(route.partition, wanted.request, nonce_of(replica))

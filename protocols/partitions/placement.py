@@ -28,7 +28,8 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
         failed: Peers whose voters should be replaced.
         is_shrinking: A voter's peer is being evacuated. It is in none of the lists.
         free: Peers that could take a replica, or have a learner that works.
-        slow: Peers that have yet to answer. They are the last resort, and no reason to grow.
+        slow: Peers that have yet to answer, or are out of disk space. They are the last resort, and
+            no reason to grow.
         learners: Peers whose learners have not failed, and may stay.
         failed_learners: Peers whose learners have been away for long, but may return.
         settled: The peers that have been up for long enough to move replicas without need.

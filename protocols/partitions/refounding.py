@@ -25,14 +25,12 @@ from protocols.partitions.layout import (
 )
 from protocols.partitions.members import Members
 from protocols.partitions.parameters import PartitionParameters
-from protocols.partitions.raft_outbox import RaftOutbox
 from protocols.partitions.recovery import best_of, best_readable, by_partition
 from protocols.partitions.routes import Generation, peer_of
 from protocols.partitions.status import held_replica
 from protocols.partitions.store import Change, ChangeRows, Store, Write
 from protocols.partitions.stored_replica import StoredReplica
 from protocols.partitions.surroundings import Surroundings
-from protocols.partitions.write_queue import WriteQueue
 from protocols.wire import encode
 
 
@@ -97,4 +95,4 @@ def _undamaged_best(replicas: list[StoredReplica]) -> set[bytes]:
 
 def _surroundings(peer: bytes, store: Store, rng: random.Random) -> Surroundings:
     parameters = PartitionParameters()
-    return Surroundings(peer, parameters, store, WriteQueue(), rng, RaftOutbox(), Members(()))
+    return Surroundings.of(peer, parameters, store, rng, Members(()))

@@ -197,7 +197,6 @@ class Replacement:
         failed = {each for each in (*voters, *learners) if self._has_failed(each, now)}
         working = [each for each in voters if each not in failed]
         candidates = self._candidates(now)
-        since = now - self._surroundings.parameters.balance_ns
         return Situation(
             voters=len(configuration.voters),
             healthy=self._sites(each for each in working if self.is_healthy(each, now)),
@@ -208,9 +207,18 @@ class Replacement:
             slow=[members.site_of(peer) for peer, is_free in candidates.items() if not is_free],
             learners=self._sites(each for each in learners if each not in failed),
             failed_learners=self._sites(each for each in learners if each in failed),
-            settled=frozenset([peer for peer in members.up if members.is_up_since(peer, since)]),
+            settled=self._settled(now),
             revoked=frozenset([peer for peer in map(peer_of, voters) if peer in members.revoked]),
         )
+
+    def _settled(self, now: Instant) -> frozenset[bytes]:
+        """Return the peers that may keep or get replicas which are healthy where they are."""
+        members, space = self._surroundings.members, self._surroundings.space
+        since = now - self._surroundings.parameters.balance_ns
+        # A move that has begun goes on. Taking it back would free the space for the same move.
+        holders = set(map(peer_of, self._raft.configuration.members))
+        with_room = [peer for peer in members.up if peer in holders or peer not in space.scarce]
+        return frozenset([peer for peer in with_room if members.is_up_since(peer, since)])
 
     def _sites(self, replicas: Iterable[bytes]) -> list[Site]:
         return [self._surroundings.members.site_of(peer_of(each)) for each in replicas]
@@ -219,7 +227,9 @@ class Replacement:
         """Return the peers that could get a voter, each with whether it is known to be able to."""
         members, configuration = self._surroundings.members, self._raft.configuration
         peers = {
-            peer: member.is_available and peer not in self._passed_over_until
+            peer: member.is_available
+            and peer not in self._passed_over_until
+            and self._surroundings.space.level_at(peer) != "full"
             for peer, member in members.up.items()
             if member.is_available or now < max(member.since, self._started_at) + self._patience_ns
         }

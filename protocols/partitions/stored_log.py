@@ -6,9 +6,8 @@ from itertools import islice
 
 from protocols.errors import StorageCorrupt
 from protocols.partitions.layout import LogRecord, Segment, decode_stored, log_key
-from protocols.partitions.parameters import PartitionParameters
-from protocols.partitions.store import LAST_KEY, Change, ChangeRows, DeleteRows, DropSpace, Store
-from protocols.partitions.write_queue import WriteQueue
+from protocols.partitions.store import LAST_KEY, Change, ChangeRows, DeleteRows, DropSpace
+from protocols.partitions.surroundings import Surroundings
 from protocols.raft.storage import Entry, entry_size
 from protocols.wire import encode
 
@@ -26,13 +25,12 @@ READ_ENTRIES = 1024
 class StoredLog:
     """The entries of one log. It changes the `LogRecord` that it is given; its owner saves that."""
 
-    def __init__(
-        self, record: LogRecord, store: Store, writes: WriteQueue, parameters: PartitionParameters
-    ) -> None:
+    def __init__(self, record: LogRecord, surroundings: Surroundings) -> None:
         self._record = record
-        self._store = store
-        self._writes = writes
-        self._parameters = parameters
+        self._store = surroundings.store
+        self._writes = surroundings.writes
+        self._parameters = surroundings.parameters
+        self._space = surroundings.space
         self._last = record.start_index + sum(segment.entries for segment in record.segments)
         self._cache: deque[Entry] = deque()
         self._cache_bytes = 0
@@ -137,7 +135,7 @@ class StoredLog:
     def _is_full(self, segment: Segment) -> bool:
         return (
             segment.entries * SEGMENTS_PER_LOG >= self._parameters.log_entries
-            or segment.size * SEGMENTS_PER_LOG >= self._parameters.log_bytes
+            or segment.size * SEGMENTS_PER_LOG >= self._space.log_bytes
         )
 
     def _is_too_long(self, stretch: int) -> bool:
@@ -145,7 +143,7 @@ class StoredLog:
         return (
             len(segments) > SEGMENTS_LIMIT * stretch
             or self._last - self._record.start_index > self._parameters.log_entries * stretch
-            or sum([segment.size for segment in segments]) > self._parameters.log_bytes * stretch
+            or sum([segment.size for segment in segments]) > self._space.log_bytes * stretch
         )
 
     def _truncate(self, index: int) -> None:

@@ -40,7 +40,7 @@ class StoredReplica:
         self.record = record
         self._surroundings = surroundings
         self._writes = surroundings.writes
-        self.log = StoredLog(record.log, surroundings.store, self._writes, surroundings.parameters)
+        self.log = StoredLog(record.log, surroundings)
         self.is_changed = False
         self.inspection: Inspection | None = None
         self._last_write = 0

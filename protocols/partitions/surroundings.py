@@ -7,6 +7,7 @@ import msgspec
 from protocols.partitions.members import Members
 from protocols.partitions.parameters import PartitionParameters
 from protocols.partitions.raft_outbox import RaftOutbox
+from protocols.partitions.space import Space
 from protocols.partitions.store import Store
 from protocols.partitions.write_queue import WriteQueue
 
@@ -21,3 +22,18 @@ class Surroundings(msgspec.Struct, frozen=True):
     rng: random.Random
     outbox: RaftOutbox
     members: Members
+    space: Space
+
+    @classmethod
+    def of(
+        cls,
+        me: bytes,
+        parameters: PartitionParameters,
+        store: Store,
+        rng: random.Random,
+        members: Members,
+    ) -> "Surroundings":
+        """Return the surroundings of a peer that has written and sent nothing yet."""
+        outbox = RaftOutbox()
+        space = Space(me, parameters, members, outbox)
+        return cls(me, parameters, store, WriteQueue(), rng, outbox, members, space)

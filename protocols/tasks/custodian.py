@@ -159,7 +159,7 @@ class Custodian:
         self.register_rows = RegisterRows(leaders, partitions, outbox)
         self.settlements = UncommittedSettlements(outbox)
         registers = Registers(leaders, rng, outbox)
-        firing = ScheduleFiring(store, gate, registers, self.submissions, outcomes)
+        firing = ScheduleFiring(leaders, store, gate, registers, self.submissions, outcomes)
         self.schedules = ScheduleControl(
             gate, firing, self.submissions.checks, catalogue, outcomes, outbox
         )

@@ -127,6 +127,7 @@ class Forwarded:
         if isinstance(groups, bytes):
             self._catalogue.want(groups, now.monotonic_ns)
             return Redirect(message.request, PENDING)
+        self._leaders.require_space(message.partition for group in groups if group.is_new_work)
         if message.is_dry_run:
             return SubmitAnswer(message.request, 1)
         # A peer that is draining keeps nothing to itself.

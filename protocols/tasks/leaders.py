@@ -6,7 +6,7 @@ What is known here is a hint. Asking the wrong peer costs a redirect, and never 
 from collections.abc import Iterable
 
 from protocols.machine import SECOND_NS
-from protocols.signals import PartitionLed, PartitionRouted
+from protocols.signals import PartitionLed, PartitionRouted, SpaceReported
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.ids import (
     HINT_LENGTH,
@@ -25,6 +25,7 @@ from protocols.tasks.ids import (
     was_drawn_for_local_store,
 )
 from protocols.tasks.parameters import MEMBERS_LIMIT, TERM
+from protocols.tasks.space import no_space
 
 DENIED_NS = 5 * SECOND_NS
 """For this long a leader is not asked again after it has denied that it leads, or was silent."""
@@ -57,6 +58,8 @@ class Leaders:
         self._denied_until: dict[int, int] = {}
         self._heard_at: dict[bytes, int] = {}
         self._changed_at = 0
+        self._scarce: dict[bytes, SpaceReported] = {}
+        """The peers that are short of disk space, or full."""
 
     # What is learnt.
 
@@ -118,6 +121,13 @@ class Leaders:
         for partition, route in self._routes.items():
             if route.leader == peer:
                 self._denied_until.pop(partition, None)
+
+    def space_reported(self, report: SpaceReported) -> None:
+        """Take the news that a peer is short of disk space, or no longer is."""
+        if report.use.level == "ok":
+            self._scarce.pop(report.peer, None)
+        else:
+            self._scarce[report.peer] = report
 
     # What is known.
 
@@ -246,6 +256,28 @@ class Leaders:
         """Return the peers that hold a partition's replicas."""
         route = self._routes.get(partition)
         return () if route is None else (*route.voters, *route.learners)
+
+    def is_short_of_space(self, partition: int) -> bool:
+        """Return whether a replica of a partition is at a peer that is short of space, or full.
+
+        For `LOCAL`, it returns whether this peer is.
+        """
+        return bool(self._scarce) and any(peer in self._scarce for peer in self._disks(partition))
+
+    def require_space(self, partitions: Iterable[int]) -> None:
+        """Check that these partitions may take new work. They are only read if a peer is short.
+
+        Raises:
+            Refused: One of them has a replica at a peer that is full.
+        """
+        for partition in dict.fromkeys(partitions) if self._scarce else ():
+            for peer in self._disks(partition):
+                report = self._scarce.get(peer)
+                if report is not None and report.use.level == "full":
+                    raise no_space(report)
+
+    def _disks(self, partition: int) -> tuple[bytes, ...]:
+        return (self._me,) if partition == LOCAL else self.replicas(partition)
 
     def was_heard(self, peer: bytes, now: int) -> bool:
         """Return whether a leader has answered so recently that it needs no probe."""

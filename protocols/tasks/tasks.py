@@ -32,6 +32,7 @@ from protocols.signals import (
     SlotsLost,
     SlotsRecalled,
     SlotsWon,
+    SpaceReported,
 )
 from protocols.tasks import commands, messages
 from protocols.tasks.answering import Answering
@@ -577,6 +578,7 @@ class Tasks:
         PartitionLed: _on_led,
         PartitionLost: _on_lost,
         RowsCommitted: _on_committed,
+        SpaceReported: lambda self, command, now: self._leaders.space_reported(command),
     }  # fmt: skip
     _ASKED: ClassVar[dict[type[msgspec.Struct], Callable[[Custodian, bytes, Any, Now], None]]] = {
         messages.Results: lambda of, link, message, now: of.attempts.results(link, message, now),

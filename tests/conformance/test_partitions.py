@@ -12,6 +12,7 @@ from protocols.partitions.store import Change, Row
 from protocols.raft import messages as raft
 from protocols.raft.configuration import Configuration
 from protocols.raft.storage import Entry, HardState, Snapshot
+from protocols.signals import SpaceUse
 from protocols.wire import encode
 
 PEER, NONCE = b"p" * 32, b"n" * 8
@@ -131,6 +132,10 @@ FROZEN = [
         ),
         "97b9706172746974696f6e732e736e617073686f742d6368756e6b01c408 {N} "
         "c4080000000000000000930203049192c4016bc401769309029391c428 {P} {N} 9090",
+    ),
+    (
+        messages.SpaceReport(SpaceUse(level="full", used_bytes=1, limit_bytes=2, is_quota=True)),
+        "92b7706172746974696f6e732e73706163652d7265706f7274 94a466756c6c0102c3",
     ),
     (messages.Available(), "91b4706172746974696f6e732e617661696c61626c65"),
     (

@@ -4,17 +4,21 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 
 from mesh.runtime.process import launcher
 from tests.processes.mounts import python, require_mounts, run_read_only, start_on_small_disk
 from tests.processes.rig import PATIENCE_S, RUNNING, LocalMesh, until, until_done
 from tests.processes.test_full_disk import submit_until_it_breaks
+from tests.processes.test_quota import submit_until_refused
 
 pytestmark = [pytest.mark.slow, pytest.mark.mounts]
 
 RUN_PEER = "import sys, pathlib; from mesh.runtime.process.peer import run_peer; \
 sys.exit(run_peer(pathlib.Path(sys.argv[1]), sys.argv[2]))"
+UNMEASURED = "from mesh.runtime.disk_space import DiskSpace; DiskSpace.measure = lambda _: False; "
+"""Makes a peer refuse nothing, as when running work or another program uses up the reserve."""
 
 
 @pytest.fixture
@@ -34,7 +38,8 @@ def mesh(tmp_path: Path) -> Iterator[LocalMesh]:
 
 def test_a_disk_that_fills_stops_its_peer_and_keeps_what_was_acknowledged(mesh: LocalMesh) -> None:
     place = mesh.folder.peer_folder("peer-1").path
-    process = start_on_small_disk(place, "6m", python("-c", RUN_PEER, str(mesh.path), "peer-1"))
+    command = python("-c", UNMEASURED + RUN_PEER, str(mesh.path), "peer-1")
+    process = start_on_small_disk(place, "6m", command)
     try:
         until(lambda: mesh.status("peer-1"), "the peer on the small disk to start")
         launcher.start(mesh.folder, ["peer-2"])
@@ -59,6 +64,28 @@ def test_a_disk_that_fills_stops_its_peer_and_keeps_what_was_acknowledged(mesh: 
         if process.poll() is None:
             process.kill()
             process.communicate()
+
+
+def test_a_peer_without_a_quota_refuses_new_tasks_before_its_disk_is_full(mesh: LocalMesh) -> None:
+    place = mesh.folder.peer_folder("peer-1").path
+    command = python("-c", RUN_PEER, str(mesh.path), "peer-1")
+    process = start_on_small_disk(place, "200m", command)
+    try:
+        until(lambda: mesh.status("peer-1"), "the peer on the small disk to start")
+        launcher.start(mesh.folder, ["peer-2"])
+        mesh.converge()
+        with mesh.client("peer-1") as client:
+            accepted, refused = submit_until_refused(client)
+            assert refused.kind == "NoSpace"
+            assert "that its disk has room for" in refused.message
+            assert len(accepted) > 50
+            assert all(client.task(task)["task"] == task for task in accepted)
+        assert process.poll() is None
+    finally:
+        # The peer's lock is on the small disk, where `mesh down` cannot see it.
+        for peer in psutil.Process(process.pid).children():
+            peer.terminate()
+        process.communicate(timeout=PATIENCE_S)
 
 
 def test_a_folder_that_may_only_be_read_is_told_at_the_start(mesh: LocalMesh) -> None:

@@ -53,6 +53,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     from mesh.cli.doctor import machine as machine_checks
     from mesh.cli.doctor import partitions as partition_checks
     from mesh.cli.doctor import peers as peer_checks
+    from mesh.cli.doctor import space as space_checks
     from mesh.cli.doctor import targets as target_checks
     from mesh.cli.doctor import workflows as workflow_checks
     from mesh.cli.doctor.finding import Finding
@@ -76,6 +77,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     yield from machine_checks.look(path, _size_of(peers), not peer_checks.elsewhere(peers))
     yield from folder_checks.look(folder)
     yield from peer_checks.look(folder, peers)
+    yield from space_checks.look(peers)
     # A peer that has left hears of no other, so it is asked last.
     answering = sorted(
         (it for it in peers if it.status), key=lambda it: it.status["state"] == "left"

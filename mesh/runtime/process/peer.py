@@ -279,7 +279,7 @@ class PeerProcess:
         self._set_aside(aside)
         with self._recorded(tape) as core:
             self._driver = Driver(core, self._journal, self._clock)
-            self._store.begin(self._driver)
+            self._store.begin(self._driver, self._entry.disk_quota)
             await self._serve(boot, rng)
         self._store.close()
         self._journal.close()
@@ -406,6 +406,8 @@ class PeerProcess:
                 await nursery.start(self._server.serve, socket)
                 await nursery.start(self._workers.run)
                 self._driver.submit(Announce(self._name, door, self._transport.data_port))
+                self._store.space.measure()
+                nursery.start_soon(self._store.space.run)
                 known = self._folder.read()
                 seeds = [*self._serving.seeds, *known.seeds]
                 self._driver.submit(Join(contacts(self._name, known.peers, seeds)))
@@ -627,6 +629,7 @@ class PeerProcess:
         ]
         ready = all(agent["state"] in SETTLED_AGENT_STATES for agent in agents)
         own = {"ready": ready, "agents": agents, "ailing": self._workers.ailing}
+        own |= self._store.space.status(self._core, self._views.name_of)
         return self._draining.shown(self._views.status()) | own
 
 

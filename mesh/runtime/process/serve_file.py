@@ -13,7 +13,7 @@ import msgspec
 from mesh.local.discovery import SeedEntry
 from mesh.local.durations import retention_ms_of
 from mesh.local.options import labels
-from mesh.local.sizes import bytes_of, worker_limit
+from mesh.local.sizes import bytes_of, disk_quota, worker_limit
 from mesh.local.texts import parse_toml, read_at_most
 from mesh.runtime.telling import placed
 from protocols.errors import ConfigurationError
@@ -87,6 +87,7 @@ class ServeFile(msgspec.Struct, frozen=True):
     python: str | None = None
     memory: str | int | None = None
     blobs: str | int | None = None
+    quota: str | int | None = None
     retention: str | float | None = None
     recording: Annotated[int, msgspec.Meta(ge=0)] | None = None
     labels: list[str] | None = None
@@ -188,6 +189,7 @@ def _refuse_unfit(found: ServeFile) -> None:
         "labels": labels,
         "memory": worker_limit,
         "blobs": bytes_of,
+        "quota": disk_quota,
         "retention": retention_ms_of,
     }
     for key, check in checks.items():

@@ -29,6 +29,7 @@ _DAMAGED_NEIGHBOURS = """
     ) AS entry
     WHERE entry.key IS NOT (SELECT key FROM rows NOT INDEXED WHERE id = entry.id)
 """
+_PAGES = "SELECT * FROM pragma_page_count, pragma_freelist_count, pragma_page_size"
 _ALL_ROWS = -1
 
 
@@ -141,6 +142,14 @@ class StoreReader:
             self._database.execute("SELECT count(*) FROM meta").fetchall()
         except sqlite3.Error as error:
             raise self._unreadable(error) from error
+
+    def sizes(self) -> tuple[int, int]:
+        """Return the bytes of the pages that are in use, and of all pages. This reads no rows."""
+        try:
+            pages, unused, page_bytes = self._database.execute(_PAGES).fetchone()
+        except sqlite3.Error as error:
+            raise self._unreadable(error) from error
+        return (pages - unused) * page_bytes, pages * page_bytes
 
     def close(self) -> None:
         """Close the connection."""

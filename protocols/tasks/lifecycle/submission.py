@@ -89,6 +89,11 @@ class Group(msgspec.Struct):
     """None for existing tasks, which were not validated again."""
     tasks: list[Planned]
 
+    @property
+    def is_new_work(self) -> bool:
+        """Whether the tasks are neither known to exist already, nor children of running work."""
+        return self.known is not None and not self.envelope.parent
+
 
 class Submissions:
     """Accepts the tasks of one submission, all or none."""

@@ -20,6 +20,7 @@ from mesh.limits import SCHEDULES_PREFIX
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.bounds import SCHEDULE_QUEUE_LIMIT, QueuedRun, ScheduleState
+from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits.registers import Register, Registers, decoded
@@ -77,12 +78,14 @@ class ScheduleFiring:
 
     def __init__(
         self,
+        leaders: Leaders,
         store: TaskStore,
         gate: Gate,
         registers: Registers,
         submissions: Submissions,
         outcomes: Outcomes,
     ) -> None:
+        self._leaders = leaders
         self._store = store
         self._gate = gate
         self._registers = registers
@@ -170,6 +173,7 @@ class ScheduleFiring:
 
     def _start(self, task: Task, schedule: Schedule, run: QueuedRun, now: Now) -> bool:
         """Submit the task of a run. Return False while the skill's spec is being fetched."""
+        self._leaders.require_space((task.partition,))
         started = self._submissions.call(task, (schedule.run_spec(task, run),), now)
         if started is not None:
             self._gate.note(task, fired=task.account.fired + 1)

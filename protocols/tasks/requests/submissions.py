@@ -14,7 +14,7 @@ Invariants:
     answered-once: a submission is answered once, and then nothing of it is left here.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 from msgspec.structs import replace
@@ -198,6 +198,9 @@ class ClientSubmissions:
             is_fast = is_fast and not any(group.envelope.is_workflow for group in groups)
             hint = self._hint_in_local_store(order, groups, is_fast, mono)
             if hint is not None:
+                # A voter's answer is local and awaited, and belongs to a decision under way.
+                if not (command.is_local and command.is_awaited):
+                    self._leaders.require_space(self._partitions_needed(groups, hint))
                 self._submissions.accept_locally(
                     replace(command, is_awaited=is_fast), groups, hint, now
                 )
@@ -220,6 +223,13 @@ class ClientSubmissions:
         is_heard = self._leaders.was_heard(self._leader_of(order.parts[0], mono), mono)
         order.is_dry_run = len(order.parts) > 1 or not (is_heard or command.again)
         return False
+
+    def _partitions_needed(self, groups: list[Group], hint: str) -> Iterator[int]:
+        """Yield where new work that starts in the local store takes space, now or later."""
+        for group in groups:
+            if group.is_new_work:
+                yield LOCAL
+                yield from (self._leaders.partition_of(each.task or hint) for each in group.tasks)
 
     def _plan(self, order: _Order, now: Now) -> list[Group] | bytes | None:
         """Check a submission. Return None if it has no host, but its keys may name tasks.

@@ -1,0 +1,40 @@
+"""What `mesh doctor` says about the disk space of the peers' partition stores."""
+
+from collections.abc import Iterator
+from typing import Any
+
+from mesh.cli.doctor.finding import Finding, size
+from mesh.cli.doctor.peers import Seen
+
+CHECK = "space"
+
+
+def look(peers: list[Seen]) -> Iterator[Finding]:
+    """Report on each local peer that answers, and on other members that are short of space."""
+    known = {each["id"]: each for peer in peers for each in peer.status.get("short_of_space", ())}
+    for peer in peers:
+        if "space" in peer.status:
+            known[peer.id] = {"name": peer.name, **peer.status["space"]}
+    for space in sorted(known.values(), key=lambda each: each["name"]):
+        yield _finding(space)
+
+
+def _finding(space: dict[str, Any]) -> Finding:
+    name, used, limit = space["name"], size(space["used"]), size(space["limit"])
+    if space["limited_by"] == "quota":
+        found = f"its partitions use {used} of its quota of {limit}"
+        remedy = "restart it with a larger --quota (an option of `mesh up` and `mesh serve`)"
+    else:
+        found = f"its partitions use {used} of the {limit} that its disk has room for"
+        remedy = "free some space on its disk, or enlarge the disk"
+    remedy += ", shorten --retention, or cancel waiting tasks that are no longer needed"
+    if space["level"] == "ok":
+        return Finding(CHECK, name, "ok", found)
+    if space["level"] == "short":
+        why = (
+            "it is short of space, so its partitions forget ended tasks early, and will refuse new "
+            "tasks if it fills up"
+        )
+        return Finding(CHECK, name, "warning", found, why, remedy)
+    why = "it is full, so its partitions refuse new tasks, and it takes no new replicas"
+    return Finding(CHECK, name, "problem", found, why, remedy)
