@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from mesh.client import Client as Client
     from mesh.local.blob_requests import BlobRef as BlobRef
     from mesh.local.board_requests import Edits as Edits
+    from mesh.local.errors import BatchRefused as BatchRefused
     from mesh.local.errors import BudgetExceeded as BudgetExceeded
     from mesh.local.errors import MeshError as MeshError
     from mesh.local.errors import NoPeer as NoPeer
@@ -50,6 +51,7 @@ _HOMES = {
     "Vote": "mesh.agent",
     "AsyncClient": "mesh.client",
     "Backoff": "mesh.local.options",
+    "BatchRefused": "mesh.local.errors",
     "Bid": "mesh.agent",
     "BlobRef": "mesh.local.blob_requests",
     "Cancelled": "mesh.agent",

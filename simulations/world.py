@@ -151,6 +151,8 @@ class World:
             self.listen(checker)
         self.requests: dict[int, tuple[TaskSpec, ...]] = {}
         """What was submitted under each request number, by clients and by handlers."""
+        self.detached: set[int] = set()
+        """The requests whose clients did not want to be told how their tasks end."""
         self.revoked: dict[bytes, None] = {}
         """The peers that were revoked."""
         self.bundle = b""
@@ -400,6 +402,8 @@ class World:
         """The same with all that a submission may say; it gets a number of its own."""
         request = len(self.requests) + 1
         self.requests[request] = command.tasks
+        if command.is_detached:
+            self.detached.add(request)
         self.promises.asked(self, peer, command)
         self.observe(peer, Asked(request))
         then(request)

@@ -1,4 +1,4 @@
-"""The inputs of `map` as files hold them: JSON Lines, a JSON array, or a table (CSV).
+"""The inputs of `map` and `submit --from` in files: JSON Lines, a JSON array, or a table (CSV).
 
 What a file is shows in its first line, and its name counts only where that leaves it open.
 Any may be compressed by gzip, and begin with a mark or be UTF-16. Files are read piece by
@@ -33,9 +33,9 @@ _BETWEEN = re.compile(r"\s*,?\s*")
 _PACKED = {
     b"PK\x03\x04": "a workbook or a ZIP archive: save the sheet as CSV, or unpack it",
     b"\xd0\xcf\x11\xe0": "a workbook: save the sheet as CSV",
-    b"\xfd7zX": "compressed by xz: `xz -dc FILE | mesh map SKILL -`",
-    b"\x28\xb5\x2f\xfd": "compressed by zstd: `zstd -dc FILE | mesh map SKILL -`",
-    b"BZh": "compressed by bzip2: `bzip2 -dc FILE | mesh map SKILL -`",
+    b"\xfd7zX": "compressed by xz: pipe in `xz -dc FILE`, and name the file -",
+    b"\x28\xb5\x2f\xfd": "compressed by zstd: pipe in `zstd -dc FILE`, and name the file -",
+    b"BZh": "compressed by bzip2: pipe in `bzip2 -dc FILE`, and name the file -",
     b"PAR1": "a Parquet file: write its rows as JSON Lines",
 }
 JSON_NAMES = (".json", ".jsonl", ".ndjson")
@@ -44,6 +44,11 @@ TABLE_NAMES = (".csv", ".tsv", ".tab")
 
 class BadInput(ValueError):
     """A file that cannot be read on, as from a line; says its name, the line, and why."""
+
+
+def can_be_checked(path: Path) -> bool:
+    """Whether a file is read once before anything runs: no pipe, and no longer than a limit."""
+    return str(path) != STDIN and path.is_file() and path.stat().st_size <= CHECKED_LIMIT
 
 
 class InputFile:
@@ -62,12 +67,6 @@ class InputFile:
         self.taken = self.line = 0
         self.fault = ""
 
-    @property
-    def can_be_checked(self) -> bool:
-        """Whether it is read once before anything runs: no pipe, and no longer than a limit."""
-        path = self._path
-        return str(path) != STDIN and path.is_file() and path.stat().st_size <= CHECKED_LIMIT
-
     def check(self, fault_of: Callable[[object], str | None] = lambda _: None) -> list[str]:
         """Reads it to its end, where it can be checked.
 
@@ -81,7 +80,7 @@ class InputFile:
             BadInput: as `read`.
         """
         faults: list[str] = []
-        for inputs in self.read() if self.can_be_checked else ():
+        for inputs in self.read() if can_be_checked(self._path) else ():
             if fault := fault_of(inputs):
                 faults.append(f"line {self.line}: {fault}")
         return faults

@@ -135,9 +135,9 @@ class Progress:
         """Begins."""
         return self
 
-    def advance(self, failed: int = 0) -> None:
-        """One more is done; shows it, at most ten times a second."""
-        self._done += 1
+    def advance(self, failed: int = 0, count: int = 1) -> None:
+        """Counts `count` more as done, and shows the total at most ten times a second."""
+        self._done += count
         now = time.monotonic()
         if self._live and now - self._shown_at >= REFRESH_S:
             self._shown_at = now

@@ -27,6 +27,7 @@ from mesh.cli.output import (
 )
 
 if TYPE_CHECKING:
+    from mesh.cli.input_files import InputFile
     from mesh.client import Client
     from mesh.client.outcome import Outcome
 
@@ -121,6 +122,23 @@ SHORTEST_S = 0.001
 WaitOption = Annotated[
     float | None,
     duration_option("--wait", "Stop waiting for the result after this long. The task continues."),
+]
+
+
+def _checked_decimal(mark: str) -> str:
+    if mark not in ("", ".", ","):
+        raise typer.BadParameter("the decimal separator must be a point (.) or a comma (,)")
+    return mark
+
+
+DecimalOption = Annotated[
+    str,
+    typer.Option(
+        "--decimal",
+        metavar="MARK",
+        help="The decimal mark in a CSV file: '.' as in 1.5, or ',' as in 1,5.",
+        callback=_checked_decimal,
+    ),
 ]
 
 
@@ -244,12 +262,32 @@ def submit(
     delay: DelayOption = None,
     at: AtOption = None,
     tag: TagOption = None,
+    file: Annotated[
+        Path | None,
+        typer.Option(
+            "--from",
+            metavar="FILE",
+            help="Submit a task for each input in this file: JSON Lines, a JSON array or CSV. Pass "
+            "- to read stdin.",
+            dir_okay=False,
+        ),
+    ] = None,
+    decimal: DecimalOption = "",
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Submit a task and print its id, without waiting for the result."""
+    """Submit a task and print its id, without waiting for the result.
+
+    With --from, submit a task for each input in a file, in batches, and print their ids in order.
+    If a file of up to 64 MiB has an invalid input, nothing is submitted. The tasks get the keys
+    KEY/0, KEY/1 and so on, so you can repeat the command with the same --key after an interruption.
+    """
     from mesh.client import Client
 
+    if file is not None and inputs:
+        raise typer.BadParameter("give the inputs either as arguments or with --from, not both")
+    if file is None and decimal:
+        raise typer.BadParameter("--decimal can only be used with --from")
     values, alone = parse_inputs(inputs or []), exclusive_of(exclusive)
     with Client(dir=folder) as client:
         view = with_options(
@@ -259,6 +297,12 @@ def submit(
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
             exclusive=alone, tags=tags_given(tag),
         )  # fmt: skip
+        if file is not None:
+            from mesh.cli.submit_file import FileSubmission
+
+            checked = _checked_file(client, skill, file, decimal, is_strict=True)
+            FileSubmission(view, skill, key, as_json=as_json).run(checked)
+            return
         with say_if_slow(NOT_ACCEPTED_YET):
             handle = view.submit(skill, **values)
         if as_json:
@@ -291,14 +335,7 @@ def map_inputs(
     delay: DelayOption = None,
     at: AtOption = None,
     tag: TagOption = None,
-    decimal: Annotated[
-        str,
-        typer.Option(
-            "--decimal",
-            metavar="MARK",
-            help="The decimal mark in a CSV file: '.' as in 1.5, or ',' as in 1,5.",
-        ),
-    ] = "",
+    decimal: DecimalOption = "",
     check: Annotated[
         bool, typer.Option("--check", help="Run nothing unless all inputs are valid.")
     ] = False,
@@ -314,15 +351,10 @@ def map_inputs(
     If a file of up to 64 MiB is malformed, nothing runs. With a larger file or a pipe, the inputs
     before the malformed line do run. Exits with status 1 if any task failed.
     """
-    from mesh.cli.input_files import BadInput, InputFile
-    from mesh.cli.tables import Columns
+    from mesh.cli.input_files import can_be_checked
     from mesh.client import Client
     from mesh.local.errors import counted
 
-    if decimal not in ("", ".", ","):
-        raise typer.BadParameter(
-            "the decimal separator must be a point (.) or a comma (,)", param_hint="--decimal"
-        )
     alone = exclusive_of(exclusive)
     failed = done = 0
     with Client(dir=folder) as client, Progress("tasks") as progress:
@@ -333,20 +365,12 @@ def map_inputs(
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
             exclusive=alone, tags=tags_given(tag),
         )  # fmt: skip
-        schema = _taken(client, skill)
-        columns = Columns(schema, decimal)
-        inputs = InputFile(file, columns)
-        if check and not inputs.can_be_checked:
+        if check and not can_be_checked(file):
             fail(
                 "--check reads the input twice, so it needs a file of at most 64 MiB, not a pipe",
                 USAGE,
             )
-        try:
-            _tell_faults(inputs.check(_check_of(schema)), skill, check)
-        except BadInput as error:
-            fail(f"{error}\n{NOTHING_RAN}", USAGE)
-        if columns.left_out:
-            say(f"{skill} does not take these columns: {', '.join(columns.left_out)}")
+        inputs = _checked_file(client, skill, file, decimal, is_strict=check)
         with on_interrupt(lambda: many_go_on(client.key_prefix, inputs.taken - done, folder)):
             for index, outcome in view.map_unordered(skill, inputs.until_fault()):
                 line = outcome_line(outcome)
@@ -364,6 +388,29 @@ def map_inputs(
         say(f"{counted(done, 'task')}, {failed} failed")
     if failed:
         raise SystemExit(FAILED)
+
+
+def _checked_file(
+    client: "Client", skill: str, file: Path, decimal: str, *, is_strict: bool
+) -> "InputFile":
+    """Opens a file of inputs for a skill, and reports its faults if it can be read twice.
+
+    Raises:
+        SystemExit: The file is malformed, or has an invalid input and `is_strict` is true.
+    """
+    from mesh.cli.input_files import BadInput, InputFile
+    from mesh.cli.tables import Columns
+
+    schema = _taken(client, skill)
+    columns = Columns(schema, decimal)
+    inputs = InputFile(file, columns)
+    try:
+        _tell_faults(inputs.check(_check_of(schema)), skill, is_strict)
+    except BadInput as error:
+        fail(f"{error}\n{NOTHING_RAN}", USAGE)
+    if columns.left_out:
+        say(f"{skill} does not take these columns: {', '.join(columns.left_out)}")
+    return inputs
 
 
 def _check_of(schema: dict[str, Any] | None) -> Callable[[object], str | None]:

@@ -6,7 +6,7 @@ from mesh.client.calls import Handle
 from mesh.client.client import Client
 from mesh.client.outcome import Outcome
 from mesh.local.deciding import Decision, Vote
-from mesh.local.errors import ConnectionLost, MeshError, NoPeer, Refused, TaskFailed
+from mesh.local.errors import BatchRefused, ConnectionLost, MeshError, NoPeer, Refused, TaskFailed
 from mesh.local.searching import TaskPage
 
 if TYPE_CHECKING:
@@ -26,6 +26,7 @@ def __getattr__(name: str) -> Any:
 __all__ = [
     "AsyncClient",
     "AsyncHandle",
+    "BatchRefused",
     "Client",
     "ConnectionLost",
     "Decision",

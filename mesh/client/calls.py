@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, ParamSpec, Self, TypeVar, overload
 
 from mesh import local
+from mesh.client.batches import submit_all
 from mesh.client.core import Awaited, ClientCore, ClientTask, Question, Relay
 from mesh.client.mapping import WINDOW, MapWindow
 from mesh.client.moves import UNSETTLED, Move, Progress
@@ -105,6 +106,7 @@ class Handle(Generic[T]):
         """The last state that this client knows: ``accepted``, or the task's final state."""
         outcome = self._entry.outcome
         if outcome is None:
+            self._client.attach(self._entry)
             return "accepted"
         return "refused" if isinstance(outcome, Refused) else outcome.state
 
@@ -429,10 +431,86 @@ class Calls:
         _refuse_unnamed(args)
         carrier = self._transport.usable()
         entry = self._entry(carrier.core, skill, inputs)
+        entry.order.may_detach = True
         carrier = submit_and_wait(carrier, entry, lambda each: each.id)
         if entry.outcome is not None and not entry.id:
             raise value_of(entry.outcome)
         return Handle(self._over(carrier), entry)
+
+    if TYPE_CHECKING:
+
+        @overload
+        def submit_many(
+            self,
+            skill: Callable[..., Told[T]],
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            keys: Iterable[str] | None = None,
+            progress: Callable[[int], object] | None = None,
+        ) -> list[Handle[T]]: ...
+
+        @overload
+        def submit_many(
+            self,
+            skill: Callable[..., Coroutine[Any, Any, T]],
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            keys: Iterable[str] | None = None,
+            progress: Callable[[int], object] | None = None,
+        ) -> list[Handle[T]]: ...
+
+        @overload
+        def submit_many(
+            self,
+            skill: Callable[..., T],
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            keys: Iterable[str] | None = None,
+            progress: Callable[[int], object] | None = None,
+        ) -> list[Handle[T]]: ...
+
+        @overload
+        def submit_many(
+            self,
+            skill: str,
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            keys: Iterable[str] | None = None,
+            progress: Callable[[int], object] | None = None,
+        ) -> list[Handle[Any]]: ...
+
+    def submit_many(
+        self,
+        skill: SkillLike,
+        inputs: Iterable[Mapping[str, Any]],
+        *,
+        keys: Iterable[str] | None = None,
+        progress: "Callable[[int], object] | None" = None,
+    ) -> list[Handle[Any]]:
+        """Submits a task for each dict of inputs, and returns their handles once all are accepted.
+
+        The tasks are sent in batches, which is much faster than calling `submit` for each. If the
+        call is interrupted, the tasks that were sent keep running. With idempotency keys, repeating
+        the whole call is always safe.
+
+        Args:
+            skill: The skill's name, ``name@version``, or the decorated function.
+            inputs: The inputs of each task. They are read lazily, a few batches ahead.
+            keys: An idempotency key for each input. Without them, the option `key` gives the tasks
+                the keys ``key/0``, ``key/1`` and so on.
+            progress: A function that is called after each batch, with the number of tasks that have
+                been accepted so far.
+
+        Raises:
+            BatchRefused: An input was not accepted, or no peer can be reached any more. The error
+                says which inputs were accepted, and has the others for a retry.
+        """
+        carrier = self._transport.usable()
+        order = carrier.core.order(skill, self._options, collect=False)
+        order.is_bulk = True
+        entries = submit_all(carrier, order, inputs, keys, progress)
+        client = self._over(carrier)
+        return [Handle(client, entry) for entry in entries]
 
     if TYPE_CHECKING:
 
@@ -1119,6 +1197,8 @@ class Calls:
         if carrier is not self._transport and entry.outcome is None:
             entry = carrier.core.like(entry)
             carrier.do(partial(carrier.core.submit, [entry]))
+        elif entry.neighbours is not None:
+            self.attach(entry)
         elif not carrier.core.knows([entry]):
             carrier.do(partial(carrier.core.resume, [entry]))
         if not wait_for_end(carrier, entry, timeout):
@@ -1131,6 +1211,7 @@ class Calls:
 
         Values that had not arrived when the task ended are taken from its result.
         """
+        self.attach(entry)
         reader, clock = StreamReader(entry.id, entry.order.read), self._core.clock
         until = None if timeout is None else clock() + timeout
         while entry.outcome is None and (until is None or clock() < until):
@@ -1146,6 +1227,12 @@ class Calls:
             raise result
         for part in reader.end(result):
             yield part
+
+    def attach(self, entry: ClientTask) -> None:
+        """Asks the peer to report a task's end, if it is detached. Used by `Handle`."""
+        if entry.neighbours is not None:
+            with contextlib.suppress(ConnectionLost, NoPeer):  # Whoever waits is told.
+                self._transport.do(partial(self._core.attach, entry))
 
     def give_up(self, entry: ClientTask) -> None:
         """Stops waiting for a task. This implements `Handle.give_up`."""

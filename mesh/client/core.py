@@ -13,11 +13,17 @@ A drawn key ends with a hint of the home peer, which chooses the task's partitio
   the peer reaches, or else to the peer's local store. A task that a local store may have is never
   submitted to another peer: there the client only asks for its outcome.
 - A task that may have been accepted never ends with a plain refusal, but as ``OutcomeUnknown``.
+
+A deep queue must cost the client and its peer nothing. So the tasks of `submit_many`, and those of
+`submit` beyond `FOLLOWED_LIMIT` unfinished ones, are *detached*: once such a task is accepted, only
+its handle knows of it. When somebody waits for it, the client attaches to it by its id, together
+with the tasks that were accepted around the same time and still have handles.
 """
 
 import heapq
 import itertools
 import time
+import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NoReturn, Protocol
@@ -33,6 +39,8 @@ from mesh.local.messages import (
     Accepted,
     Answer,
     Ask,
+    Attach,
+    Attached,
     Cancel,
     LocalMessage,
     Ping,
@@ -48,6 +56,16 @@ CHUNK = 256
 """Tasks in one submission."""
 CHUNK_BYTES = 1024 * 1024
 """Bytes of inputs in one submission, above which another one begins."""
+FOLLOWED_LIMIT = 1024
+"""Unfinished tasks of one client, above which `submit` detaches further ones."""
+ATTACHES_LIMIT = 8
+"""`Attach` requests that wait for an answer. Further tasks queue up, and so share a request."""
+BATCH_HINTS_LIMIT = 16
+"""Hints for further batches that are kept; the oldest makes room."""
+FORGOTTEN = (
+    "task {} was accepted, but no peer knows it any more: its retention may have ended, or it was "
+    "lost with the only disk that had it"
+)
 UNKNOWN = (
     "the connection broke before the answer came, so the request may or may not have taken "
     "effect; check the current state before you repeat it"
@@ -102,11 +120,13 @@ class Submission:
         busy_since: since when they have been waiting for that reason.
         sent_at: when some of them were last sent, if they have a deadline or a patience.
         is_awaited: whoever submits them awaits their ends: they need no second disk.
+        may_detach: their caller gets handles, and may never wait for them.
+        is_bulk: they are those of `submit_many`, which stops at the first refusal.
     """
 
     __slots__ = (
-        "bell", "busy", "busy_since", "collect", "deadline", "done", "is_awaited", "options",
-        "read", "sent_at", "skill", "version",
+        "bell", "busy", "busy_since", "collect", "deadline", "done", "is_awaited", "is_bulk",
+        "may_detach", "options", "read", "sent_at", "skill", "version",
     )  # fmt: skip
 
     def __init__(
@@ -122,6 +142,7 @@ class Submission:
         self.is_awaited = is_awaited if options.awaited is None else options.awaited
         if options.budget or options.delay or options.at:
             self.is_awaited = False  # submitted anew it would spend, or wait, once more
+        self.may_detach = self.is_bulk = False
         self.done: deque[ClientTask] = deque()
         self.bell: Bell | None = None
         self.busy: Refused | None = None
@@ -143,12 +164,14 @@ class ClientTask:
     """
 
     __slots__ = (
+        "__weakref__",
         "bell",
         "copies",
         "id",
         "index",
         "input",
         "is_crowded_out",
+        "is_detached",
         "is_elsewhere",
         "is_followed",
         "is_sent",
@@ -156,6 +179,7 @@ class ClientTask:
         "is_unwanted",
         "key",
         "local_at",
+        "neighbours",
         "number",
         "order",
         "outcome",
@@ -190,6 +214,10 @@ class ClientTask:
         """An earlier submission may have been accepted, so its key must not change any more."""
         self.is_followed = False
         """The client asks for its outcome by id, and does not submit it."""
+        self.is_detached = False
+        """It was accepted without being followed, and the client has dropped its input."""
+        self.neighbours: list[weakref.ref[ClientTask]] | None = None
+        """The detached tasks to attach to together with it; None unless it has yet to attach."""
         self.redraws = 0
         """How often its drawn key was refused as `UNAVAILABLE`."""
         self.local_at: str | None = None
@@ -273,6 +301,11 @@ class ClientCore:
         self._asked: dict[int, Question] = {}
         self._followed: dict[int, ClientTask] = {}
         """Tasks whose outcomes were asked for on this connection, by request."""
+        self._neighbours: list[weakref.ref[ClientTask]] = []
+        """The tasks that were detached last."""
+        self._to_attach: deque[ClientTask] = deque()
+        self._attaching: dict[int, list[ClientTask]] = {}
+        self._batch_hints: deque[str] = deque(maxlen=BATCH_HINTS_LIMIT)
         self._delayed: list[tuple[float, int, list[ClientTask]]] = []
         self._refusals = 0
         """How often in a row the peer had no room."""
@@ -357,7 +390,7 @@ class ClientCore:
 
     def like(self, entry: ClientTask) -> ClientTask:
         """An entry of this core for the same task as an entry of another core."""
-        if entry.is_followed or entry.local_at is not None:
+        if entry.is_followed or entry.is_detached or entry.local_at is not None:
             return self.follow(entry.order, entry.id)
         # The same key is the same task, for another connection, too.
         same = self.entry(entry.order, 0, entry.input, entry.key)
@@ -421,6 +454,22 @@ class ClientCore:
             entry.is_elsewhere = bool(entry.key)  # the parent process may have submitted it
         self._submit_alike(lost)
 
+    def attach(self, entry: ClientTask) -> None:
+        """Somebody waits for a task. If it is detached, the peer is asked to report its end."""
+        neighbours = entry.neighbours or []
+        for each in filter(None, [alive() for alive in neighbours]):
+            each.neighbours = None
+            if each.outcome is None:
+                self._live[each.number] = each
+                self._to_attach.append(each)
+        neighbours.clear()
+        self._send_attaches()
+
+    def abandon(self, entries: Iterable[ClientTask], error: Refused) -> None:
+        """Stops submitting tasks. Those that a peer accepts anyway are not cancelled."""
+        for entry in entries:
+            self._fail(entry, error)
+
     def ask(self, question: Question) -> None:
         """Sends a request that wants one answer; its number is filled in.
 
@@ -469,6 +518,8 @@ class ClientCore:
     def until(self, entry: ClientTask) -> float | None:
         """When waiting for a task is over, whatever peers say; None for no such time."""
         order = entry.order
+        if entry.is_detached:
+            return None  # It may have ended in time, long before anybody asked.
         if order.busy is None or entry.id:
             return None if order.deadline is None else order.deadline + GRACE_S
         latest = order.latest
@@ -497,7 +548,8 @@ class ClientCore:
             return
         busy = entry.order.busy
         if busy is not None and not entry.id:
-            entry.is_unwanted = not entry.is_shared
+            # A retry with the keys of a `BatchRefused` must not find a cancelled task.
+            entry.is_unwanted = not (entry.is_shared or entry.order.is_bulk)
             why = "no peer had room for it" if busy.kind == BUSY else "no peer took it"
             text = f"{busy.message}; {why} in time"
             self._fail(entry, Refused(busy.kind, text, busy.index, busy.retry_after))
@@ -540,6 +592,9 @@ class ClientCore:
         self._outgoing.clear()
         self._submitted.clear()
         self._followed.clear()
+        self._to_attach.clear()
+        self._attaching.clear()
+        self._batch_hints.clear()
         self._delayed.clear()
         self._by_id.clear()
         self._turned_away = None
@@ -593,6 +648,8 @@ class ClientCore:
                 self._settle(message.tasks)
             case Accepted():
                 self._accept(message)
+            case Attached():
+                self._attached(message)
             case RefusedMessage():
                 self._refused(message)
             case Answer():
@@ -637,16 +694,45 @@ class ClientCore:
         by_id = self._by_id
         self._refusals = self._hung_up = 0
         self._hint = message.hint or self._hint
+        if message.batch_hint:
+            self._batch_hints.append(message.batch_hint)
         if entries:
             entries[0].order.busy = None
         for entry, task in zip(entries, message.tasks, strict=False):
             if entry.outcome is None:
                 entry.id, entry.copies = task, message.copies
-                # Two inputs with one key are one task.
-                by_id.setdefault(task, []).append(entry)
+                if message.detached:
+                    self._detach(entry)
+                else:
+                    # Two inputs with one key are one task.
+                    by_id.setdefault(task, []).append(entry)
                 ring(entry)
             elif entry.is_unwanted:
                 self._stop(task, "its caller no longer waits")
+
+    def _detach(self, entry: ClientTask) -> None:
+        if len(self._neighbours) >= CHUNK:
+            self._neighbours = []
+        self._neighbours.append(weakref.ref(entry))
+        entry.is_detached, entry.input, entry.neighbours = True, NIL, self._neighbours
+        self._live.pop(entry.number, None)
+
+    def _attached(self, message: Attached) -> None:
+        self._attaching.pop(message.request, None)
+        for task in message.unknown:
+            for entry in self._by_id.pop(task, ()):
+                self._end(entry, Refused("UnknownTask", FORGOTTEN.format(task)))
+        self._send_attaches()
+
+    def _attach_refused(self, entries: list[ClientTask], error: Refused) -> None:
+        if error.retry_after is None:
+            for entry in entries:
+                self._by_id.pop(entry.id, None)
+                self._end(entry, error)
+        else:
+            due = self.clock() + error.retry_after
+            heapq.heappush(self._delayed, (due, next(self._requests), entries))
+        self._send_attaches()
 
     def _refused(self, message: RefusedMessage) -> None:
         retry_ms = message.retry_after_ms
@@ -659,6 +745,8 @@ class ClientCore:
         question = self._asked.pop(message.request, None)
         if question is not None:
             question.take(error)
+        elif message.request in self._attaching:
+            self._attach_refused(self._attaching.pop(message.request), error)
         elif message.request in self._followed:
             entry = self._followed.pop(message.request)
             if entry.key:  # this client has submitted it
@@ -695,6 +783,9 @@ class ClientCore:
             self._draw_anew(entries, message)
         elif error.retry_after is not None:
             self._delay(entries, error, error.retry_after)
+        elif 0 <= message.index < len(entries) and entries[0].order.is_bulk:
+            self._refuse_for_good(entries[message.index :], error)
+            self._submit_chunk(entries[: message.index])
         elif 0 <= message.index < len(entries) and len(entries) > 1:
             # All or none were accepted; without the offender the others may be.
             self._refuse_for_good([entries.pop(message.index)], error)
@@ -765,6 +856,9 @@ class ClientCore:
         """Submits tasks of any orders and histories, in groups that can share a message."""
         groups: dict[tuple[int, bool, bool, bool, str | None], list[ClientTask]] = {}
         for entry in entries:
+            if entry.is_detached:
+                self._to_attach.append(entry)
+                continue
             if entry.local_at not in (None, self._peer):
                 self._leave_local_store(entry)
             if entry.outcome is None:
@@ -772,6 +866,7 @@ class ClientCore:
                 groups.setdefault((id(entry.order), *how), []).append(entry)
         for group in groups.values():
             self._submit_chunks(group)
+        self._send_attaches()
 
     def _leave_local_store(self, entry: ClientTask) -> None:
         """Deals with a task that was meant for the local store of an earlier home."""
@@ -806,7 +901,7 @@ class ClientCore:
         weights = [entry.weight_us for entry in entries] if entries[0].weight_us else []
         again, is_local = entries[0].is_elsewhere, entries[0].local_at is not None
         if _is_unbound(entries[0]):
-            hint = self._local_hint if is_local else self._hint
+            hint = self._local_hint if is_local else self._hint_for(entries[0])
             for entry in entries:
                 entry.key = self._drawn(entry.number, hint)
         for entry in entries:
@@ -827,9 +922,36 @@ class ClientCore:
                 awaited=order.is_awaited,
                 local=is_local,
                 wait_ms=self._wait_ms(entries[0]),
+                detached=self._should_detach(entries),
                 **order.options.fields(),
             )
         )
+
+    def _hint_for(self, entry: ClientTask) -> str:
+        if entry.order.is_bulk and not entry.redraws and self._batch_hints:
+            return self._batch_hints.popleft()
+        return self._hint
+
+    def _should_detach(self, entries: list[ClientTask]) -> bool:
+        order = entries[0].order
+        is_deep = order.is_bulk or (order.may_detach and len(self._live) > FOLLOWED_LIMIT)
+        # Somebody may be waiting for a task that was accepted before, and is submitted again.
+        return is_deep and not order.is_awaited and not any(entry.id for entry in entries)
+
+    def _send_attaches(self) -> None:
+        queue = self._to_attach
+        while queue and self._is_connected and len(self._attaching) < ATTACHES_LIMIT:
+            taken = [queue.popleft() for _ in range(min(CHUNK, len(queue)))]
+            entries = [entry for entry in taken if entry.outcome is None]
+            for entry in entries:
+                alike = self._by_id.setdefault(entry.id, [])
+                if entry not in alike:
+                    alike.append(entry)
+            if entries:
+                request = next(self._requests)
+                self._attaching[request] = entries
+                tasks = list(dict.fromkeys([entry.id for entry in entries]))
+                self._send(Attach(request=request, tasks=tasks))
 
     def _wait_ms(self, entry: ClientTask) -> int:
         """How long the peer may hold a submission that is sent now; notes the time for that."""

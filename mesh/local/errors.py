@@ -1,6 +1,6 @@
 """The errors that callers of skills can get, in a script or in a handler."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 
@@ -107,6 +107,38 @@ class Refused(MeshError):
         self.index = index
         self.retry_after = retry_after
         self.outcome_unknown = outcome_unknown or kind in OUTCOME_UNKNOWN
+
+
+class BatchRefused(Refused):
+    """`Client.submit_many` has stopped, because an input was not accepted.
+
+    `index` is the position of the first such input, and `kind` says why. All inputs before it were
+    accepted, and some later ones may have been. To submit the others without submitting any twice,
+    pass `inputs` and `keys` to `submit_many`, followed by the inputs that it has not read.
+
+    Attributes:
+        reason: Why that input was not accepted. `message` adds its position and the count.
+        accepted: The number of tasks that were accepted.
+        tasks: For each input that was read, its task's id, or "" if it was not accepted.
+        inputs: The inputs that were read but not accepted, starting with the one at `index`.
+        keys: Their idempotency keys, which make a retry safe even if `outcome_unknown` is true.
+    """
+
+    def __init__(
+        self, first: Refused, tasks: list[str], inputs: list[Mapping[str, Any]], keys: list[str]
+    ) -> None:
+        self.reason = first.message
+        self.accepted = len(tasks) - len(inputs)
+        self.tasks = tasks
+        self.inputs = inputs
+        self.keys = keys
+        text = (
+            f"input {first.index}: {first.message} (accepted: {self.accepted} of the "
+            f"{counted(len(tasks), 'input')} read so far)"
+        )
+        super().__init__(
+            first.kind, text, first.index, first.retry_after, outcome_unknown=first.outcome_unknown
+        )
 
 
 UNREACHABLE = "Unreachable"

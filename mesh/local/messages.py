@@ -148,6 +148,8 @@ class Submit(LocalMessage, frozen=True, tag="submit"):
     wait_ms: int = 0
     """The longest that the peer may wait for a partition without a leader; 0 leaves it to it."""
     tags: dict[str, str] = {}
+    detached: bool = False
+    """Do not follow these tasks or report their ends, until the client sends `Attach` for them."""
 
 
 class Accepted(LocalMessage, frozen=True, tag="accepted"):
@@ -161,6 +163,10 @@ class Accepted(LocalMessage, frozen=True, tag="accepted"):
     """On how many disks they are."""
     hint: str = ""
     """The connection's new hint, if it has changed since the peer last told it."""
+    detached: bool = False
+    """The peer will not report their ends. A peer of an older release always does."""
+    batch_hint: str = ""
+    """After several detached tasks: a hint for one more batch, which spreads the batches."""
 
 
 class SettledTask(msgspec.Struct, frozen=True, omit_defaults=True):

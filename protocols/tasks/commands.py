@@ -40,6 +40,8 @@ class SubmitTasks(msgspec.Struct, frozen=True):
     """The keys were generated for the local store, and the client retries only at this peer."""
     wait_ms: int = 0
     """How long to wait at most for a partition without a leader; 0 for the default."""
+    is_detached: bool = False
+    """Nobody waits for the ends yet, so this peer does not follow the tasks; see `AttachTasks`."""
 
 
 class CancelTasks(msgspec.Struct, frozen=True):

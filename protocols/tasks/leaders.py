@@ -310,8 +310,12 @@ class Leaders:
 
     def preferred(self, number: int, now: int) -> int:
         """Return a partition that this peer leads, or else one that it reaches."""
+        led = sorted(self.terms)
+        return led[number % len(led)] if led else self._reachable(number, now)
+
+    def _reachable(self, number: int, now: int) -> int:
         every = range(self.count or 1)
-        best = sorted(self.terms) or [each for each in every if self.of(each, now)] or every
+        best = [each for each in every if self.of(each, now)] or every
         return best[number % len(best)]
 
     @property
@@ -324,9 +328,15 @@ class Leaders:
 
         Its calls run at the leader, or here if the leader is lost before the client sends them.
         """
+        return self._hint_for(self.preferred(number, now))
+
+    def batch_hint(self, number: int, now: int) -> str:
+        """Return the hint for one batch. Successive numbers take turns at the live partitions."""
+        return self._hint_for(self._reachable(number, now))
+
+    def _hint_for(self, partition: int) -> str:
         if self.may_be_unknown:
             return self.local_hint()
-        partition = self.preferred(number, now)
         # A silent leader is still named, because a client takes another hint as worth another try.
         route = None if partition in self.terms else self._routes.get(partition)
         leader = route.leader if route is not None and route.leader else self._me

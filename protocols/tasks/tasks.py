@@ -251,6 +251,10 @@ class Tasks:
         """Return the hint for a client's keys: of a partition led here, or a reachable one."""
         return self._leaders.hint(number, self._stepped_at)
 
+    def batch_hint(self, number: int) -> str:
+        """Return the hint for the keys of one batch: of each reachable partition in turn."""
+        return self._leaders.batch_hint(number, self._stepped_at)
+
     def local_hint(self) -> str:
         """The hint for keys whose tasks are to be accepted in the local store."""
         return self._leaders.local_hint()

@@ -6,7 +6,7 @@ Invariants:
         a child that such a redrive resumed, or a child that was stopped since nobody asked for it,
         and is asked for again. A workflow whose undo steps are retried ends in the same state
         again.
-    told-again: who submits a key again whose task has ended is told how.
+    told-again: who submits a key again whose task has ended is told how, unless it is detached.
 """
 
 from collections import Counter
@@ -106,7 +106,7 @@ class AcceptedTasksEnd:
                 del self.settled[task]
             if task in self.settled and specs and not specs[0].parent:
                 world.coverage["a key attaches"] += 1
-                if not world.promises.may_repeat(task):
+                if not (world.promises.may_repeat(task) or event.request in world.detached):
                     self._untold[peer, task] = peer.starts
 
     def _denied(self, world: World, peer: SimulatedPeer, tasks: tuple[str, ...]) -> None:

@@ -45,6 +45,9 @@ class Service:
     def hint(self, n: int) -> str:
         return self.hints[n % len(self.hints)]
 
+    def batch_hint(self, n: int) -> str:
+        return f"batch{n}"
+
     def local_hint(self) -> str:
         return "local"
 
@@ -88,6 +91,17 @@ def test_what_is_awaited_needs_no_second_disk_and_its_caller_is_told_how_many_th
     assert command.is_awaited
     made.tasks.notify(events.TasksAccepted(command.request, ("t",), "echo", "", copies=2))
     assert made.heard == [Accepted(request=4, tasks=["t"], copies=2)]
+
+
+def test_the_end_of_a_detached_task_is_not_reported() -> None:
+    made = Service()
+    assert not made.wants(submission(detached=True, awaited=True)).is_detached
+    command = made.wants(submission(2, detached=True))
+    assert command.is_detached
+    made.tasks.notify(events.ChildrenAccepted(command.request, ("t", "u"), b""))
+    made.tasks.notify(events.TasksSettled((settled("t"),)))
+    assert made.heard == [Accepted(request=4, tasks=["t", "u"], detached=True, batch_hint="batch0")]
+    assert not made.link.tasks
 
 
 def test_places_are_one_per_input() -> None:

@@ -134,7 +134,8 @@ PER_TASK = {"input", "key", "weight_us", "place", "fingerprint", "id", "attempt"
     [
         (
             messages.Submit,
-            "request again homes awaited local wait_ms inputs keys weights_us places fingerprints",
+            "request again homes awaited detached local wait_ms inputs keys weights_us places "
+            "fingerprints",
             "input key weight_us place fingerprint submitter id stands_for",
         ),
         (

@@ -12,6 +12,7 @@ from pathlib import Path
 from tests.tidy.tree import ROOT
 
 SOURCES = (
+    "mesh/client/async_batches.py",
     "mesh/client/async_calls.py",
     "mesh/client/async_moves.py",
     "mesh/client/async_waiting.py",

@@ -22,6 +22,9 @@ class Hints(Protocol):
     def hint(self, n: int, /) -> str:
         """A hint for a partition that it leads, or else for one that it reaches, if it can."""
 
+    def batch_hint(self, n: int, /) -> str:
+        """A hint for each partition that it reaches in turn, whichever peer leads it."""
+
     def local_hint(self) -> str:
         """The hint for work that is to be accepted in its local store."""
 
@@ -43,6 +46,7 @@ class ConnectionHints:
         """Without `hints`, all hints are empty, and clients draw keys that are hashed."""
         self._hints = hints
         self._numbers = itertools.count()
+        self._batches = itertools.count()
         self._told: dict[Link, tuple[int, str]] = {}
 
     def fresh(self, connection: Link) -> str:
@@ -61,6 +65,10 @@ class ConnectionHints:
             return ""
         hint = self.fresh(connection)
         return "" if hint == told[1] else hint
+
+    def for_batch(self) -> str:
+        """The hint for one more batch of tasks that nobody waits for."""
+        return "" if self._hints is None else self._hints.batch_hint(next(self._batches))
 
     def local(self) -> str:
         """The hint for this peer's local store."""

@@ -3,7 +3,8 @@
 Each becomes one or more commands under a number of its own; the core's
 events carry that number, or the task ids, and find their way back. A
 connection hears of the end of every task that it submitted or attached to. The core follows
-such tasks across failovers, and may tell an end twice.
+such tasks across failovers, and may tell an end twice. Nothing is kept here about a detached
+submission once it has been answered.
 
 One that reads slower than its tasks end is told no more of them for a while: only
 their ids wait here, and the core is asked for their ends again once it has caught up.
@@ -13,7 +14,7 @@ import base64
 import binascii
 import os
 from collections.abc import Callable
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 
@@ -93,6 +94,15 @@ def new_traceparent() -> str:
     return f"00-{trace}-{trace[:16]}-01"
 
 
+class _Submission(NamedTuple):
+    """A submission that has not been answered. `request` is the connection's number for it."""
+
+    connection: Link
+    request: int
+    is_awaited: bool
+    is_detached: bool
+
+
 class _TasksWanted(msgspec.Struct):
     """The arguments of the verb ``tasks``."""
 
@@ -152,8 +162,7 @@ class TaskService:
         self._user_of = user_of
         self._hints = ConnectionHints(hints)
         self._number = 0
-        self._submissions: dict[int, tuple[Link, int, bool]] = {}
-        """Who asked, under which number, and whether it awaits the ends."""
+        self._submissions: dict[int, _Submission] = {}
         self._questions: dict[int, Answered] = {}
         self._interested: dict[str, list[Link]] = {}
         """By `_named`: whom to tell how a task ends."""
@@ -177,14 +186,18 @@ class TaskService:
             return
         number = self._next()
         # Known before the command is given: its events may come while it is.
-        self._submissions[number] = (connection, message.request, message.awaited)
+        is_detached = message.detached and not (message.awaited or message.parent)
+        self._submissions[number] = _Submission(
+            connection, message.request, message.awaited, is_detached
+        )
         connection.unanswered += 1
         try:
             specs = self._specs(message, connection.submitter)
             homes = tuple(map(self._peer_id, message.homes[:HOMES_LIMIT]))
             command = SubmitTasks(
-                number, specs, message.again, homes, message.awaited, message.local, message.wait_ms
-            )
+                number, specs, message.again, homes, message.awaited, message.local,
+                message.wait_ms, is_detached,
+            )  # fmt: skip
             self._driver.submit(command)
         except Refused as error:
             self._end_submission(number)
@@ -462,16 +475,18 @@ class TaskService:
         if submission is None:
             return
         custodian = event.custodian if isinstance(event, events.ChildrenAccepted) else b""
-        connection, request, is_awaited = submission
+        connection, request, is_awaited, is_detached = submission
         tasks = list(event.tasks)
-        if not connection.closed:
+        if not (connection.closed or is_detached):
             for task in tasks:
                 self._interest(_named(task, custodian), connection)
         whose = text_id(custodian) if custodian else ""
         hint = self._hints.changed(connection)
         told = Accepted(
-            request=request, tasks=tasks, custodian=whose, copies=event.copies, hint=hint
-        )
+            request=request, tasks=tasks, custodian=whose, copies=event.copies, hint=hint,
+            detached=is_detached,
+            batch_hint=self._hints.for_batch() if is_detached and len(tasks) > 1 else "",
+        )  # fmt: skip
         if isinstance(connection, LocalConnection):
             # Who awaits a short task is woken once, for its acceptance and its end.
             connection.send(told, may_linger=is_awaited)
@@ -481,15 +496,14 @@ class TaskService:
     def _submission_refused(self, event: events.SubmissionRefused) -> None:
         submission = self._end_submission(event.request)
         if submission is not None:
-            connection, request, _ = submission
             refusal = RefusedMessage(
-                request=request,
+                request=submission.request,
                 kind=event.kind,
                 message=event.message,
                 retry_after_ms=event.retry_after_ns // MILLISECOND_NS or -1,
                 index=event.index,
             )
-            self._refuse_submission(connection, refusal)
+            self._refuse_submission(submission.connection, refusal)
 
     def _refuse_submission(self, connection: Link, refusal: RefusedMessage) -> None:
         if refusal.kind == "UnknownSkill" and not self._agents_are_up():
@@ -603,10 +617,10 @@ class TaskService:
             return False
         return True
 
-    def _end_submission(self, number: int) -> tuple[Link, int, bool] | None:
+    def _end_submission(self, number: int) -> _Submission | None:
         submission = self._submissions.pop(number, None)
         if submission is not None:
-            submission[0].unanswered -= 1
+            submission.connection.unanswered -= 1
         return submission
 
     def _interest(self, task: str, connection: Link) -> None:

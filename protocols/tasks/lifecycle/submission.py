@@ -136,7 +136,7 @@ class Submissions:
         for task in map(
             self._store.tasks.get, self.accept(command, groups, LOCAL, self._me, now, hint)
         ):
-            if task is not None:
+            if task is not None and not command.is_detached:
                 task.is_watched = True
 
     def call(self, parent: Task, specs: tuple[TaskSpec, ...], now: Now) -> list[str] | None:

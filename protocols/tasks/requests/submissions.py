@@ -159,7 +159,7 @@ class ClientSubmissions:
                 RETRY_NS,
             )
         is_full = len(self._orders) >= ORDERS_LIMIT or self._bytes + order.size > ORDERS_BYTES
-        if (is_full and self._orders) or self._following.is_full:
+        if (is_full and self._orders) or (self._following.is_full and not command.is_detached):
             raise Refused(
                 "Busy", "too many submissions wait for other peers: try again shortly", RETRY_NS
             )
@@ -415,7 +415,7 @@ class ClientSubmissions:
             self._outbox.emit(
                 ChildrenAccepted(order.command.request, tuple(order.ids), b"", copies)
             )
-        for part in order.parts:
+        for part in () if order.command.is_detached else order.parts:
             self._following.add(CLIENTS, [order.ids[i] for i in part.indexes], part.leader, now)
             for index in part.indexes if order.is_fast and part.copies == 1 else ():
                 self._following.keep_spec(order.ids[index], order.specs[index], order.begun)
