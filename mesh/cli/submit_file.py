@@ -54,7 +54,7 @@ class FileSubmission:
             while self._submit_segment(file, inputs) == SEGMENT:
                 pass
         if file.fault:
-            fail(f"{file.fault}\n{self._how_to_go_on()}", USAGE)
+            fail(f"{file.fault}\n{self._how_to_go_on(may_be_more=False)}", USAGE)
         if not self._as_json:
             say(f"{counted(self._accepted, 'task')} accepted, with the key {self._key!r}")
 
@@ -82,7 +82,8 @@ class FileSubmission:
             status = TIMED_OUT if error.kind == "Busy" else FAILED
             if isinstance(error.__cause__, NoPeer):
                 why, status = str(error.__cause__), NO_PEER
-            fail_refused(error.kind, f"{why}\n{self._how_to_go_on()}", status)
+            advice = self._how_to_go_on(may_be_more=error.outcome_unknown)
+            fail_refused(error.kind, f"{why}\n{advice}", status)
         self._print(first, [handle.id for handle in handles])
         return len(handles)
 
@@ -97,7 +98,9 @@ class FileSubmission:
                 print(json_text(row) if self._as_json else task)
         sys.stdout.flush()
 
-    def _how_to_go_on(self) -> str:
+    def _how_to_go_on(self, *, may_be_more: bool = True) -> str:
+        if not (self._accepted or may_be_more):
+            return "nothing was submitted"
         return (
             f"accepted so far: {counted(self._accepted, 'task')}. To submit the rest, run this "
             f"again with `--key {shlex.quote(self._key)}` and the inputs in the same order: "

@@ -32,6 +32,16 @@ def test_a_file_with_an_invalid_input_submits_nothing(probes: LocalMesh, tmp_pat
     assert "not both" in probes.cli("submit", "echo", "text=a", "--from", str(file), expect=2).err
 
 
+def test_a_refusal_of_the_first_input_says_that_nothing_was_submitted(
+    probes: LocalMesh, tmp_path: Path
+) -> None:
+    file = tmp_path / "one.jsonl"
+    file.write_text(json_lines(0))
+    said = probes.cli("submit", "slep", "--from", str(file), expect=1).err
+    assert "line 1: UnknownSkill" in said
+    assert said.endswith("nothing was submitted\n")
+
+
 def test_a_pipe_that_was_refused_halfway_is_continued_with_its_key(
     probes: LocalMesh, tmp_path: Path
 ) -> None:
