@@ -283,8 +283,11 @@ def pieces(event: msgspec.Struct) -> Sequence[msgspec.Struct]:
 class EventLog:
     """Appends events to a peer's ``events.jsonl``, which is bounded."""
 
-    def __init__(self, path: Path, peer: str, wall_ns: Callable[[], int]) -> None:
-        """Takes the file, the peer's name, and the wall clock."""
+    def __init__(
+        self, path: Path, peer: str, wall_ns: Callable[[], int], rotate_bytes: int = 0
+    ) -> None:
+        """Takes the file, the peer's name, the wall clock, and a size other than `ROTATE_BYTES`."""
+        self._rotate_bytes = rotate_bytes or ROTATE_BYTES
         self._path = path
         self._peer = peer
         self._wall_ns = wall_ns
@@ -348,7 +351,7 @@ class EventLog:
             lost = self._line({"event": "log.lost", "count": self._lost}, self._wall_ns())
             data = (b"\n" if self._torn else b"") + lost + data
         try:
-            if self._size + len(data) > ROTATE_BYTES:
+            if self._size + len(data) > self._rotate_bytes:
                 self._rotate()
             written = os.write(self._file, data)
         except OSError:

@@ -57,6 +57,7 @@ from mesh.storage.lock import PID_FILE
 from protocols.credentials import ROLE_NO_REPLICAS, decode_chain
 from protocols.errors import ConfigurationError, Malformed
 
+ACTIVITY_FILE = "activity.jsonl"
 PEERS = "peers"
 SEEDS_LIMIT = 8
 NAME_LIMIT = 48
@@ -82,6 +83,7 @@ class PeerFolder:
         self.pid = path / PID_FILE
         self.log = path / "peer.log"
         self.events = path / "events.jsonl"
+        self.activity = path / ACTIVITY_FILE
         self.recording = path / "recording"
         self.blobs = path / "blobs"
         self.revoked = path / REVOKED_FILE

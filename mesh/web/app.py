@@ -8,12 +8,14 @@ from nicegui import app, ui
 from mesh.storage.folder import MeshFolder
 from mesh.web.certificates import Certificates
 from mesh.web.viewer import Viewer
+from mesh.web.views.activity import ActivityView
 from mesh.web.views.blackboard import BlackboardView
 from mesh.web.views.decisions import DecisionsView, DecisionView
 from mesh.web.views.peers import Examine, PeersView
 from mesh.web.views.questions import QuestionsView
 from mesh.web.views.run import RunView
 from mesh.web.views.runs import RunsView
+from mesh.web.views.schedules import SchedulesView
 from mesh.web.widgets import asset
 
 BUILD_S = 30.0
@@ -43,15 +45,25 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
         await viewer.show(RunsView(viewer, request.query_params).read)
 
     @page("/runs/{task}")
-    async def run(task: str) -> None:
+    async def run(task: str, step: str = "") -> None:
         viewer = Viewer(folder, "Runs")
-        view = RunView(viewer, task)
+        view = RunView(viewer, task, step)
         await viewer.show(view.read, view.read_events, view.task.read_parts)
 
     @page("/questions")
     async def questions(run: str = "") -> None:
         viewer = Viewer(folder, "Questions")
         await viewer.show(QuestionsView(viewer, run).read)
+
+    @page("/schedules")
+    async def schedules() -> None:
+        viewer = Viewer(folder, "Schedules")
+        await viewer.show(SchedulesView(viewer).read)
+
+    @page("/activity")
+    async def activity(span: str = "") -> None:
+        viewer = Viewer(folder, "Activity")
+        await viewer.show(ActivityView(viewer, span).read)
 
     @page("/mesh")
     async def peers() -> None:

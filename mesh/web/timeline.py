@@ -6,6 +6,7 @@ that ended last, then the one that ended last before this one began.
 """
 
 import bisect
+import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -25,11 +26,19 @@ STEP_KINDS = {
     "ask": WAITING,
     "receive": WAITING,
 }
-"""Those that have a lane. Of a note its leader knows only when it ended: it is a moment."""
+"""Those that have a lane."""
 FOLDED_FROM_S = 1.0
 """A gap in which nobody works is folded where it is longer than this, and than half of all work."""
 FOLD_SHARE = 0.12
 """How wide a folded gap is, of the time of all work."""
+TICK_STEPS_MS = (
+    1, 2, 5, 10, 20, 50, 100, 200, 500,
+    *(seconds * 1000 for seconds in (1, 2, 5, 10, 15, 30)),
+    *(minutes * 60_000 for minutes in (1, 2, 5, 10, 15, 30)),
+    *(hours * 3_600_000 for hours in (1, 2, 3, 6, 12)),
+    *(days * 86_400_000 for days in (1, 2, 5, 10, 20, 50, 100, 1000)),
+)  # fmt: skip
+"""The round distances between two ticks of the axis."""
 Span = tuple[float, float]
 
 
@@ -111,8 +120,13 @@ def _steps(task: Mapping[str, Any], end: float) -> Iterator[Lane]:
             )  # fmt: skip
 
 
+def lane_key(task: str, place: str) -> str:
+    """The key of the lane of a step, or of its task's own lane if `place` is empty."""
+    return f"{task}/{place}" if place else task
+
+
 def _key(task: Mapping[str, Any], step: Mapping[str, Any]) -> str:
-    return f"{task['task']}/{step['place']}"
+    return lane_key(task["task"], step["place"])
 
 
 def _stretches(story: TaskStory, end: float, awaited: Sequence[Span]) -> Iterator[Stretch]:
@@ -188,19 +202,27 @@ class Axis:
             places.append(
                 places[-1] + (work * FOLD_SHARE if index % 2 else time - self._times[index])
             )
+        self._drawn_s = places[-1]
         self._places = [100 * place / places[-1] for place in places]
 
     def place(self, time: float) -> float:
         """Of a time in seconds since 1970."""
         return round(_interpolated(time, self._times, self._places), 3)
 
-    def is_in_fold(self, place: float) -> bool:
-        """Whether a place lies where time is not drawn to scale."""
-        return any(self.place(first) < place < self.place(last) for first, last in self.folds)
-
-    def elapsed(self, place: float) -> float:
-        """Seconds from the beginning to a place."""
-        return _interpolated(place, self._places, self._times) - self._times[0]
+    def ticks(self, most: int) -> dict[int, float]:
+        """The places of at most so many round times, by their milliseconds since the beginning."""
+        least_ms, begin = 1000 * self._drawn_s / most, self._times[0]
+        step = next((each for each in TICK_STEPS_MS if each >= least_ms), TICK_STEPS_MS[-1])
+        ticks: dict[int, float] = {}
+        free = 0.0
+        for first, last in zip(self._times[::2], self._times[1::2], strict=True):
+            start = math.ceil(1000 * (first - begin) / step) * step
+            for elapsed_ms in range(start, round(1000 * (last - begin)) + 1, step):
+                place = self.place(begin + elapsed_ms / 1000)
+                # Across a fold, two round times may be closer than their labels are wide.
+                if free <= place < 100 - 50 / most:
+                    ticks[elapsed_ms], free = place, place + 99 / most
+        return ticks
 
 
 def _interpolated(x: float, xs: Sequence[float], ys: Sequence[float]) -> float:

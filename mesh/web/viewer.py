@@ -23,6 +23,7 @@ from mesh.local.replication import unheard
 from mesh.runtime.local_server.views import masked
 from mesh.storage.folder import MeshFolder
 from mesh.telemetry.reading import sources
+from mesh.web.hosting import hostless_warning
 from mesh.web.widgets import box, text
 from protocols.errors import ConfigurationError
 
@@ -37,8 +38,8 @@ FIRST_S = 0.4
 """How long the first picture waits for its data."""
 ANSWER_S = 15.0
 SECTIONS = {
-    "Runs": "/", "Questions": "/questions", "Mesh": "/mesh", "Decisions": "/decisions",
-    "Blackboard": "/blackboard",
+    "Runs": "/", "Questions": "/questions", "Schedules": "/schedules", "Activity": "/activity",
+    "Mesh": "/mesh", "Decisions": "/decisions", "Blackboard": "/blackboard",
 }  # fmt: skip
 TROUBLES = (MeshError, ConfigurationError, NoAnswer, QuestionRefused, OSError)
 """What goes wrong without being a bug of the page; a timeout is an `OSError`."""
@@ -54,6 +55,7 @@ class Viewer:
     Attributes:
         main: where the view goes.
         skills: the names of those that are hosted.
+        has_other_hosts: whether some peers of the mesh are on other machines.
     """
 
     def __init__(self, folder: MeshFolder, section: str) -> None:
@@ -68,7 +70,7 @@ class Viewer:
         self._wishes = 0
         self._files: list[str] = []
         self._sizes: list[int] = []
-        self._has_other_hosts = False
+        self.has_other_hosts = False
         self._frame_at = 0.0
         self._troubles: dict[Read, str] = {}
         self._draw_frame(section)
@@ -89,6 +91,7 @@ class Viewer:
             self._health = text("", "health", "span").props("role=status")
         with box("content stack").props("id=content tabindex=-1") as self.main:
             self._trouble = text(classes="notice bad").props("role=alert")
+            self._hostless = text(classes="notice bad").props("role=status")
             self._silent = text(classes="notice warn").props("role=status")
 
     # For views.
@@ -205,7 +208,7 @@ class Viewer:
             while latest > AT_ONCE and wishes == self._wishes:
                 await asyncio.sleep(TICK_S)
                 waited = time.monotonic() - begun
-                is_due = self._has_other_hosts or sizes != self._sizes or waited >= latest
+                is_due = self.has_other_hosts or sizes != self._sizes or waited >= latest
                 if is_due and waited >= pause:
                     break
 
@@ -237,12 +240,13 @@ class Viewer:
         status = await self.ask("status")
         peers = [status, *(each for each in status["members"] if each["state"] != "left")]
         local = {entry.id for entry in self.folder.peers()}
-        self._has_other_hosts = any(peer["id"] not in local for peer in peers)
+        self.has_other_hosts = any(peer["id"] not in local for peer in peers)
         self.skills = sorted({each.rpartition("@")[0] for peer in peers for each in peer["skills"]})
         self._health.text = f"{status['alive']} of {len(peers)} peers · via {status['name']}"
         self._health.classes(
             replace=f"health {'good' if status['alive'] == len(peers) else 'warn'}"
         )
+        self._hostless.text = hostless_warning([status, *status["members"]])
         self.count_questions(await self.ask("questions", limit=1))
         self._frame_at = time.monotonic() + CALM_S / 2
         return None

@@ -8,10 +8,13 @@ from urllib.parse import quote, urlencode
 
 from nicegui import ui
 from nicegui.elements.mixins.text_element import TextElement
+from nicegui.events import GenericEventArguments
+
+from mesh.limits import LATEST_MS
 
 ASSETS = Path(__file__).parent / "assets"
 TONES = {
-    "good": ("done", "alive", "ok", "certified", "valid"),
+    "good": ("done", "alive", "active", "ok", "certified", "valid"),
     "bad": (
         "failed", "dead", "expired", "down", "revoked", "problem", "error", "critical", "lost",
         "crashed", "timeout", "rejected", "spent", "invalid", "contradicts itself",
@@ -89,6 +92,38 @@ def search_field(label: str, value: str, changed: Callable[[], Any], most: int =
     """A field that narrows a list as one types."""
     field = ui.input(label, value=value[:most], on_change=changed)
     return field.props(f"outlined dense debounce=150 maxlength={most} type=search")
+
+
+class TimeField:
+    """A date and time, which is typed in the browser's time zone.
+
+    Attributes:
+        value: Seconds since 1970, or 0 while the field is empty.
+    """
+
+    def __init__(self, label: str, given: str, changed: Callable[[], Any]) -> None:
+        """Takes the seconds as the address's query has them."""
+        self.value = 0
+        self._changed = changed
+        self._take(int(given) if given.isdecimal() and len(given) < 12 else 0)
+        with box("time-field", "label"):
+            text(label, tag="small")
+            field = ui.element("input").props("type=datetime-local")
+        field.on("change", self._typed, js_handler="e => emit(new Date(e.target.value) / 1000)")
+        if self.value:
+            ui.run_javascript(
+                f"const at = new Date({self.value * 1000});"
+                f"getHtmlElement({field.id}).value ="
+                "  new Date(at - at.getTimezoneOffset() * 60000).toJSON().slice(0, 16);"
+            )
+
+    def _take(self, seconds: Any) -> None:
+        is_time = isinstance(seconds, int) and 0 < seconds <= LATEST_MS // 1000
+        self.value = seconds if is_time else 0
+
+    def _typed(self, event: GenericEventArguments) -> None:
+        self._take(event.args)
+        self._changed()
 
 
 class Rows(ui.element):

@@ -42,12 +42,29 @@ def error_of(task: Mapping[str, Any]) -> str:
     return message if message.startswith(kind) else f"{kind}: {message}"
 
 
-def duration(seconds: float, more: int = 0) -> str:
-    """To two or three digits, or so many `more`."""
+def tags_of(task: Mapping[str, Any]) -> str:
+    """The tags of a task as they are searched for; "" where it has none."""
+    return ", ".join(f"{name}={value}" for name, value in task["tags"].items())
+
+
+def exact_duration(milliseconds: int) -> str:
+    """With every unit that it needs, such as "250 ms", "1.5 s" and "1 h 30 min"."""
+    if milliseconds < 1000:
+        return f"{milliseconds} ms" if milliseconds else "0"
+    words = []
+    for size, unit in UNITS[:-1]:
+        count, milliseconds = divmod(milliseconds, size * 1000)
+        words.append(f"{count} {unit}" if count else "")
+    words.append(f"{milliseconds / 1000:g} s" if milliseconds else "")
+    return " ".join(filter(None, words))
+
+
+def duration(seconds: float) -> str:
+    """To two or three digits."""
     for size, unit in UNITS:
         if seconds >= size:
-            return f"{seconds / size:.{more + (seconds < 10 * size)}f} {unit}"
-    return f"{max(0, seconds) * 1000:.{more + (0 < seconds < 0.01)}f} ms"
+            return f"{seconds / size:.{int(seconds < 10 * size)}f} {unit}"
+    return f"{max(0, seconds) * 1000:.{int(0 < seconds < 0.01)}f} ms"
 
 
 def counted(count: int, noun: str) -> str:

@@ -240,6 +240,8 @@ class RanAttempt(msgspec.Struct, frozen=True):
     """From then until the agents said how it ended."""
     elapsed_us: int
     """How long its handler ran, as the agents measured."""
+    spent: Amounts | None = None
+    """What its handler reported that it spent, without its children."""
 
 
 class AttemptsRan(msgspec.Struct, frozen=True, tag="tasks.attempts-ran"):

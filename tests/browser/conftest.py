@@ -7,7 +7,7 @@ from playwright.sync_api import expect
 
 from tests.browser.chromium import chromium
 from tests.processes.rig import PATIENCE_S, local_mesh
-from tests.web import travel
+from tests.web import help_desk, travel
 from tests.web.serving import NEWSROOM, served
 
 HERE = Path(__file__).parent
@@ -30,7 +30,7 @@ def browser():
 
 @pytest.fixture(scope="module")
 def mesh(browser, tmp_path_factory):
-    agents = [NEWSROOM, str(HERE / "markup.py"), travel.__file__]
+    agents = [NEWSROOM, str(HERE / "markup.py"), travel.__file__, help_desk.__file__]
     with local_mesh(tmp_path_factory.mktemp("page"), 4, agents) as made:
         yield made
 

@@ -13,7 +13,8 @@ from tests.browser.chromium import chromium, visit
 from tests.processes.rig import ROOT, local_mesh, until
 from tests.web.serving import NEWSROOM, served
 
-VIEWS = {"runs": "", **{name: name for name in ("questions", "mesh", "decisions", "blackboard")}}
+SECTIONS = ("questions", "schedules", "activity", "mesh", "decisions", "blackboard")
+VIEWS = {"runs": "", **{name: name for name in SECTIONS}}
 SETTLE_MS = 1_200
 THINKING_S = 8
 
@@ -30,7 +31,9 @@ def crowd(client: Client) -> dict[str, str]:
     client.board.add("desks/open", "city")
     for topic, amount in (("harbour", 9), ("election", 5), ("ferry", 2)):
         client.board.deposit(f"interest/{topic}", amount, half_life=120)
-    story = client.options(budget={"usd": 2}).submit("write_story", topic="The new harbour")
+    client.schedule("0 6 * * *", "fetch_feed", {"feed": "weather"}, zone="Europe/Berlin")
+    tagged = client.options(budget={"usd": 2}, tags={"desk": "city"})
+    story = tagged.submit("write_story", topic="The new harbour")
     until(client.questions, "the question")
     time.sleep(THINKING_S)
     client.answer(client.questions()[0]["id"], "publish")
@@ -42,7 +45,7 @@ def crowd(client: Client) -> dict[str, str]:
     desk.submit("lay_out", story="The new harbour")
     client.options(principal="sports").submit("dictate", words=["offside"])
     until(lambda: len(client.questions()) == 2, "two questions")
-    return {"run": f"runs/{story.id}", "decision": f"decisions/{decision.ballot}"}
+    return {"run": f"runs/{story.id}?step=3", "decision": f"decisions/{decision.ballot}"}
 
 
 def shoot(browser: Browser, url: str, file: Path, size: tuple[int, int], scheme: str) -> None:

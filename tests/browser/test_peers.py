@@ -74,7 +74,7 @@ def test_the_page_goes_on_when_the_peer_that_it_reads_from_is_killed(page, clien
 def test_peers_are_paused_resumed_and_drained_and_all_may_go_and_come(page, mesh):
     visit(page, "/mesh")
     row = rows(page, "List of peers").nth(3)
-    expect(row).to_contain_text(re.compile(r"alive0 of \d+ slots.*dictate@1.*Python 3"))
+    expect(row).to_contain_text(re.compile(r"alive0 of \d+ slots.*calls_drifts@1.*Python 3"))
     for action, state in (("Pause", "paused"), ("Resume", "alive"), ("Drain", "left")):
         press(row, f"{action} peer-4")
         if action != "Resume":

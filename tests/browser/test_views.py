@@ -43,7 +43,7 @@ def test_runs_come_live_and_are_filtered_and_paged(page, client):
     expect(listed).to_have_text([re.compile(newest.id)])
     choose(page, "Skill", "Any skill")
     choose(page, "Started", "Last hour")
-    page.get_by_label("Search id").fill("called eBB")
+    page.get_by_label("Search text").fill("called eBB")
     expect(listed).to_have_text([re.compile(failed.id)])
     listed.get_by_role("link").click()
     expect(page.get_by_role("heading", level=1)).to_have_text("fetch_feed")
@@ -54,7 +54,7 @@ def test_the_list_holds_still_under_the_keyboard(page, client):
     run = mine.submit("dictate", words=["never"])
     visit(page, "/?principal=still")
     expect(listed).to_have_count(1)
-    page.get_by_role("checkbox", name="Include child tasks").press("Tab")
+    page.get_by_role("checkbox", name="Include child").press("Tab")
     page.keyboard.press("Tab")  # past the table itself, which may scroll
     live = page.get_by_role("checkbox", name="Live")
     expect(live).not_to_be_checked()
@@ -258,7 +258,7 @@ def test_markup_is_text_on_every_view(page, client):
     press(page, "Answer")
     run.outcome(60)
     for path, place, text in (
-        (f"/runs/{run.id}", page.locator("pre.bad"), MARKUP),
+        (f"/runs/{run.id}", page.locator("pre.bad:visible"), MARKUP),
         (f"/?skill={NAME}", group(page, "Runs"), MARKUP),
         (f"/runs/{NAME}", page.get_by_role("alert"), NAME),
         ("/mesh", group(page, "List of skills"), NAME),
@@ -272,15 +272,19 @@ def test_markup_is_text_on_every_view(page, client):
     shows(page.get_by_role("dialog"))
 
 
-@pytest.mark.parametrize("view", ["", "runs/", "questions", "mesh", "decisions", "blackboard"])
+@pytest.mark.parametrize(
+    "view", ["", "runs/", "questions", "schedules", "activity", "mesh", "decisions", "blackboard"]
+)
 def test_a_view_fits_a_phone_in_the_dark_and_names_its_controls(page, client, view):
     run = client.submit("lay_out", story="long" * 60)
     client.board.put(f"a/{'long' * 40}", "long" * 60)
     client.decide("fact_check", {"claim": "long" * 60})
+    if view == "schedules":
+        client.schedule("@yearly", "lay_out", {"story": ""}, name="long" * 30)
     page.set_viewport_size({"width": 390, "height": 844})
     page.emulate_media(color_scheme="dark")
     visit(page, f"/{view}{run.id if view == 'runs/' else ''}")
-    expect(page.locator("tbody tr, form").first).to_be_visible()
+    expect(page.locator("tbody tr, form, .series svg").first).to_be_visible()
     expect(page.locator("body")).to_have_css("background-color", "rgb(14, 17, 23)")
     assert page.evaluate("document.documentElement.scrollWidth") == 390
     heard = page.locator("body").aria_snapshot()

@@ -3,6 +3,7 @@
 import pytest
 
 from mesh.web.timeline import Axis, tree_of
+from mesh.web.wording import exact_duration
 
 
 def task(name, begin, end, *attempts, parent="top", journal=()):
@@ -83,9 +84,30 @@ def test_an_hour_in_which_nobody_works_is_folded():
     assert axis.folds == [(20, 3620)]
     assert (axis.place(10), axis.place(3622)) == (0, 100)
     assert axis.place(20) > 70 > 1 > Axis(RUN, is_folded=False).place(20)
-    assert axis.elapsed(axis.place(3621)) == pytest.approx(3611)
-    folded = [axis.is_in_fold(axis.place(time)) for time in (15, 20, 1000, 3621)]
-    assert folded == [False, False, True, False]
+
+
+@pytest.mark.parametrize(
+    ("root", "is_folded", "labels"),
+    [
+        (RUN, True, ["0", "5 s", "10 s"]),
+        (RUN, False, ["0", "15 min", "30 min", "45 min"]),
+        (
+            tree(task("top", 10, 12.3, (10, 12.3, "ok"))),
+            True,
+            ["0", "500 ms", "1 s", "1.5 s", "2 s"],
+        ),
+        (
+            tree(task("top", 0.5, 3750.5, (3740.5, 3750.5, "ok"))),
+            True,
+            ["0", "1 h 2 min 22 s", "1 h 2 min 24 s", "1 h 2 min 26 s", "1 h 2 min 28 s"],
+        ),
+    ],
+)
+def test_the_ticks_of_the_axis_are_at_round_times(root, is_folded, labels):
+    axis = Axis(root, is_folded)
+    ticks = axis.ticks(6)
+    assert [*map(exact_duration, ticks)] == labels
+    assert [*ticks.values()] == [axis.place(root.begin + each / 1000) for each in ticks]
 
 
 @pytest.mark.parametrize(("now", "worked"), [(15, 5), (10, 0), (3, 0)])

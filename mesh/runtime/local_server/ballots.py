@@ -50,6 +50,8 @@ from protocols.voting.electorate import BUNDLE_LIMIT
 from protocols.voting.events import AnswerCast, BallotDecided, BallotEnded
 from protocols.wire import encode
 
+VOTER_PRINCIPAL = "ballot"
+"""The principal of the tasks with which voters answer, and the first part of their keys."""
 PEER = "peer"
 """No two voters are the same peer in any ballot."""
 STARTING_S = 0.05
@@ -367,12 +369,12 @@ class BallotService:
             msgspec.Raw(job.question),
             version=job.version,
             # Its voter's own: the other voters' answers are tasks of other ids.
-            key=f"ballot/{job.ballot.hex()}/{text_id(self._me)}{DRAWN_MARK}{hint}",
+            key=f"{VOTER_PRINCIPAL}/{job.ballot.hex()}/{text_id(self._me)}{DRAWN_MARK}{hint}",
             strategy="direct",
             to=self._me,
             deadline_ms=job.timeout_ms,
             traceparent=_traceparent(job.ballot),
-            principal="ballot",
+            principal=VOTER_PRINCIPAL,
         )
         try:
             # Nobody else can answer in this voter's name, so it must not wait for a partition.

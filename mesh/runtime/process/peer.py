@@ -47,6 +47,7 @@ from mesh.local.discovery import DAMAGED_FILE, PeerEntry, SeedEntry
 from mesh.local.messages import Welcome
 from mesh.migration.automatic import migrate_if_needed
 from mesh.runtime import probe, replication
+from mesh.runtime.activity_log import ActivityLog
 from mesh.runtime.driver import Core, Driver, SystemClock, end_hung_process
 from mesh.runtime.event_log import Accusations, EventLog
 from mesh.runtime.installed import installed_version
@@ -380,10 +381,14 @@ class PeerProcess:
         self._server = self._make_server(boot)
         self._leaderships = Leaderships(self._driver, self._core)
         self._membership.begin(self._driver, self._transport)
+        self._activity = ActivityLog(
+            self._place.activity, self._name, lambda: self._core.tasks.kept_undecided
+        )
         self._listeners = _listeners(
             self._draining, self._membership, self._invitations, self._ballots, self._board,
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
             self._teller, self._leaderships, self._departures, self._recovering, self._reports,
+            self._activity,
         )  # fmt: skip
         self._driver.attach(self)
         self._driver.answer_in(self._server.flusher)
@@ -418,6 +423,7 @@ class PeerProcess:
                     keep_socket, socket, lambda: self._folder.socket_path(self._name), self._move
                 )
                 nursery.start_soon(self._events.run)
+                nursery.start_soon(self._activity.run)
                 nursery.start_soon(self._renewal.run)
                 nursery.start_soon(self._leave)
                 nursery.start_soon(self._teller.run)

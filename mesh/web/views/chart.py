@@ -7,12 +7,13 @@ from nicegui import ui
 
 from mesh.web.timeline import FAILED, WAITING, WORKING, Axis, Lane
 from mesh.web.widgets import Row, Rows, Table, asset, badge, box, button, card, text, tone_of
-from mesh.web.wording import duration
+from mesh.web.wording import duration, exact_duration
 
 LANES_SHOWN = 100
 """At first, and so many more with each click."""
 ZOOM_LIMIT = 64
-TICKS = 6
+TICKS = 8
+GRID_LINE = "transparent {at}%, var(--line) 0 calc({at}% + 1px), transparent 0"
 COLUMNS = ("Task", "State", "Where", "Started after", "Working", "Waiting", "Critical path")
 LEGEND = {
     WORKING: "working",
@@ -27,8 +28,8 @@ ZOOM_BY_WHEEL = "(e) => { if (e.ctrlKey) { e.preventDefault(); emit(e.deltaY); }
 class Chart:
     """Zooming widens the lanes, so that panning is scrolling: by touch, wheel or arrow keys."""
 
-    def __init__(self, select: Callable[[str], None]) -> None:
-        """Takes what is told of the task that somebody picks."""
+    def __init__(self, select: Callable[[str, str], None]) -> None:
+        """Takes what is told the task that somebody picks, and the place of its step or ""."""
         self._select = select
         self._root: Lane | None = None
         self._selected = ""
@@ -60,7 +61,7 @@ class Chart:
         )  # fmt: skip
 
     def show(self, root: Lane, selected: str) -> None:
-        """Draws a run, with one of its tasks picked."""
+        """Draws a run, with the lane of the key `selected` picked."""
         self._root, self._selected = root, selected
         self._draw()
 
@@ -69,7 +70,8 @@ class Chart:
             self._closed ^= {key}
             self._draw()
         else:
-            self._select(key.partition("/")[0])
+            task, _, place = key.partition("/")
+            self._select(task, place)
 
     def _show_more(self) -> None:
         self._most += LANES_SHOWN
@@ -102,12 +104,12 @@ class Chart:
         folds = [
             _bar(axis, *gap) | {"text": f"{duration(gap[1] - gap[0])} idle"} for gap in axis.folds
         ]
-        places = [100 * tick / (TICKS * self._zoom) for tick in range(TICKS * self._zoom)]
-        more = len(str(self._zoom - 1)) if self._zoom > 1 else 0
         ticks = [
-            {"left": at, "text": "" if axis.is_in_fold(at) else duration(axis.elapsed(at), more)}
-            for at in places
+            {"left": place, "text": exact_duration(elapsed_ms)}
+            for elapsed_ms, place in axis.ticks(TICKS * self._zoom).items()
         ]
+        lines = (GRID_LINE.format(at=tick["left"]) for tick in ticks)
+        self._lanes.style(replace=f"--grid: linear-gradient(90deg, {', '.join(lines)})")
         return {"name": "time", "ticks": ticks, "folds": folds}
 
     def _lane(self, lane: Lane, depth: int, axis: Axis) -> dict[str, Any]:

@@ -6,16 +6,18 @@ import time
 from typing import Any
 from urllib.parse import urlencode
 
+from mesh.limits import DRAWN_MARK
 from mesh.local.errors import Refused
 from mesh.telemetry.costs import DEPTH_LIMIT
 from mesh.telemetry.run_events import LOG_LIMIT, RunEvents
-from mesh.web.timeline import tree_of
+from mesh.web.timeline import lane_key, tree_of
 from mesh.web.viewer import AT_ONCE, Viewer
 from mesh.web.views.chart import Chart
 from mesh.web.views.notices import Notices
+from mesh.web.views.step import StepCard
 from mesh.web.views.task import Steering, TaskCard
 from mesh.web.widgets import Facts, Row, Table, badge, box, card, remember, run_url, text
-from mesh.web.wording import amounts, counted, duration, line, whole
+from mesh.web.wording import amounts, counted, duration, line, tags_of, whole
 
 TASKS_LIMIT = 1_000
 """Of one run; those nearest to its top."""
@@ -28,11 +30,11 @@ SLACK_S = 60.0
 
 
 class RunView:
-    """Takes any task of the run, which is the one that is picked at first."""
+    """Takes any task of the run, which is the one that is picked at first, and a step's place."""
 
-    def __init__(self, viewer: Viewer, task: str) -> None:
+    def __init__(self, viewer: Viewer, task: str, place: str) -> None:
         self._viewer = viewer
-        self._selected, self._top = task, ""
+        self._selected, self._place, self._top = task, place, ""
         self._tasks: dict[str, dict[str, Any]] = {}
         self._listed_at = 0.0
         self._picked = ("", "")
@@ -53,7 +55,9 @@ class RunView:
             self._cut = text(classes="notice warn")
             self._chart = Chart(self._select)
             with box("halves"):
-                self.task = TaskCard(viewer)
+                with box("stack"):
+                    self._step = StepCard(viewer)
+                    self.task = TaskCard(viewer)
                 with box("stack"):
                     with card("Spent"):
                         self._spent = Table("Spent by skill", ("Skill", "Amount"))
@@ -62,9 +66,10 @@ class RunView:
                         self._missing = text(classes="muted")
         self._all.visible = False
 
-    def _select(self, task: str) -> None:
-        self._selected = task
-        remember(run_url(task))
+    def _select(self, task: str, place: str) -> None:
+        self._selected, self._place = task, place
+        remember(run_url(task), step=place)
+        self._draw()
         self._viewer.refresh()
 
     async def _top_of(self, task: dict[str, Any]) -> str:
@@ -80,7 +85,8 @@ class RunView:
     async def read(self) -> float | None:
         """See `viewer.Read`."""
         ask, now = self._viewer.ask, time.time()
-        picked = await ask("why", task=self._selected)
+        place, picked = self._place, await ask("why", task=self._selected)
+        await self._step.show(picked, place)
         if self._may_stand(picked, now):
             await self.task.show(picked, is_top=picked["task"] == self._top)
             return 1
@@ -120,6 +126,7 @@ class RunView:
             if not task["settled"]
             for step in task["journal"]
         )
+        key = top["key"] or ""
         self._facts.show(
             {
                 "State": badge(top["state"]),
@@ -127,7 +134,11 @@ class RunView:
                 "Took": duration((top["settled"] or time.time()) - top["accepted"]),
                 "Tasks": f"{len(self._tasks) + left:,}",
                 "Version": version,
+                "Key": None if DRAWN_MARK in key else line(key),
+                "Tags": tags_of(top),
                 "Principal": top["principal"],
+                "Submitted at": top["accepted_by"],
+                "Redriven": top["redriven"] and {"time": top["redriven"]},
                 "Spent": amounts(top["spent"]),
                 "Budget": amounts(top["budget"]),
                 "Leader": f"{top['custodian']}, on {counted(top['copies'], 'disk')}",
@@ -140,7 +151,7 @@ class RunView:
 
     def _draw(self) -> None:
         root = tree_of(self._top, self._tasks, self._events.stories.tasks, time.time())
-        self._chart.show(root, self._selected)
+        self._chart.show(root, lane_key(self._selected, self._place))
 
     async def read_events(self) -> float:
         """Follows each `read`, apart from it: long files must not hold the first picture up."""

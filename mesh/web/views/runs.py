@@ -7,11 +7,14 @@ from typing import Any
 
 from nicegui import ui
 
+from mesh.local.options import tags_of as checked_tags
+from mesh.web.finding import PAGE, Found, find_page, tags_typed
 from mesh.web.viewer import Viewer
 from mesh.web.widgets import (
     Pager,
     Row,
     Table,
+    TimeField,
     badge,
     box,
     button,
@@ -20,10 +23,13 @@ from mesh.web.widgets import (
     search_field,
     text,
 )
-from mesh.web.wording import amounts, counted, duration, error_of, line
+from mesh.web.wording import amounts, counted, duration, error_of, line, tags_of
 from protocols.machine import SECOND_NS
 
-PAGE = 50
+SEARCH_AGAIN_S = 10.0
+"""How seldom the same text is searched for, because that makes the leaders scan their tasks."""
+KEY_LIMIT = 256
+TAGS_TEXT_LIMIT = 1024
 STATES = {
     "": (),
     "running": ("running",),
@@ -34,10 +40,12 @@ STATES = {
 }
 AGES = {
     "": "Any time", "60": "Last minute", "900": "Last 15 minutes", "3600": "Last hour",
-    "86400": "Last 24 hours", "604800": "Last 7 days",
+    "86400": "Last 24 hours", "604800": "Last 7 days", "2592000": "Last 30 days",
 }  # fmt: skip
 COLUMNS = ("Run", "State", "Started", "Took", "Principal", "Spent", "Note")
 NOTHING_YET = "No runs yet.\nStart one with “mesh call SKILL key=value”, and it appears here."
+SEARCH_ON = "Older ones have not been searched yet: press “Older” to go on."
+NONE_YET = f"No run matches so far.\n{SEARCH_ON}"
 
 
 class RunsView:
@@ -46,8 +54,11 @@ class RunsView:
     def __init__(self, viewer: Viewer, query: Mapping[str, str]) -> None:
         self._viewer = viewer
         self._state = query["state"] if query.get("state") in STATES else ""
-        self._floor: tuple[Any, int] = (None, 0)
-        """What was asked last, and the acceptance of the oldest task on its full page."""
+        self._asked: tuple[dict[str, Any], Any] | None = None
+        """The filters and the cursor of the page that is shown."""
+        self._floor: int | None = None
+        """When the oldest task on that page was accepted, if older ones follow."""
+        self._searched_at = 0.0
         self._held: tuple[int, str] | None = None
         """The cursor of the first page while new runs are left out."""
         with viewer.main:
@@ -76,14 +87,19 @@ class RunsView:
 
         skill = query.get("skill", "")
         return {
-            "text": search_field(
-                "Search id, key, skill, error", query.get("text", ""), self._changed
-            ),
+            "text": search_field("Search text", query.get("text", ""), self._changed),
+            "key": search_field("Key", query.get("key", ""), self._changed, KEY_LIMIT),
+            "tags": search_field(
+                "Tags", query.get("tags", ""), self._changed, TAGS_TEXT_LIMIT
+            ).props('placeholder="name=value, …"'),
+            "principal": search_field("Principal", query.get("principal", ""), self._changed),
             "skill": select("Skill", {skill: skill, "": "Any skill"}, skill),
             "age": select("Started", AGES, query.get("age", "")),
-            "principal": search_field("Principal", query.get("principal", ""), self._changed),
+            "until": TimeField("Started before", query.get("until", ""), self._changed),
             "children": ui.checkbox(
-                "Include child tasks", value="children" in query, on_change=self._changed
+                "Include child and voters’ tasks",
+                value="children" in query,
+                on_change=self._changed,
             ).props("dense"),
         }
 
@@ -110,35 +126,66 @@ class RunsView:
     async def read(self) -> float | None:
         """See `viewer.Read`."""
         given, cursor, now = self._given(), self._pager.cursor or self._held, time.time()
-        since = int((now - int(given["age"])) * SECOND_NS) if given["age"] else 0
-        # Each leader would send a whole page, most of it older than what is shown.
-        floor = self._floor[1] if self._floor[0] == (given, cursor) else 0
-        tasks = await self._tasks(given, cursor, max(since, floor))
-        if floor and len(tasks) <= PAGE:
-            tasks = await self._tasks(given, cursor, since)
-        shown, has_more = tasks[:PAGE], len(tasks) > PAGE
-        self._floor = ((given, cursor), tasks[-1]["accepted_ns"] if has_more else 0)
+        is_same = self._asked == (given, cursor)
+        if is_same and given["text"] and time.monotonic() < self._searched_at + SEARCH_AGAIN_S:
+            return None
+        try:
+            only = _selection(given, now) | {"before": cursor}
+        except ValueError as error:
+            self._table.show((), str(error))
+            self._pager.show("", None)
+            self._asked = None
+            return None
+        found = await self._find(given["state"], only, self._floor if is_same else None)
+        tasks, is_full = found.tasks, found.following and not found.is_cut_short
+        self._asked, self._searched_at = (given, cursor), time.monotonic()
+        self._floor = tasks[-1]["accepted_ns"] if is_full else None
         empty = "No run matches these filters." if any(given.values()) or cursor else NOTHING_YET
-        self._table.show((_row(task, now) for task in shown), empty)
-        said = counted(len(shown), "task" if given["children"] else "run") if shown else ""
-        following = (shown[-1]["accepted_ns"], shown[-1]["task"]) if has_more else None
-        self._pager.show(f"{said}, and there are older ones" if has_more else said, following)
-        self._offer_skills({given["skill"], *(task["skill"].rpartition("@")[0] for task in shown)})
-        return 1 if any(task["state"] == "running" for task in shown) else None
-
-    async def _tasks(self, given: dict[str, Any], before: Any, since: int) -> list[dict[str, Any]]:
-        only = {name: given[name].strip() for name in ("text", "skill", "principal")}
-        only |= {"roots": not given["children"], "before": before, "since_ns": since}
-        told = await self._viewer.ask(
-            "tasks", states=STATES[given["state"]], limit=PAGE + 1, everywhere=True, only=only
+        self._table.show(
+            (_row(task, now) for task in tasks), NONE_YET if found.following else empty
         )
-        self._viewer.tell_silent(told)
-        return list(told["tasks"])
+        said = counted(len(tasks), "task" if given["children"] else "run") if tasks else ""
+        if said and found.following:
+            said += ", and there are older ones" if is_full else f" so far. {SEARCH_ON}"
+        self._pager.show(said, found.following)
+        self._offer_skills({given["skill"], *(task["skill"].rpartition("@")[0] for task in tasks)})
+        return 1 if any(task["state"] == "running" for task in tasks) else None
+
+    async def _find(self, state: str, only: dict[str, Any], floor: int | None) -> Found:
+        async def ask(limit: int, selection: dict[str, Any]) -> dict[str, Any]:
+            told: dict[str, Any] = await self._viewer.ask(
+                "tasks", states=STATES[state], limit=limit, everywhere=True, only=selection
+            )
+            self._viewer.tell_silent(told)
+            return told
+
+        if floor is not None:
+            # Otherwise each leader would send a whole page, most of it older than what is shown.
+            found = await find_page(ask, only | {"since_ns": max(floor, only["since_ns"])})
+            if len(found.tasks) == PAGE and floor >= only["since_ns"]:
+                last = found.tasks[-1]
+                return Found(found.tasks, (last["accepted_ns"], last["task"]))
+        return await find_page(ask, only)
 
     def _offer_skills(self, seen: set[str]) -> None:
         options = {name: name or "Any skill" for name in sorted({"", *seen, *self._viewer.skills})}
         if not options.keys() <= self._fields["skill"].options.keys():
             self._fields["skill"].set_options(options)
+
+
+def _selection(given: dict[str, Any], now: float) -> dict[str, Any]:
+    """What the leaders are asked for.
+
+    Raises:
+        ValueError: the tags cannot be read, or no task can have them.
+    """
+    return {
+        **{name: given[name].strip() for name in ("text", "key", "skill", "principal")},
+        "tags": checked_tags(dict(tags_typed(given["tags"]))),
+        "roots": not given["children"],
+        "since_ns": int((now - int(given["age"])) * SECOND_NS) if given["age"] else 0,
+        "until_ns": (given["until"] or 0) * SECOND_NS,
+    }
 
 
 def _row(task: dict[str, Any], now: float) -> Row:
@@ -151,7 +198,7 @@ def _row(task: dict[str, Any], now: float) -> Row:
         counted(warnings, "warning") if warnings else "",
     )
     return key, (
-        {"text": name, "href": run_url(key), "id": key},
+        {"text": name, "href": run_url(key), "id": key, "note": line(tags_of(task))},
         badge(task["state"], ", ".join(filter(None, notes))),
         {"time": task["accepted"]},
         duration((task["settled"] or now) - (task["accepted"] or now)),

@@ -1,10 +1,12 @@
 """One task of a run: its input, output and attempts, and the buttons that steer it."""
 
 import asyncio
+import secrets
 from typing import Any
 
 from nicegui import ui
 
+from mesh.local.schedules import SCHEDULE
 from mesh.local.sensitive import MASK
 from mesh.local.streams import PARTS, Restart, StreamReader
 from mesh.web.fields import fields_of
@@ -16,18 +18,28 @@ from protocols.tasks.state.people import PEOPLE
 
 NO_INPUT = "The input is not stored, or is too large to show."
 ENDS = {"away": "suspended", "anew": "continued as new", "parked": "waiting"}
+MESSAGE = {
+    "properties": {
+        "name": {"type": "string", "description": "The name that the workflow gives ctx.receive."},
+        "value": {"description": "A text needs quotation marks."},
+    },
+    "required": ["name"],
+}
 
 
 class Steering:
-    """Cancel, redrive and run again, where each applies; `noun` is "run" or "task"."""
+    """Cancel, redrive, send and run again, where each applies; `noun` is "run" or "task"."""
 
     def __init__(self, viewer: Viewer, noun: str) -> None:
         self._viewer = viewer
         self._shown: tuple[str, float | None] = ("", None)
         self._task = ""
+        self._awaited = ""
+        """The name of a message that the task waits for."""
         effect = f"This stops the {noun} on whichever peer it runs, and cancels its child tasks."
         with box("bar") as self.element:
             self._redrive = button("Redrive", self._ask_for_redrive, "primary steady")
+            self._send = button("Send a message…", self._ask_for_message, "steady")
             self._again = button("Run again…", lambda: viewer.act(self._ask_for_inputs), "steady")
             self._cancel = button(
                 "Cancel…",
@@ -44,6 +56,22 @@ class Steering:
         self._cancel.visible = not task["settled"] and not task.get("ends_as")
         self._redrive.visible = may_redrive(task)
         self._again.visible = not task["schedule"]
+        self._send.visible = self._cancel.visible and _is_workflow(task)
+        waits = (it for it in task["journal"] if (it["kind"], it["state"]) == ("receive", "open"))
+        self._awaited = next((step["label"] for step in waits), "")
+
+    def _ask_for_message(self) -> None:
+        # With one key for the dialog, a second try after a timeout does not deliver it twice.
+        task, key = self._task, secrets.token_urlsafe()
+
+        async def send(message: dict[str, Any]) -> str:
+            client = (await self._viewer.client()).options(key=key)
+            await client.send(task, message["name"], message.get("value"))
+            return "Sent"
+
+        fields = fields_of(MESSAGE, "Message", {"name": self._awaited})
+        with dialog("Send a message", "It is stored until the workflow receives it.") as opened:
+            form(self._viewer, fields, "Send", send, opened)
 
     async def _cancelled(self) -> str:
         state = await (await self._viewer.client()).cancel(self._task, "cancelled on the page")
@@ -161,9 +189,13 @@ class TaskCard:
 
 def may_redrive(task: dict[str, Any]) -> bool:
     """Whether a redrive is offered. Only the task's leader can tell whether it is safe."""
-    is_workflow = task["workflow"] and task["skill"].rpartition("@")[0] != PEOPLE
-    has_failed = task["state"] == "dead" or (task["state"] == "failed" and is_workflow)
+    has_failed = task["state"] == "dead" or (task["state"] == "failed" and _is_workflow(task))
     return bool(has_failed or task.get("undo_left"))
+
+
+def _is_workflow(task: dict[str, Any]) -> bool:
+    is_built_in = task["skill"].rpartition("@")[0] in (PEOPLE, SCHEDULE)
+    return bool(task["workflow"] and not is_built_in)
 
 
 def _attempt(each: dict[str, Any]) -> Row:

@@ -737,6 +737,7 @@ class Spending:
                 (handed - held.taken_at) // MICROSECOND_NS,
                 (now - handed) // MICROSECOND_NS,
                 outcome.elapsed_us,
+                outcome.spent,
             )
             told.setdefault((held.custodian, held.hosted.spec.name, state), []).append(ran)
         self._ended.clear()
