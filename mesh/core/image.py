@@ -67,14 +67,13 @@ def stand_in(name: str) -> object:
     raise AssertionError(f"{name} is given by whoever thaws")
 
 
-def freeze(core: PeerCore) -> bytes:
-    """All of a core's memory, between two of its steps.
+def freeze(core: PeerCore, write: Callable[[bytes], object]) -> None:
+    """Pass all of a core's memory, between two of its steps, to `write` piece by piece.
 
     Raises:
         Exception: of any kind, where the core holds what cannot be written down.
     """
-    file = io.BytesIO()
-    pickler = pickle.Pickler(file, protocol=5)
+    pickler = pickle.Pickler(types.SimpleNamespace(write=write), protocol=5)
     pickler.dispatch_table = _reducers()
     # Nothing is dropped meanwhile, so the collector would look at all objects for nothing.
     was_enabled = gc.isenabled()
@@ -84,7 +83,6 @@ def freeze(core: PeerCore) -> bytes:
     finally:
         if was_enabled:
             gc.enable()
-    return file.getvalue()
 
 
 @functools.cache
@@ -127,7 +125,7 @@ def thaw(image: bytes, injected: Mapping[str, object]) -> PeerCore:
     """The core as it was when it was frozen.
 
     Args:
-        image: what `freeze` gave.
+        image: what `freeze` wrote.
         injected: what stands for the objects that `stand_in` named.
 
     Raises:

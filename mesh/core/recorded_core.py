@@ -4,12 +4,12 @@
 not: whatever goes wrong with the recording ends the recording for a while, and is told.
 
 What it costs: an entry is a tuple in a list, which is encoded as a whole when a block
-is closed; what left is encoded and hashed then, too. An image (`image.py`) stalls the peer while
-it is made, for some 20 µs a task that the core remembers. So segments are long where
-images are large.
+is closed; what left is encoded and hashed then, too. Making an image (`image.py`) is left to
+the sink, which also says how long a segment is.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Protocol, TypeVar
 
 import msgspec
@@ -17,10 +17,10 @@ import msgspec
 from mesh.core.image import freeze, stand_in
 from mesh.core.outward import Outward
 from mesh.core.peer import PeerCore
-from mesh.core.recording import FIRST_LINK, Chain, Image, Opening
+from mesh.core.recording import FIRST_LINK, Chain, Opening
 from mesh.core.records import StepRecord
 from protocols.blobs.commands import ChunkRead
-from protocols.errors import MeshError, StorageCorrupt
+from protocols.errors import StorageCorrupt
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.partitions.store import Row, Store
@@ -32,12 +32,6 @@ BLOCK_BYTES = 64 * 1024
 """A block is closed when it holds so much."""
 BLOCK_NS = 20 * MILLISECOND_NS
 """A block is closed by the first step that ends so long after the block before."""
-SEGMENTS = 8
-"""A segment's steps take this part of the recording's limit, where images are small."""
-STEPS_PER_IMAGE = 16
-"""A segment's steps take this many times the bytes of its image, up to half of the limit."""
-IMAGE_SHARE = 4
-"""A core whose image is more than this part of the recording's limit is not recorded."""
 RESUME_NS = 60 * SECOND_NS
 """A recording that stopped is begun anew after so long."""
 _SUBMITTED, _RECEIVED, _WOKEN, _RECORDED, _TOOK, _SIGNED, _DREW, _ASKED = range(8)
@@ -48,19 +42,26 @@ T = TypeVar("T")
 
 
 class Sink(Protocol):
-    """Where blocks go. Never raises and never waits."""
+    """Where blocks go. It never waits."""
 
     @property
     def failure(self) -> str:
         """Why it takes no more; "" while it does."""
 
-    def begin(self, name: str, payloads: tuple[bytes, bytes], most: int) -> None:
+    @property
+    def steps_bytes(self) -> int:
+        """After how many bytes of steps the next segment is due."""
+
+    def begin(
+        self, name: str, opening: bytes, image: Callable[[Callable[[bytes], object]], None]
+    ) -> None:
         """Begins a segment with its opening and its image; after a failure, tries again.
 
         Args:
             name: names the segment; later ones sort after it.
-            payloads: its first two blocks.
-            most: about how many bytes it will take.
+            opening: its first block.
+            image: passes the core's image to a function. It is called before this returns, here
+                or in a forked process, and what it raises is passed on.
         """
 
     def append(self, payload: bytes) -> None:
@@ -189,7 +190,6 @@ class RecordedCore:
         tape: Tape,
         sink: Sink,
         opening: Opening,
-        limit: int,
         told: Callable[[str], None],
     ) -> None:
         """Takes the core, restored and otherwise as new, and begins the first segment.
@@ -199,7 +199,6 @@ class RecordedCore:
             tape: where they write.
             sink: where blocks go.
             opening: what each segment says of itself; its number, time and link are filled in.
-            limit: bytes in all segments together.
             told: called with the reason when the recording stops early, and with "" when it
                 is begun anew.
         """
@@ -207,7 +206,6 @@ class RecordedCore:
         self._tape = tape
         self._sink = sink
         self._opening = opening
-        self._limit = limit
         self._told = told
         self._chain = Chain(FIRST_LINK)
         self._records: tuple[StepRecord, ...] = ()
@@ -215,7 +213,6 @@ class RecordedCore:
         self._is_unasked = True
         self._closed_at = opening.monotonic_ns
         self._segment_bytes = 0
-        self._segment_limit = 0
         self._resumes_at: Instant = opening.monotonic_ns
         self._begin()
 
@@ -347,7 +344,7 @@ class RecordedCore:
 
     def _end_block(self) -> None:
         self._close_block()
-        if self._segment_bytes >= self._segment_limit:
+        if self._segment_bytes >= self._sink.steps_bytes:
             self._begin_segment()
 
     def _close_block(self) -> None:
@@ -359,13 +356,6 @@ class RecordedCore:
         self._sink.append(payload)
 
     def _begin_segment(self) -> None:
-        image = encode(Image(freeze(self._core)))
-        if len(image) > self._limit // IMAGE_SHARE:
-            raise MeshError(
-                f"the peer's state takes {len(image)} bytes, too many for a recording of "
-                f"{self._limit}, of which it may take a quarter: give it more by "
-                "`mesh up --recording MIB`"
-            )
         opening = self._opening = msgspec.structs.replace(
             self._opening,
             segment=self._opening.segment + 1,
@@ -373,8 +363,6 @@ class RecordedCore:
             wall_ns=self._now.wall_ns,
             link=self._chain.link,
         )
-        half = self._limit // 2 - len(image)
-        self._segment_limit = min(half, max(self._limit // SEGMENTS, STEPS_PER_IMAGE * len(image)))
         self._segment_bytes = 0
         name = f"{opening.boot:06d}-{opening.segment:06d}"
-        self._sink.begin(name, (encode(opening), image), len(image) + self._segment_limit)
+        self._sink.begin(name, encode(opening), partial(freeze, self._core))

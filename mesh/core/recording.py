@@ -16,7 +16,7 @@ and an image alone, which is the state that it came to.
 
 import hashlib
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
@@ -34,6 +34,8 @@ FORMAT = 1
 HEAD_BYTES = 8
 LINK_BYTES = 16
 FIRST_LINK = bytes(LINK_BYTES)
+_IMAGE_START = b"\x92\xa5image\xc6"
+"""An `Image` in MessagePack, up to the four bytes that give the length of its data."""
 
 
 # What a recording holds.
@@ -170,8 +172,21 @@ KINDS = {kind.__name__: kind for kind in _COMMANDS}
 
 def framed(index: int, payload: bytes) -> bytes:
     """A block as it is written: length, checksum, payload. `index` counts within its segment."""
-    checksum = zlib.crc32(payload, index)
-    return len(payload).to_bytes(4, "big") + checksum.to_bytes(4, "big") + payload
+    return _head(len(payload), zlib.crc32(payload, index)) + payload
+
+
+def framed_image(index: int, pieces: Sequence[bytes]) -> list[bytes]:
+    """Return the block of an `Image` in pieces. Joining them would stall all threads."""
+    size = sum(map(len, pieces))
+    start = _IMAGE_START + size.to_bytes(4, "big")
+    checksum = index
+    for piece in (start, *pieces):
+        checksum = zlib.crc32(piece, checksum)
+    return [_head(len(start) + size, checksum) + start, *pieces]
+
+
+def _head(size: int, checksum: int) -> bytes:
+    return size.to_bytes(4, "big") + checksum.to_bytes(4, "big")
 
 
 def read_blocks(data: memoryview) -> Iterator[Block]:

@@ -5,6 +5,12 @@ MessagePack list behind a checksum. Rows are numbered without gaps over all
 boots. A checkpoint replaces everything before it, in one transaction.
 A row for each record would cost a search in the tree for each.
 
+A running peer cannot wait for that transaction. It stages the rows of a new checkpoint behind
+those of the present one (`begin_checkpoint`, `stage`), switches to them in one small transaction
+(`commit_checkpoint`), and deletes the rows that no longer count in slices (`sweep`). Groups may be
+appended between any two of these calls. ``meta`` says which rows count, and whether there may be
+others. Outside that window, a row that should not be there is damage.
+
 States: open -> failed (for good) -> closed, or open -> closed.
 
 Invariants:
@@ -19,15 +25,19 @@ WAL's own checksums make a torn tail end cleanly after the last whole
 transaction. Ours cover what SQLite's do not: rot in the main file.
 """
 
+import contextlib
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Literal
+
+import msgspec
 
 from mesh.core.records import StepRecord
 from mesh.storage.database import Database, FileKind
 from mesh.storage.framing import decode_row, encode_row
-from mesh.storage.schema import CREATE_META, count_in, migrate, read_meta, version_of
+from mesh.storage.schema import CREATE_META, PUT_META, count_in, migrate, read_meta, version_of
 from mesh.storage.watchdog import Watchdog
 from protocols.errors import ConfigurationError, StorageCorrupt
 
@@ -37,6 +47,8 @@ CHECKPOINT_MINIMUM = 8 * 1024 * 1024
 """Journal bytes below which no checkpoint is worth its writes."""
 CHECKPOINT_ROW_BYTES = 256 * 1024
 """A checkpoint's records go into rows of about this size."""
+SWEEP_ROWS, SWEEP_BYTES = 4096, 1024 * 1024
+"""One `sweep` deletes at most this many rows, and no more than it takes to reach these bytes."""
 OLD_VERSION = 1
 """The version whose peers kept their tasks in shards."""
 
@@ -59,6 +71,35 @@ JOURNAL = FileKind(
 _INSERT_GROUP = "INSERT INTO journal VALUES (?, ?)"
 _INSERT_CHECKPOINT = "INSERT INTO checkpoint VALUES (?, ?)"
 _SET_META = "UPDATE meta SET value = ? WHERE key = ?"
+_LAST_ROW = 2**62
+
+
+class _Checkpoint(msgspec.Struct):
+    """Which rows a checkpoint has, and what it replaces.
+
+    Attributes:
+        covered: It replaces the groups up to this one.
+        base: Its rows are numbered from the one after this.
+    """
+
+    covered: int
+    base: int = 0
+    rows: int = 0
+    size: int = 0
+
+
+def checkpoint_rows(first: int, records: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the rows of a checkpoint of these records, numbered from `first`."""
+    batch: list[bytes] = []
+    size = 0
+    for record in records:
+        batch.append(record)
+        size += len(record)
+        if size >= CHECKPOINT_ROW_BYTES:
+            yield encode_row(first, batch)
+            first, batch, size = first + 1, [], 0
+    if batch:
+        yield encode_row(first, batch)
 
 
 class Journal:
@@ -103,6 +144,9 @@ class Journal:
         self._queries = 0
         self._closed = False
         self._last_number: int | None = None
+        self._staged: _Checkpoint | None = None
+        self._replaced_bytes = 0
+        """The bytes of the groups that the staged checkpoint replaces."""
         self._database = Database(path, JOURNAL, watchdog)
         self._execute = self._database.execute
         try:
@@ -128,15 +172,17 @@ class Journal:
             )
         if page_limit is not None:
             self._execute(f"PRAGMA max_page_count={page_limit:d}")
-        meta = read_meta(self._database, mesh, peer)
-        self.boot, self._covered, self._checkpoint_rows, self._checkpoint_bytes = (
-            count_in(self._database, meta, key)
-            for key in ("boot", "covered", "checkpoint_rows", "checkpoint_bytes")
+        meta = {"checkpoint_base": 0, "unswept": 0, **read_meta(self._database, mesh, peer)}
+        count = partial(count_in, self._database, meta)
+        self.boot, self._is_unswept = count("boot"), bool(count("unswept"))
+        self._current = _Checkpoint(
+            *map(count, ("covered", "checkpoint_base", "checkpoint_rows", "checkpoint_bytes"))
         )
         last, size = self._execute(
-            "SELECT max(sequence), sum(length(body)) FROM journal"
+            "SELECT max(sequence), sum(length(body)) FROM journal WHERE sequence > ?",
+            (self._current.covered,),
         ).fetchone()
-        self._sequence = max(last or 0, self._covered)
+        self._sequence = max(last or 0, self._current.covered)
         self._journal_bytes = int(size or 0)
         self._set_sync(self._always_sync)
 
@@ -207,16 +253,19 @@ class Journal:
             StorageFailed: the disk refused.
         """
         self._database.refuse_after_failure()
-        expected = 0
+        while self.sweep():
+            pass
+        current = self._current
+        expected = current.base
         rows = self._database.connection.cursor()
         try:
             rows.execute("SELECT row, body FROM checkpoint ORDER BY row")
             for number, row in rows:
                 expected += 1
                 yield from self._checked("checkpoint", expected, number, row)
-            if expected != self._checkpoint_rows:
+            if expected != current.base + current.rows:
                 raise self._corrupt("checkpoint", expected + 1, "it is missing")
-            expected = self._covered
+            expected = current.covered
             rows.execute("SELECT sequence, body FROM journal ORDER BY sequence")
             for number, row in rows:
                 expected += 1
@@ -234,7 +283,7 @@ class Journal:
         `gone`: by about how many bytes the state has shrunk since the last one.
         `is_busy`: work would wait for it, so it is put off until there is twice as much.
         """
-        journal, checkpoint = self._journal_bytes, self._checkpoint_bytes
+        journal, checkpoint = self._journal_bytes, self._current.size
         if is_busy:
             journal //= 2
         if gone and journal + checkpoint > max(CHECKPOINT_MINIMUM, 3 * (checkpoint - gone)):
@@ -249,31 +298,61 @@ class Journal:
         Raises:
             StorageFailed: the disk refused; the old state stays readable.
         """
-        self._database.refuse_after_failure()
-        try:
-            self._set_sync(True)
-            self._execute("BEGIN IMMEDIATE")
+        written = _Checkpoint(self._sequence)
+        with self._transaction(sync=True):
             self._execute("DELETE FROM checkpoint")
-            rows, size = self._write_checkpoint(records)
+            for row in checkpoint_rows(1, records):
+                self._insert(written, row)
             self._execute("DELETE FROM journal WHERE sequence <= ?", (self._sequence,))
-            for key, value in (
-                ("version", len(JOURNAL.migrations)),
-                ("covered", self._sequence),
-                ("checkpoint_rows", rows),
-                ("checkpoint_bytes", size),
-            ):
-                self._execute(_SET_META, (value, key))
-            self._execute("COMMIT")
-            self._set_sync(self._always_sync)
-        except (sqlite3.Error, OSError) as error:
-            raise self._database.fail("write a checkpoint to", error) from error
-        except BaseException:
-            self._roll_back()
-            raise
-        self._covered = self._sequence
-        self._checkpoint_rows = rows
-        self._checkpoint_bytes = size
-        self._journal_bytes = 0
+            self._execute(_SET_META, (len(JOURNAL.migrations), "version"))
+            self._describe(written)
+        self._current, self._staged, self._journal_bytes = written, None, 0
+
+    def begin_checkpoint(self) -> int:
+        """Begin a checkpoint that replaces everything so far. Return the number of its first row.
+
+        Like the three methods that follow, this raises `StorageFailed` if the disk refuses.
+        """
+        while self.sweep():
+            pass
+        with self._transaction():
+            self._execute(PUT_META, ("unswept", 1))
+        self._is_unswept = True
+        self._staged = _Checkpoint(self._sequence, self._current.base + self._current.rows)
+        self._replaced_bytes = self._journal_bytes
+        return self._staged.base + 1
+
+    def stage(self, row: bytes) -> None:
+        """Write the next of the new checkpoint's `checkpoint_rows`. It does not count yet."""
+        assert self._staged is not None, "a row of no checkpoint"
+        with self._transaction():
+            self._insert(self._staged, row)
+
+    def commit_checkpoint(self) -> None:
+        """Make the staged rows the checkpoint, durably."""
+        assert self._staged is not None, "a commit of no checkpoint"
+        with self._transaction(sync=True):
+            self._describe(self._staged)
+        self._current, self._staged = self._staged, None
+        self._journal_bytes -= self._replaced_bytes
+
+    def sweep(self) -> bool:
+        """Delete some rows that do not count. Return whether there may be more.
+
+        This gives up a checkpoint that has been begun and not committed.
+        """
+        if not self._is_unswept:
+            return False
+        self._staged, current = None, self._current
+        with self._transaction():
+            self._is_unswept = (
+                self._delete_some("journal", "sequence", 0, current.covered)
+                or self._delete_some("checkpoint", "row", 0, current.base)
+                or self._delete_some("checkpoint", "row", current.base + current.rows, _LAST_ROW)
+            )
+            if not self._is_unswept:
+                self._execute(PUT_META, ("unswept", 0))
+        return self._is_unswept
 
     def close(self) -> None:
         """Closes the file; safe after a failure, and safe twice.
@@ -291,29 +370,46 @@ class Journal:
         except (sqlite3.Error, OSError) as error:
             raise self._database.fail("close", error) from error
 
-    def _write_checkpoint(self, records: Iterable[bytes]) -> tuple[int, int]:
-        """Writes the rows of a checkpoint; how many, and their bytes."""
-        number = 0
-        size = 0
-        batch: list[bytes] = []
-        batch_bytes = 0
-        for record in records:
-            batch.append(record)
-            batch_bytes += len(record)
-            if batch_bytes >= CHECKPOINT_ROW_BYTES:
-                number += 1
-                size += self._write_checkpoint_row(number, batch)
-                batch = []
-                batch_bytes = 0
-        if batch:
-            number += 1
-            size += self._write_checkpoint_row(number, batch)
-        return number, size
+    @contextlib.contextmanager
+    def _transaction(self, sync: bool = False) -> Iterator[None]:
+        self._database.refuse_after_failure()
+        try:
+            self._set_sync(sync)
+            self._execute("BEGIN IMMEDIATE")
+            yield
+            self._execute("COMMIT")
+            self._set_sync(self._always_sync)
+        except (sqlite3.Error, OSError) as error:
+            raise self._database.fail("write a checkpoint to", error) from error
+        except BaseException:
+            self._roll_back()
+            raise
 
-    def _write_checkpoint_row(self, number: int, records: list[bytes]) -> int:
-        row = encode_row(number, records)
-        self._execute(_INSERT_CHECKPOINT, (number, row))
-        return len(row)
+    def _insert(self, checkpoint: _Checkpoint, row: bytes) -> None:
+        checkpoint.rows += 1
+        checkpoint.size += len(row)
+        self._execute(_INSERT_CHECKPOINT, (checkpoint.base + checkpoint.rows, row))
+
+    def _describe(self, checkpoint: _Checkpoint) -> None:
+        for key, value in (
+            ("covered", checkpoint.covered),
+            ("checkpoint_base", checkpoint.base),
+            ("checkpoint_rows", checkpoint.rows),
+            ("checkpoint_bytes", checkpoint.size),
+        ):
+            self._execute(PUT_META, (key, value))
+
+    def _delete_some(self, table: str, key: str, after: int, last: int) -> bool:
+        """Delete the first rows with `after < key <= last`. Return whether there were any."""
+        rows = f"FROM {table} WHERE {key} > ? AND {key} <= ?"
+        first = f"SELECT {key}, length(body) {rows} ORDER BY {key} LIMIT {SWEEP_ROWS}"
+        end, size = after, 0
+        for number, length in self._execute(first, (after, last)).fetchall():
+            end, size = number, size + (length or 0)
+            if size >= SWEEP_BYTES:
+                break
+        self._execute(f"DELETE {rows}", (after, end))
+        return end > after
 
     def _checked(self, table: str, expected: int, number: object, row: object) -> list[bytes]:
         if number != expected:

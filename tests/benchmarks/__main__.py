@@ -23,6 +23,7 @@ BENCHMARKS = (
     "idle",
     "demo",
     "recorder",
+    "stalls",
     "simulation",
     "blackboard",
     "board_growth",

@@ -109,6 +109,6 @@ def _stall(folder: Path) -> Figure:
     times = []
     for _ in range(5):
         begin = time.process_time()
-        freeze(core)
+        freeze(core, len)
         times.append((time.process_time() - begin) * 1000)
     return Figure(f"making an image of {len(image) / 1e6:.1f} MB", median(times), "ms")

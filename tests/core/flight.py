@@ -1,5 +1,6 @@
 """One recorded core without neighbours, which runs its own tasks, and its recording as files."""
 
+import io
 from pathlib import Path
 
 import msgspec
@@ -14,9 +15,11 @@ from mesh.core.recorded_core import (
     RecordedStore,
     Tape,
 )
-from mesh.core.recording import FIRST_LINK, FORMAT, MAGIC, Opening, framed
+from mesh.core.recording import FIRST_LINK, FORMAT, MAGIC, Image, Opening, framed
 from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
+from mesh.storage.capture import Serialise
+from mesh.storage.recorder import steps_bytes_for
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.partitions.founding import found
 from protocols.partitions.placement import Site
@@ -25,6 +28,7 @@ from protocols.tasks.commands import HostSkills, JobsEnded, SubmitTasks, TaskSpe
 from protocols.tasks.events import RunJobs, TasksSettled
 from protocols.tasks.messages import Outcome
 from protocols.tasks.skills import SkillSpec
+from protocols.wire import encode
 from simulations.store import SimulatedStore
 from tests.core.lone_core import ROOT, LoneCore
 
@@ -39,18 +43,23 @@ LARGE = 1 << 40
 class Files:
     """Writes segments at once. `failure` may be set, as by a disk that refuses."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, limit: int) -> None:
         self.failure = ""
+        self.steps_bytes = 0
+        self._limit = limit
         self.folder = folder
         self._path = folder
         self._index = 0
 
-    def begin(self, name: str, payloads: tuple[bytes, bytes], most: int) -> None:
+    def begin(self, name: str, opening: bytes, image: Serialise) -> None:
+        data = io.BytesIO()
+        image(data.write)
+        self.steps_bytes = steps_bytes_for(data.tell(), self._limit)
         self._path = self.folder / f"{name}.rec"
         self._path.write_bytes(MAGIC)
         self._index = 0
-        for payload in payloads:
-            self.append(payload)
+        self.append(opening)
+        self.append(encode(Image(data.getvalue())))
 
     def append(self, payload: bytes) -> None:
         with self._path.open("ab") as file:
@@ -62,7 +71,12 @@ class Flight:
     """A recorded core that hosts `echo` and is its own client, in virtual time."""
 
     def __init__(
-        self, folder: Path, limit: int = LARGE, boot: int = 1, store: SimulatedStore | None = None
+        self,
+        folder: Path,
+        limit: int = LARGE,
+        boot: int = 1,
+        store: SimulatedStore | None = None,
+        sink=None,
     ) -> None:
         """The store, which has to be empty, is given one partition with this core as its voter."""
         lone = LoneCore(7)
@@ -71,7 +85,7 @@ class Flight:
         self.now = lone.now
         self.told: list[str] = []
         self.settled = 0
-        self.files = Files(folder)
+        self.files = sink or Files(folder, limit)
         self.credential = lone.credential
         self.keyring = RecordedKeyring(lone.keyring, tape)
         self.inner = PeerCore(
@@ -100,7 +114,7 @@ class Flight:
             self.now.wall_ns,
             FIRST_LINK,
         )
-        self.core = RecordedCore(self.inner, tape, self.files, opening, limit, self.told.append)
+        self.core = RecordedCore(self.inner, tape, self.files, opening, self.told.append)
         self.core.submit(Announce("lone", "tcp://127.0.0.1:1"), self.now)
         self.core.submit(HostSkills(((SPEC, 4),)), self.now)
 

@@ -8,8 +8,9 @@ import pytest
 
 from mesh.core.image import NotAnImage, state_digest, thaw
 from mesh.core.peer import PeerCore
-from mesh.core.recorded_core import IMAGE_SHARE, RESUME_NS, Tape
+from mesh.core.recorded_core import RESUME_NS, Tape
 from mesh.core.recording import FORMAT, MAGIC, Opening, framed, read_blocks
+from mesh.storage.recorder import IMAGE_SHARE
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.commands import AnswerQuestion, Drain, QuestionsTold, SubmitTasks, TaskSpec

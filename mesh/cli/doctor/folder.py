@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from mesh.cli.doctor.finding import MIB, Finding, size
+from mesh.local.discovery import RECORDING_MB
 
 DAY_S = 86_400
 LIFE_LITTLE_S = 30 * DAY_S
@@ -133,7 +134,8 @@ def _sizes(folder: Any) -> Iterator[Finding]:
                 "check `mesh tasks` for tasks that never finish",
             )  # fmt: skip
         recording = _bytes_of(place.recording)
-        if recording > entry.recording_mb * MIB * RECORDING_SLACK + MIB:
+        is_strict = entry.recording_mb != RECORDING_MB  # The default grows with the peer's state.
+        if is_strict and recording > entry.recording_mb * MIB * RECORDING_SLACK + MIB:
             yield Finding(
                 "size", entry.name, "warning", f"a recording of {size(recording)}",
                 f"the limit is {entry.recording_mb} MiB",

@@ -43,11 +43,12 @@ from mesh.core.records import SetAside
 from mesh.core.restoring import restored_core
 from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
-from mesh.local.discovery import DAMAGED_FILE, PeerEntry, SeedEntry
+from mesh.local.discovery import DAMAGED_FILE, RECORDING_MB, PeerEntry, SeedEntry
 from mesh.local.messages import Welcome
 from mesh.migration.automatic import migrate_if_needed
 from mesh.runtime import probe, replication
 from mesh.runtime.activity_log import ActivityLog
+from mesh.runtime.checkpoints import Checkpoints
 from mesh.runtime.driver import Core, Driver, SystemClock, end_hung_process
 from mesh.runtime.event_log import Accusations, EventLog
 from mesh.runtime.installed import installed_version
@@ -74,7 +75,6 @@ from mesh.runtime.partitions import Leaderships, PeerStore
 from mesh.runtime.process.launcher import LOOPBACK, PROBE, prepare_stores
 from mesh.runtime.process.serve_file import AS_UP, Serving
 from mesh.runtime.telling import Teller, teller_of
-from mesh.runtime.ticks import next_tick
 from mesh.runtime.transport.member_keys import MemberKeys
 from mesh.runtime.transport.sockets import ANY_PORT, Address, CurveKeys
 from mesh.runtime.transport.transport import Transport
@@ -104,9 +104,6 @@ DESCRIPTORS = 65_536
 """Files and sockets that a peer may have open, where the system lets it."""
 GOODBYE_S = 0.1
 SETTLED_AGENT_STATES = ("ready", "asleep", "failed")
-CHECKPOINT_EVERY_S = 1.0
-SHRUNK_BYTES = 1024 * 1024
-"""Of entries on the blackboard: when most of so many are gone, their memory is given back."""
 FAILED_STATUS = 1
 MEGABYTE = 1024 * 1024
 
@@ -307,7 +304,9 @@ class PeerProcess:
         if not limit:
             yield self._core
             return
-        recorder = Recorder(self._place.recording, limit)
+        recorder = Recorder(
+            self._place.recording, limit, may_stretch=self._entry.recording_mb == RECORDING_MB
+        )
         now = self._clock.now()
         opening = Opening(
             FORMAT,
@@ -322,7 +321,7 @@ class PeerProcess:
             now.wall_ns,
             FIRST_LINK,
         )
-        core = RecordedCore(self._core, tape, recorder, opening, limit, self._recording_told)
+        core = RecordedCore(self._core, tape, recorder, opening, self._recording_told)
         in_order = False
         try:
             yield core
@@ -418,7 +417,7 @@ class PeerProcess:
                 self._driver.submit(Join(contacts(self._name, known.peers, seeds)))
                 nursery.start_soon(self._driver.run)
                 nursery.start_soon(self._addresses.run, self._serving.connect)
-                nursery.start_soon(self._checkpoints)
+                nursery.start_soon(Checkpoints(self._core, self._journal, self._driver).run)
                 nursery.start_soon(
                     keep_socket, socket, lambda: self._folder.socket_path(self._name), self._move
                 )
@@ -487,24 +486,6 @@ class PeerProcess:
         self._draining.leave()
         await trio.sleep(GOODBYE_S)
         await self._transport.stop()
-
-    async def _checkpoints(self) -> None:
-        replica = self._core.board.replica
-        held = most = replica.bytes
-        while True:
-            groups = self._journal.groups
-            await next_tick(CHECKPOINT_EVERY_S)
-            most = max(most, replica.bytes)
-            if most > SHRUNK_BYTES and replica.bytes < most // 4:
-                gc.collect()  # which also gives back the memory of entries that are gone
-                most = replica.bytes
-            # Entries that are gone need not be read back, with all that put and deleted them.
-            gone = max(0, held - replica.bytes)
-            if self._journal.should_checkpoint(gone, is_busy=self._journal.groups > groups):
-                self._driver.flush()
-                if not self._core.has_pending_records:
-                    self._journal.checkpoint(self._core.snapshot())
-                    held = replica.bytes
 
     # The host of the driver: what leaves the core for this machine.
 

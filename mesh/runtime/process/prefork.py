@@ -110,7 +110,7 @@ def warm_up() -> None:
         _EmptyStore(),
     )
     core.restore((), Now(0, 0))
-    freeze(core)
+    freeze(core, len)
 
 
 def _detach(log: Path) -> None:

@@ -1,0 +1,96 @@
+"""Replaces the journal's records by a snapshot of the core when that pays, in small slices.
+
+The snapshot is captured at a moment when every record is durable (`mesh/storage/capture.py`). Its
+rows are then staged in the journal one by one, while the peer goes on appending. One small commit
+makes them the checkpoint, and what they replace is deleted in slices too.
+"""
+
+import contextlib
+import gc
+from collections.abc import Callable
+
+import trio
+
+from mesh.core.peer import PeerCore
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.log import get_logger
+from mesh.runtime.ticks import next_tick
+from mesh.storage.capture import Capture, CaptureFailed
+from mesh.storage.journal import Journal, checkpoint_rows
+
+EVERY_S = 1.0
+SHRUNK_BYTES = 1024 * 1024
+"""When most of this many bytes of blackboard entries are gone, their memory is given back."""
+LENGTH_BYTES = 8
+"""In a capture, each row comes behind its length."""
+
+
+class Checkpoints:
+    """Keeps the journal of a running peer short."""
+
+    def __init__(self, core: PeerCore, journal: Journal, driver: CommandSink) -> None:
+        """Take the core, which is only read, and the journal and driver that it runs with."""
+        self._core = core
+        self._journal = journal
+        self._driver = driver
+        self._may_fork = True
+
+    async def run(self) -> None:
+        """Write a checkpoint whenever one is due, until cancelled."""
+        replica, journal = self._core.board.replica, self._journal
+        held = most = replica.bytes
+        while True:
+            groups = journal.groups
+            await next_tick(EVERY_S)
+            most = max(most, replica.bytes)
+            if most > SHRUNK_BYTES and replica.bytes < most // 4:
+                gc.collect()  # This also gives back the memory of entries that are gone.
+                most = replica.bytes
+            # Entries that are gone need not be read back, with all that put and deleted them.
+            gone = max(0, held - replica.bytes)
+            if journal.should_checkpoint(gone, is_busy=journal.groups > groups):
+                self._driver.flush()
+                captured = replica.bytes
+                if not self._core.has_pending_records and await self.write():
+                    held = captured
+
+    async def write(self) -> bool:
+        """Write a checkpoint of the core, which has no pending records. Return whether that worked.
+
+        Raises:
+            StorageFailed: The disk refused.
+        """
+        journal = self._journal
+        first = journal.begin_checkpoint()
+
+        def serialise(write: Callable[[bytes], object]) -> None:
+            for row in checkpoint_rows(first, self._core.snapshot()):
+                write(len(row).to_bytes(LENGTH_BYTES, "big") + row)
+
+        try:
+            with contextlib.closing(Capture(serialise, self._may_fork)) as capture:
+                while row := await _next_row(capture):
+                    journal.stage(row)
+        except CaptureFailed as error:
+            # A stall is better than a journal that grows without end, so do not fork next time.
+            get_logger("mesh.peer").warning("checkpoint-failed", reason=str(error))
+            is_written = False
+        else:
+            journal.commit_checkpoint()
+            is_written = True
+        self._may_fork = is_written
+        while journal.sweep():
+            await trio.lowlevel.checkpoint()
+        return is_written
+
+
+async def _next_row(capture: Capture) -> bytes:
+    """Return the next row of a capture, or no bytes at its end."""
+
+    def read() -> bytes:
+        return capture.read(int.from_bytes(capture.read(LENGTH_BYTES), "big"))
+
+    if capture.is_forked:
+        return await trio.to_thread.run_sync(read, abandon_on_cancel=True)
+    await trio.lowlevel.checkpoint()
+    return read()
