@@ -398,7 +398,10 @@ class Steps(Shared):
             return self._own_random
         branch = self._journal.branch
         if branch.random is None:
-            branch.random = Random(f"{self.task}/{_gone_on(self._job)[0]}/{branch.place}")
+            # A fork has to draw the numbers that its original drew.
+            times, _, *original = _gone_on(self._job)
+            seed = original[0] if original else self.task
+            branch.random = Random(f"{seed}/{times}/{branch.place}")
         return branch.random
 
     _own_random: Random | None = None
@@ -784,6 +787,6 @@ def _as_it_is(answer: Any) -> Any:
     return answer
 
 
-def _gone_on(job: LocalJob) -> tuple[int, Any]:
-    found = decode_value(job.state)
-    return (0, None) if found is None else (found[0], found[1])
+def _gone_on(job: LocalJob) -> list[Any]:
+    """How often a workflow has continued as new, its state, and for a fork the id of its seed."""
+    return decode_value(job.state) or [0, None]

@@ -71,6 +71,7 @@ def _lines(step: dict[str, Any], *, is_whole: bool) -> Iterator[str]:
     from mesh.telemetry.step_titles import state_of, title_of
 
     took = "" if step["seconds"] is None else f" after {step['seconds']:.3f} s"
+    took = ", inherited" if step["inherited"] else took
     by = f", answered by {step['by']}" if step["by"] else ""
     child = f", task {step['task']}" if step["task"] else ""
     title = title_of({**step, "label": step["name"]})

@@ -187,6 +187,7 @@ MESH = Group(
             "why": Verb("tasks:why"),
             "workflows": Verb("workflows:workflows"),
             "steps": Verb("steps:steps"),
+            "fork": Verb("fork:fork"),
             "export": Verb("versions:export"),
             "move": Verb("versions:move"),
             "send": Verb("workflows:send", takes_numbers=True),

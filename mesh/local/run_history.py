@@ -120,7 +120,7 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
         scheduled_ms: The time for which a schedule started the run, in ms since 1970, or 0.
         input: The workflow's inputs.
         go_on_state: How often the run has continued as new and with which state, or nil if it never
-            has.
+            has. A fork adds the id from which its random numbers are drawn.
         result: The workflow's result, or nil if it has none.
         steps: The finished steps in the order in which they ended, followed by the open ones.
         blobs: The blobs that the run may have read, by name.
@@ -150,7 +150,7 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
         if len({step.place for step in self.steps}) != len(self.steps):
             raise ValueError("two steps stand at the same place")
         match self.go_on_state.plain:
-            case None | [int(), _]:
+            case None | [int(), _] | [int(), _, str()]:
                 pass
             case _:
                 raise ValueError("go_on_state is neither null nor a count and a state")

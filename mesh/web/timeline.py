@@ -111,7 +111,9 @@ def tree_of(
 
 def _steps(task: Mapping[str, Any], end: float) -> Iterator[Lane]:
     for step in task["journal"]:
-        if (kind := STEP_KINDS.get(step["kind"])) and step["begun"]:
+        # The child of a call that a fork has inherited is not a part of this run.
+        is_inherited = step["kind"] == "call" and not (step.get("task") or step.get("withdrawn"))
+        if (kind := WORKING if is_inherited else STEP_KINDS.get(step["kind"])) and step["begun"]:
             span = (step["begun"], max(step["begun"], step["ended"] or end))
             yield Lane(
                 _key(task, step), task["task"], title_of(step), state_of(step), *span,

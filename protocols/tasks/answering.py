@@ -62,6 +62,8 @@ class Answering:
         match message:
             case messages.ExportWanted() | messages.DetailsWanted() | messages.MoveWanted():
                 custodian.run_requests.answer(link, message, task, now)
+            case messages.ForkWanted():
+                custodian.run_requests.fork(link, message, task, now)
             case messages.AnswerGiven():
                 custodian.answers.answer(link, message, now)
             case messages.MessageGiven() if task.envelope.stands_for:

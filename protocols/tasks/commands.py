@@ -76,7 +76,7 @@ class SwapRegister(msgspec.Struct, frozen=True):
 
 
 class AskAboutRun(msgspec.Struct, frozen=True):
-    """Ask the leader of a run to show, export or move it; answered by `RunAnswered`."""
+    """Ask the leader of a run to show, export, move or fork it; answered by `RunAnswered`."""
 
     request: int
     wanted: AboutRun

@@ -75,6 +75,7 @@ from protocols.tasks.state.task import (
 from protocols.tasks.state.timers import CLAIM, RETRY, Timers
 from protocols.tasks.workflows.answers import Answers
 from protocols.tasks.workflows.consequences import Consequences
+from protocols.tasks.workflows.forks import Forks
 from protocols.tasks.workflows.key_claims import KeyClaims
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.run_requests import RunRequests
@@ -168,7 +169,8 @@ class Custodian:
             Budgets(store, gate, registers, self.settlements, self.attempts, self.submissions),
             firing, cache,
         )  # fmt: skip
-        self.run_requests = RunRequests(store, catalogue, self.versions, self.open_steps, outbox)
+        forks = Forks(store, partitions, leaders, self.submissions, catalogue, outbox)
+        self.run_requests = RunRequests(store, catalogue, self.versions, open_steps, forks, outbox)
         self.shared = SharedChildren(store, outcomes, self.stopping, following)
         self.claims = KeyClaims(leaders, ids, store, partitions, self.shared, rng, outbox)
         self.forwarded = Forwarded(

@@ -807,6 +807,42 @@ class DetailsWanted(Message, frozen=True, array_like=True, tag="tasks.details"):
     partition: AskedField = LOCAL
 
 
+class ForkWanted(Message, frozen=True, array_like=True, tag="tasks.fork"):
+    """Asks for a new run that inherits the steps before `place`. One `key` makes one fork."""
+
+    request: CountField
+    task: TaskId
+    place: PlaceField
+    key: NameField
+    version: VersionField = ""
+    may_repeat: bool = False
+    """Whether steps that are not repeatable may run again."""
+    is_dry_run: bool = False
+    partition: AskedField = LOCAL
+
+
+UNREPEATABLE_LIMIT = 8
+
+
+class ForkTold(msgspec.Struct, frozen=True, array_like=True):
+    """What a fork does. `task` is empty if it has not been started.
+
+    Attributes:
+        keyed_calls: Those of the repeated calls that have an idempotency key.
+        unrepeatable: The first of the steps that it repeats although they are not repeatable.
+    """
+
+    task: Annotated[str, msgspec.Meta(max_length=64)]
+    version: VersionField
+    inherited: CountField = 0
+    inherited_calls: CountField = 0
+    repeated_calls: CountField = 0
+    keyed_calls: CountField = 0
+    unrepeatable: Annotated[tuple[TextField, ...], msgspec.Meta(max_length=UNREPEATABLE_LIMIT)] = ()
+    is_original_open: bool = False
+    has_undo_steps: bool = False
+
+
 class StepDetail(msgspec.Struct, frozen=True, array_like=True):
     """A step with its times, who answered it (see `records.KeptStep`), and a call's input."""
 
@@ -816,6 +852,7 @@ class StepDetail(msgspec.Struct, frozen=True, array_like=True):
     due_wall_ns: CountField
     by: TextField
     input: msgspec.Raw
+    is_inherited: bool = False
 
 
 class MarkedValue(msgspec.Struct, frozen=True, array_like=True):
@@ -881,6 +918,7 @@ class RunAnswer(Message, frozen=True, array_like=True, tag="tasks.run-answer"):
     message: TextField = ""
     page: HistoryPage | None = None
     details: DetailsPage | None = None
+    fork: ForkTold | None = None
 
 
 # Tasks on their way into a partition: submissions, imports, and claims on keys.
@@ -1053,7 +1091,7 @@ class PartsTold(Message, frozen=True, array_like=True, tag="tasks.parts-told"):
     is_replay: bool
 
 
-AboutRun = ExportWanted | DetailsWanted | MoveWanted
+AboutRun = ExportWanted | DetailsWanted | MoveWanted | ForkWanted
 """Requests that `RunAnswer` answers."""
 AboutOne = FindTask | CancelTask | AboutRun | MessageGiven | AnswerGiven
 """Requests about one task, which go to its partition."""
@@ -1071,4 +1109,5 @@ KINDS = (
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
+    ForkWanted,
 )  # fmt: skip

@@ -151,6 +151,10 @@ class KeptStep(msgspec.Struct, frozen=True, array_like=True):
     """The handler stopped waiting for it, so its end is never shown to the handler."""
     source: str = ""
     """The id of the message that it took, or of the child that it had before it was withdrawn."""
+    is_repeatable: bool | None = None
+    """Whether a function may run again. None if an earlier release recorded it."""
+    is_inherited: bool = False
+    """A fork took it from its original. The `source` of such a call is the original's child."""
 
 
 class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):

@@ -78,6 +78,22 @@ def test_a_sensitive_value_of_a_step_is_masked(page, client):
     assert "hush" not in page.content()
 
 
+def test_a_run_is_forked_from_a_step_and_from_a_call(page, client):
+    run = client.submit("settle")
+    quoted, paid = run.result(60)
+    for lane, opener, inherited in (("step: pay", "here", 1), ("quote", "this call", 0)):
+        visit(page, f"/runs/{run.id}")
+        press(page, lane)
+        press(page, f"Fork from {opener}…")
+        press(page, "Continue")
+        expect(page.get_by_text("not repeatable: pay at place 2")).to_be_visible()
+        press(page, "Fork, and repeat those steps")
+        expect(group(page, "About the run")).to_contain_text(re.compile(f"done.*from={run.id}"))
+        expect(rows(page, "Tasks over time", "call: quote")).to_have_count(inherited)
+        output = group(page, "Output").inner_text()
+        assert (quoted in output, paid in output) == (bool(inherited), False)
+
+
 def test_a_schedule_is_paused_triggered_and_resumed(page, client):
     client.schedule("0 8 1 1 *", "repeat", {"text": "fired"}, name=MARKUP)
     visit(page, "/schedules")

@@ -1,4 +1,4 @@
-"""The bytes by which peers show, export and move runs, and the file of a history, stay readable."""
+"""The bytes of the requests about a run, and the file of a history, stay readable."""
 
 import msgspec
 import pytest
@@ -9,6 +9,8 @@ from protocols.tasks.messages import (
     DetailsPage,
     DetailsWanted,
     ExportWanted,
+    ForkTold,
+    ForkWanted,
     HistoryPage,
     MarkedValue,
     MoveWanted,
@@ -29,14 +31,22 @@ FROZEN = [
     (MoveWanted(1, "t", "2", "r", True, 3), "97aa7461736b732e6d6f766501a174a132a172c303"),
     (
         RunAnswer(1, page=PAGE),
-        "96b07461736b732e72756e2d616e7377657201a0a0949da174a56f72646572a131a172a777616974696e67a0"
-        "a0c202c2a0c00091c40180919ba131a46e6f7465a36e6f77a4646f6e65c0a0a0a000c400c203c0",
+        "97b07461736b732e72756e2d616e7377657201a0a0949da174a56f72646572a131a172a777616974696e67a0"
+        "a0c202c2a0c00091c40180919ba131a46e6f7465a36e6f77a4646f6e65c0a0a0a000c400c203c0c0",
     ),
     (DetailsWanted(1, "t", "p", (2, "q"), 3), "96ad7461736b732e64657461696c7301a174a1709202a17103"),
     (
         RunAnswer(1, details=DETAILS),
-        "96b07461736b732e72756e2d616e7377657201a0a0c094a17491969ba131a46e6f7465a36e6f77a4646f6e65"
-        "c0a0a0a000c400c2010203a26279c0049192c4027b7dc0",
+        "97b07461736b732e72756e2d616e7377657201a0a0c094a17491979ba131a46e6f7465a36e6f77a4646f6e65"
+        "c0a0a0a000c400c2010203a26279c0c2049192c4027b7dc0c0",
+    ),
+    (
+        ForkWanted(1, "t", "p", "k", "2", True, False, 3),
+        "99aa7461736b732e666f726b01a174a170a16ba132c3c203",
+    ),
+    (
+        RunAnswer(1, fork=ForkTold("f", "2", 1, 2, 3, 4, ("u",), True, False)),
+        "97b07461736b732e72756e2d616e7377657201a0a0c0c099a166a1320102030491a175c3c2",
     ),
 ]
 FILE = """{"format": "mesh-history", "format_version": 1, "run": {
@@ -47,7 +57,9 @@ FILE = """{"format": "mesh-history", "format_version": 1, "run": {
 
 
 @pytest.mark.parametrize(
-    ("message", "frozen"), FROZEN, ids=["export", "move", "answer", "details", "shown"]
+    ("message", "frozen"),
+    FROZEN,
+    ids=["export", "move", "answer", "details", "shown", "fork", "forked"],
 )
 def test_a_message_has_its_frozen_bytes(message, frozen):
     assert encode(message).hex() == frozen

@@ -1,4 +1,4 @@
-"""`mesh steps` on real peers."""
+"""`mesh steps` and `mesh fork` on real peers."""
 
 import pytest
 
@@ -66,3 +66,20 @@ def test_sensitive_values_are_masked_in_every_step_that_they_reach(mesh):
     assert "hush" not in str(rows)
     (row,) = mesh.cli("steps", minted.id).rows
     assert (row["value"], row["arguments"]) == ("[sensitive]", "[sensitive]")
+
+
+def test_a_fork_asks_before_it_repeats_a_payment_and_runs_at_the_next_leader(mesh):
+    with mesh.client("peer-3") as client:
+        run = client.submit("settle")
+        original = run.result(60)
+        refused = mesh.cli("fork", run.id, "--from", "2", expect=1)
+        assert "not repeatable: pay at place 2" in refused.err
+        assert "reuses the outcome of 1 child task" in refused.err
+        words = ("fork", run.id, "--from", "2", "--repeat", "--key", "once")
+        forked = mesh.cli(*words).row["task"]
+        mesh.kill("peer-3")
+    assert mesh.cli(*words).row["task"] == forked
+    with mesh.client("peer-1") as client:
+        again = client.handle(forked).result(60)
+    assert (again[0], again[1] != original[1]) == (original[0], True)
+    assert [row["inherited"] for row in mesh.cli("steps", forked).rows] == [True, False]

@@ -1,5 +1,6 @@
 """Workflows with steps of every kind, and with sensitive values from every source."""
 
+import secrets
 from dataclasses import dataclass
 from typing import Annotated
 
@@ -68,3 +69,17 @@ async def discreet(ctx: Context, user: str, phrase: Annotated[str, Sensitive]) -
 @agent.workflow(strict=True)
 async def mint(ctx: Context) -> Annotated[str, Sensitive]:
     return await ctx.step(echo, "hush-result")
+
+
+def pay() -> str:
+    return secrets.token_hex()
+
+
+@agent.skill
+async def quote() -> str:
+    return secrets.token_hex()
+
+
+@agent.workflow(strict=True)
+async def settle(ctx: Context) -> list[str]:
+    return [await ctx.call("quote"), await ctx.options(repeatable=False).step(pay)]

@@ -1,7 +1,7 @@
-"""The verbs ``steps``, ``export`` and ``move``, which a run's leader answers, wherever it is."""
+"""The verbs ``steps``, ``export``, ``fork`` and ``move``, which the leader of a run answers."""
 
 from collections.abc import Callable
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -18,6 +18,7 @@ from protocols.tasks.messages import (
     AboutRun,
     DetailsWanted,
     ExportWanted,
+    ForkWanted,
     MoveWanted,
     PlaceField,
     RunAnswer,
@@ -43,6 +44,17 @@ class _Export(msgspec.Struct, forbid_unknown_fields=True):
     sensitive: bool = False
 
 
+class _Fork(msgspec.Struct, forbid_unknown_fields=True):
+    """The arguments of ``fork``; with `repeat`, steps that are not repeatable may run again."""
+
+    task: TaskId
+    place: Annotated[str, msgspec.Meta(min_length=1, max_length=128)]
+    key: Annotated[str, msgspec.Meta(min_length=1, max_length=128)]
+    version: VersionField = ""
+    repeat: bool = False
+    dry_run: bool = False
+
+
 class _Move(msgspec.Struct, forbid_unknown_fields=True):
     """The arguments of ``move``; `revision` is that of the history which was replayed."""
 
@@ -64,7 +76,7 @@ class RunService:
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """What it answers, by verb."""
-        return {"steps": self.steps, "export": self.export, "move": self.move}
+        return {"steps": self.steps, "export": self.export, "fork": self.fork, "move": self.move}
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""
@@ -93,6 +105,20 @@ class RunService:
         run = msgspec.structs.asdict(page.run)
         return {"run": run, "values": page.values, "steps": steps, "left": page.left}
 
+    async def fork(self, arguments: Any) -> dict[str, Any]:
+        """Starts a fork of a run, and returns once that is on disk."""
+        asked = checked(arguments, _Fork)
+        wanted = ForkWanted(
+            0, asked.task, asked.place, asked.key, asked.version, asked.repeat, asked.dry_run
+        )
+        told = (await self._ask(wanted)).fork
+        if told is None:
+            raise Refused("Malformed", "the leader of the run answered without a fork")
+        fields = msgspec.structs.asdict(told) | {"task": told.task or None}
+        fields["original_open"] = fields.pop("is_original_open")
+        fields["undo_steps"] = fields.pop("has_undo_steps")
+        return fields
+
     async def move(self, arguments: Any) -> dict[str, Any]:
         """Moves a run to another version, and returns once that is on disk."""
         asked = checked(arguments, _Move)
@@ -103,12 +129,14 @@ class RunService:
         event = await self._requests.ask(lambda number: AskAboutRun(number, wanted))
         answer = event.answer
         if answer is None and event.unavailable:
-            if isinstance(wanted, MoveWanted) and not wanted.is_dry_run:
+            if isinstance(wanted, MoveWanted | ForkWanted) and not wanted.is_dry_run:
+                is_move = isinstance(wanted, MoveWanted)
+                done, doing = ("moved", "moving") if is_move else ("forked", "forking")
                 text = (
-                    f"task {wanted.task} may or may not have been moved, because "
+                    f"task {wanted.task} may or may not have been {done}, because "
                     f"{event.unavailable}"
                 )
-                raise Refused("OutcomeUnknown", f"{text}; moving it again is safe")
+                raise Refused("OutcomeUnknown", f"{text}; {doing} it again is safe")
             raise unavailable(f"task {wanted.task}", event.unavailable)
         if answer is None:
             raise unknown_task(wanted.task, "workflows")

@@ -60,6 +60,7 @@ def _row(detail: StepDetail, masks: StepMasks, name_of: Callable[[bytes], str]) 
         "by": person_of(detail.by, name_of),
         "role": role_of(step),
         "withdrawn": step.is_withdrawn,
+        "inherited": detail.is_inherited,
     }
 
 

@@ -88,14 +88,14 @@ class RunView:
         place, picked = self._place, await ask("why", task=self._selected)
         await self._step.show(picked, place)
         if self._may_stand(picked, now):
-            await self.task.show(picked, is_top=picked["task"] == self._top)
+            await self._show_task(picked, self._tasks)
             return 1
         self._top = self._top or await self._top_of(picked)
         told = await ask("tasks", limit=TASKS_LIMIT, everywhere=True, only={"run": self._top})
         tasks = {task["task"]: task for task in (*told["tasks"], picked)}
         if self._top not in tasks:
             tasks[self._top] = await ask("why", task=self._top)
-        await self.task.show(picked, is_top=picked["task"] == self._top)
+        await self._show_task(picked, tasks)
         self._viewer.tell_silent(told)
         self._tasks, self._listed_at = tasks, now
         self._picked = (picked["task"], picked["state"])
@@ -105,6 +105,9 @@ class RunView:
         self._all.visible = True
         self._listed.set()
         return None if tasks[self._top]["settled"] else 1
+
+    async def _show_task(self, task: dict[str, Any], tasks: dict[str, dict[str, Any]]) -> None:
+        await self.task.show(task, task["task"] == self._top, tasks.get(task["parent"]))
 
     def _may_stand(self, picked: dict[str, Any], now: float) -> bool:
         """Whether the last listing is recent enough."""

@@ -5,8 +5,11 @@ from typing import Any
 from mesh.local.errors import Refused
 from mesh.telemetry.step_titles import ALL_MASKED, state_of, title_of
 from mesh.web.viewer import Viewer
-from mesh.web.widgets import Facts, badge, box, card, code, text
+from mesh.web.views.fork import ask_for_fork
+from mesh.web.views.task import is_workflow
+from mesh.web.widgets import Facts, badge, box, button, card, code, text
 from mesh.web.wording import duration, error_of, whole
+from protocols.tasks.state.steps import is_undo
 
 
 class StepCard:
@@ -15,10 +18,13 @@ class StepCard:
     def __init__(self, viewer: Viewer) -> None:
         self._viewer = viewer
         self._ended: tuple[str, str, int, float | None] | None = None
+        self._picked: tuple[dict[str, Any], str] = ({}, "")
         with card("Step") as self._card:
             self._notice = text(classes="notice warn")
             with box("stack tight") as self._details:
                 self._facts = Facts("About the step")
+                with box("bar") as self._forking:
+                    button("Fork from here…", lambda: ask_for_fork(viewer, *self._picked), "steady")
                 self._error = code(classes="bad")
                 text("Arguments", tag="h3")
                 self._arguments = code().props("role=group aria-label=Arguments")
@@ -31,6 +37,8 @@ class StepCard:
         shown = (task["task"], place, task["attempts"], task["redriven"])
         if place and shown != self._ended:
             self._ended = shown if await self._read(task["task"], place) else None
+        self._picked = (task, place)
+        self._forking.visible = is_workflow(task) and not is_undo(place)
         self._card.visible = bool(place)
 
     async def _read(self, task: str, place: str) -> bool:
@@ -51,7 +59,7 @@ class StepCard:
             {
                 "Step": title_of({**step, "label": step["name"]}),
                 "Place": {"text": step["place"], "mono": True},
-                "State": badge(state_of(step)),
+                "State": badge(state_of(step), "inherited" if step["inherited"] else ""),
                 "Started": step["begun"] and {"time": step["begun"]},
                 "Took": None if step["seconds"] is None else duration(step["seconds"]),
                 "Until": step["until"] and {"time": step["until"]},

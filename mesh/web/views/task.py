@@ -12,6 +12,7 @@ from mesh.local.streams import PARTS, Restart, StreamReader
 from mesh.web.fields import fields_of
 from mesh.web.forms import confirm, dialog, form
 from mesh.web.viewer import AT_ONCE, Skill, Viewer
+from mesh.web.views.fork import ask_for_fork
 from mesh.web.widgets import Facts, Row, Table, badge, box, button, card, code, run_url, text
 from mesh.web.wording import duration, error_of, line, whole
 from protocols.tasks.state.people import PEOPLE
@@ -56,7 +57,7 @@ class Steering:
         self._cancel.visible = not task["settled"] and not task.get("ends_as")
         self._redrive.visible = may_redrive(task)
         self._again.visible = not task["schedule"]
-        self._send.visible = self._cancel.visible and _is_workflow(task)
+        self._send.visible = self._cancel.visible and is_workflow(task)
         waits = (it for it in task["journal"] if (it["kind"], it["state"]) == ("receive", "open"))
         self._awaited = next((step["label"] for step in waits), "")
 
@@ -126,9 +127,15 @@ class TaskCard:
         self._reader: StreamReader | None = None
         self._parts: list[Any] = []
         self._streaming = asyncio.Event()
+        self._call: tuple[dict[str, Any], str] = ({}, "")
+        """The workflow that called the task, and the place of that call."""
         with card("Task"):
             self._facts = Facts("About the task")
             self._steering = Steering(viewer, "task")
+            with self._steering.element:
+                self._fork = button(
+                    "Fork from this call…", lambda: ask_for_fork(viewer, *self._call), "steady"
+                )
             self._error = code(classes="bad")
             text("Input", tag="h3")
             self._input = code().props("role=group aria-label=Input")
@@ -137,8 +144,12 @@ class TaskCard:
             text("Attempts", tag="h3")
             self._attempts = Table("Attempts", ("Attempt", "Outcome", "Started", "Took"))
 
-    async def show(self, task: dict[str, Any], is_top: bool) -> None:
-        """Takes a task as `mesh why` has it."""
+    async def show(self, task: dict[str, Any], is_top: bool, parent: dict[str, Any] | None) -> None:
+        """Takes a task as `mesh why` has it, and its parent if that is shown too."""
+        calls = parent["journal"] if parent is not None and is_workflow(parent) else ()
+        places = (it["place"] for it in calls if it["task"] == task["task"] and not it["role"])
+        self._call = (parent or {}, next(places, ""))
+        self._fork.visible = bool(self._call[1])
         self._skill = await self._viewer.skill(task["skill"])
         self._facts.show(
             {
@@ -189,11 +200,12 @@ class TaskCard:
 
 def may_redrive(task: dict[str, Any]) -> bool:
     """Whether a redrive is offered. Only the task's leader can tell whether it is safe."""
-    has_failed = task["state"] == "dead" or (task["state"] == "failed" and _is_workflow(task))
+    has_failed = task["state"] == "dead" or (task["state"] == "failed" and is_workflow(task))
     return bool(has_failed or task.get("undo_left"))
 
 
-def _is_workflow(task: dict[str, Any]) -> bool:
+def is_workflow(task: dict[str, Any]) -> bool:
+    """Whether a task runs a handler that a user wrote as a workflow."""
     is_built_in = task["skill"].rpartition("@")[0] in (PEOPLE, SCHEDULE)
     return bool(task["workflow"] and not is_built_in)
 

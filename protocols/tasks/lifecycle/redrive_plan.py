@@ -160,7 +160,7 @@ class Plan:
         if step.kind != CALL:
             return step.is_withdrawn and step.state == DONE and step.kind != RECEIVE
         child_id = step.child or step.source
-        child = self._store.tasks.get(child_id)
+        child = None if step.is_inherited else self._store.tasks.get(child_id)
         if is_fresh(step.place) or not child_id or child in path:
             return False
         name = f"its call of {step.label} (task {child_id})"
@@ -221,11 +221,11 @@ def has_undo_left(task: Task) -> bool:
     steps, ending = task.steps, None if task.state in UNDECIDED else task.ending
     if steps is None or ending is None or steps.status.undo_failures == ():
         return False
-    has_begun = any(map(is_undo, steps.by_place)) or _may_have_undone(task, steps)
+    has_begun = any(map(is_undo, steps.by_place)) or may_have_undone(task, steps)
     return has_begun or ending.state not in (DEAD, FAILED)
 
 
-def _may_have_undone(task: Task, steps: Steps) -> bool:
+def may_have_undone(task: Task, steps: Steps) -> bool:
     """Whether an attempt at the undo steps was cut short, so that one may have run unrecorded."""
     ending = steps.status.ending
     if ending is None or steps.status.undo_failures == ():
@@ -245,7 +245,7 @@ def _steps_to_retry(task: Task, steps: Steps) -> list[KeptStep]:
             f"its undo steps have run ({', '.join(dict.fromkeys(undone))}), so resuming it would "
             f"count undone work as done: {ADVICE}"
         )
-    if _may_have_undone(task, steps):
+    if may_have_undone(task, steps):
         raise Objection(
             "its undo steps were cut short, and one may have run: redrive that task by itself to "
             "finish them"
@@ -293,17 +293,17 @@ def _unreported_causes(task: Task, steps: Steps) -> tuple[str, ...]:
     order = {step.place: index for index, step in enumerate(steps.history(0))}
     failed = [place for place in steps.ended if steps.by_place[place].state not in (DONE, OPEN)]
     newest: dict[str, int] = {}  # By branch: the highest number among its steps.
-    last_loose = max((index for place, index in order.items() if not _path(place)), default=-1)
+    last_loose = max((index for place, index in order.items() if not path_of(place)), default=-1)
     # A keyed step has no branch, so anything that came after it may have followed from it.
     last_ended = len(steps.ended) - 1
     for place in order:
-        for branch, number in _path(place):
+        for branch, number in path_of(place):
             newest[branch] = max(number, newest.get(branch, 0))
     causes = tuple(
         place
         for place in failed
-        if all(number == newest[branch] for branch, number in _path(place))
-        and (last_loose if _path(place) else last_ended) <= order[place]
+        if all(number == newest[branch] for branch, number in path_of(place))
+        and (last_loose if path_of(place) else last_ended) <= order[place]
     )
     if failed and not causes and task.error_kind in STEP_ERRORS:
         raise Objection(
@@ -313,7 +313,7 @@ def _unreported_causes(task: Task, steps: Steps) -> tuple[str, ...]:
     return causes
 
 
-def _path(place: str) -> list[tuple[str, int]]:
+def path_of(place: str) -> list[tuple[str, int]]:
     """The branches that lead to a counted place, each with the number of the step in it.
 
     The path of a framework's step ends at the framework's run. A keyed place has none.

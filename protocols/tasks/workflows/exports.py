@@ -56,17 +56,26 @@ def check_workflow(task: Task) -> None:
         raise Refused("NoWorkflow", f"{envelope.skill} is not a workflow, so it has no history")
 
 
-def page_of(task: Task, wanted: ExportWanted, catalogue: Catalogue) -> HistoryPage:
-    """Return the page of a task's history that starts after `wanted.after` items.
+def check_history(task: Task) -> None:
+    """Make sure that a task is the run of a workflow, and can be replayed.
 
     Raises:
-        Refused: NoWorkflow, NoHistory, or Sensitive.
+        Refused: NoWorkflow, or NoHistory.
     """
     check_workflow(task)
     if task.input == NIL:
         raise Refused("NoHistory", "it ended under an older release, which did not keep its input")
     if task.account.is_cached:
         raise Refused("NoHistory", "its result came from the cache, so it took no steps")
+
+
+def page_of(task: Task, wanted: ExportWanted, catalogue: Catalogue) -> HistoryPage:
+    """Return the page of a task's history that starts after `wanted.after` items.
+
+    Raises:
+        Refused: NoWorkflow, NoHistory, or Sensitive.
+    """
+    check_history(task)
     if not wanted.with_sensitive and (marked := _marked_skill(task, catalogue)):
         raise Refused(
             "Sensitive",

@@ -1,4 +1,4 @@
-"""Answers requests to show a run's steps, to export its history, and to move it to another version.
+"""Answers requests to show a run's steps, export its history, fork it, or change its version.
 
 A move is a compare-and-set. The caller has replayed the history against the new code, and names the
 revision that it replayed. The answer leaves once the new version is committed. A request that
@@ -9,16 +9,27 @@ Invariants:
         only if its history is still the one that was replayed.
 """
 
+from functools import partial
+
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.messages import AboutRun, DetailsWanted, ExportWanted, MoveWanted, RunAnswer
-from protocols.tasks.placement.versions import Versions
+from protocols.tasks.messages import (
+    PENDING,
+    DetailsWanted,
+    ExportWanted,
+    ForkWanted,
+    MoveWanted,
+    Redirect,
+    RunAnswer,
+)
+from protocols.tasks.placement.versions import LATEST, Versions
 from protocols.tasks.records import Envelope
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, RUNNING, UNDECIDED, WAITING, Task
-from protocols.tasks.workflows.exports import check_workflow, page_of, revision_of
+from protocols.tasks.workflows.exports import check_history, check_workflow, page_of, revision_of
+from protocols.tasks.workflows.forks import Forks
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.step_details import details_of
 
@@ -26,7 +37,7 @@ MESSAGE_LIMIT = 4096
 
 
 class RunRequests:
-    """Shows, exports and moves the runs of one custodian."""
+    """Shows, exports, forks and moves the runs of one custodian."""
 
     def __init__(
         self,
@@ -34,15 +45,19 @@ class RunRequests:
         catalogue: Catalogue,
         versions: Versions,
         open_steps: OpenSteps,
+        forks: Forks,
         outbox: CustodianOutbox,
     ) -> None:
         self._store = store
         self._open_steps = open_steps
+        self._forks = forks
         self._catalogue = catalogue
         self._versions = versions
         self._outbox = outbox
 
-    def answer(self, link: bytes, wanted: AboutRun, task: Task, now: Now) -> None:
+    def answer(
+        self, link: bytes, wanted: ExportWanted | DetailsWanted | MoveWanted, task: Task, now: Now
+    ) -> None:
         """Answer a member's request about a task."""
         answer = RunAnswer(wanted.request)
         try:
@@ -56,6 +71,24 @@ class RunRequests:
         except Refused as error:
             answer = RunAnswer(wanted.request, error.kind, error.message[:MESSAGE_LIMIT])
         self._outbox.send(link, answer)
+
+    def fork(self, link: bytes, wanted: ForkWanted, task: Task, now: Now) -> None:
+        """Answer a member's request to fork a task."""
+        version = wanted.version or task.envelope.version
+        if version == LATEST:
+            version = self._catalogue.newest(task.envelope.skill) or task.envelope.version
+        try:
+            check_history(task)
+            envelope_for = partial(self._envelope_for, task, version)
+            told = self._forks.fork(link, wanted, task, envelope_for, now)
+        except Refused as error:
+            refusal = RunAnswer(wanted.request, error.kind, error.message[:MESSAGE_LIMIT])
+            self._outbox.send(link, refusal)
+            return
+        if told is None:
+            self._outbox.send(link, Redirect(wanted.request, PENDING), prompt=True)
+        else:
+            self._outbox.send(link, RunAnswer(wanted.request, fork=told))
 
     def _move(self, task: Task, wanted: MoveWanted, now: Now) -> None:
         check_workflow(task)

@@ -68,7 +68,7 @@ def details_of(
         details.append(
             StepDetail(
                 told_of(step), step.begun_wall_ns, step.ended_wall_ns, step.due_wall_ns, step.by,
-                child.input if child is not None and is_shown else NIL,
+                child.input if child is not None and is_shown else NIL, step.is_inherited,
             )
         )  # fmt: skip
         size += told_bytes(step) + len(details[-1].input)

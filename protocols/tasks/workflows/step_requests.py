@@ -551,4 +551,5 @@ def _noted(task: Task, steps: Steps, step: Step, body: Noted, wall: int) -> Kept
     return KeptStep(
         step.place, step.kind, step.label, body.state, body.value.copy(), body.error_kind,
         body.error_message, "", NIL, begun, wall, fingerprint=step.fingerprint,
+        is_repeatable=there is None,
     )  # fmt: skip

@@ -1,0 +1,27 @@
+"""What a fork will do, in sentences for the command line and the web UI."""
+
+from collections.abc import Mapping
+from typing import Any
+
+
+def consequences(plan: Mapping[str, Any]) -> list[str]:
+    """Takes the answer to the verb ``fork``. The sentences contain text that users wrote."""
+    kept, again, keyed = plan["inherited_calls"], plan["repeated_calls"], plan["keyed_calls"]
+    sentences = (
+        f"The fork runs version {plan['version']}, and takes {_count(plan['inherited'], 'step')} "
+        "from the record.",
+        kept and f"It reuses the outcome of {_count(kept, 'child task')}.",
+        again > keyed and f"It makes {_count(again - keyed, 'call')} again, with new child tasks.",
+        keyed
+        and f"For {_count(keyed, 'call')} with a key, it joins the task that the key already has.",
+        plan["original_open"] and "The original has not ended, and goes on beside the fork.",
+        plan["undo_steps"]
+        and "If either run is cancelled or fails, its undo steps also undo the shared work.",
+        plan["unrepeatable"]
+        and f"It repeats steps that are not repeatable: {', '.join(plan['unrepeatable'])}.",
+    )
+    return [sentence for sentence in sentences if sentence]
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"

@@ -1,0 +1,196 @@
+"""Starts a new run with the earlier steps of another, in the partition of that run.
+
+The task and its inherited steps are committed together. The request's key decides the new id, so a
+request that comes again finds its task. The original is not changed. `fork_plan.py` chooses the
+steps.
+"""
+
+from collections.abc import Callable
+from itertools import islice
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.limits import TAGS_LIMIT, merged_tags
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.bounds import Terms
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.commands import SubmitTasks, TaskSpec
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.submission import Group, Submissions
+from protocols.tasks.messages import (
+    CALL,
+    NIL,
+    PENDING,
+    UNDO,
+    UNREPEATABLE_LIMIT,
+    ForkTold,
+    ForkWanted,
+)
+from protocols.tasks.options import converter
+from protocols.tasks.records import Envelope, KeptStep
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.steps import Steps, busy, size_of, steps_of
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.workflows.fork_plan import is_repeatable, split_history, unrepeatable
+from protocols.wire import encode
+
+FORKED_FROM = "forked_from"
+"""The tag that names the original of a fork."""
+INHERITED_LIMIT = 10_000
+INHERITED_BYTES = 16 * 1024 * 1024
+"""The most steps, and the most bytes in them, that one commit copies."""
+_spec_of = converter(Envelope, TaskSpec)
+_state_decoder = msgspec.msgpack.Decoder(list[msgspec.Raw] | None)
+
+
+class Forks:
+    """Forks the runs of one custodian."""
+
+    def __init__(
+        self,
+        store: TaskStore,
+        partitions: LedPartitions,
+        leaders: Leaders,
+        submissions: Submissions,
+        catalogue: Catalogue,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._store = store
+        self._partitions = partitions
+        self._leaders = leaders
+        self._submissions = submissions
+        self._catalogue = catalogue
+        self._outbox = outbox
+
+    def fork(
+        self,
+        link: bytes,
+        wanted: ForkWanted,
+        original: Task,
+        envelope_for: Callable[[], Envelope],
+        now: Now,
+    ) -> ForkTold | None:
+        """Fork a workflow, or return None if the request has to be sent again shortly.
+
+        `envelope_for` gives the options of the new run, and is not needed if that exists already.
+
+        Raises:
+            Refused: Nothing has changed.
+        """
+        if original.partition == LOCAL:
+            raise busy("it is not replicated yet: try again once its partition has a leader")
+        key = f"fork/{original.id}/{wanted.key}"
+        task_id = self._submissions.id_below(original, original.envelope.space, key)
+        there = self._partitions.locate(task_id, original.partition, must_confirm=False)
+        if isinstance(there, Task):
+            return ForkTold(task_id, there.envelope.version)
+        if there == PENDING:
+            return None
+        envelope = envelope_for()
+        inherited, others = split_history(original, wanted.place)
+        told = self._told(original, envelope, inherited, others)
+        if told.unrepeatable and not (wanted.is_dry_run or wanted.may_repeat):
+            raise Refused(
+                "Unrepeatable",
+                f"it would repeat steps that are not repeatable: {', '.join(told.unrepeatable)}",
+            )
+        steps = _history(original, inherited, now)
+        command = SubmitTasks(0, (replace(_spec(original, envelope), key=key, id=task_id),))
+        groups = self._submissions.checks.plan(command, now)
+        if isinstance(groups, bytes):
+            self._catalogue.want(groups, now.monotonic_ns)
+            return None
+        self._leaders.require_space((original.partition,))
+        if wanted.is_dry_run:
+            return told
+        self._submissions.accept(command, [*map(_uncached, groups)], original.partition, link, now)
+        task = self._store.tasks[task_id]
+        task.steps = steps
+        # A redrive changes the order of a history, and only a redriven run's replay allows for it.
+        task.redriven_wall = now.wall_ns if original.redriven_wall else 0
+        self._store.steps_bytes += steps.size
+        self._outbox.touch(task)
+        return replace(told, task=task_id)
+
+    def _told(
+        self, original: Task, envelope: Envelope, inherited: list[KeptStep], others: list[KeptStep]
+    ) -> ForkTold:
+        calls = [step for step in others if step.kind == CALL]
+        found = islice(unrepeatable(others, self._store.tasks), UNREPEATABLE_LIMIT)
+        return ForkTold(
+            "",
+            envelope.version,
+            inherited=len(inherited),
+            inherited_calls=sum(step.kind == CALL for step in inherited),
+            repeated_calls=len(calls),
+            keyed_calls=sum(step.place.startswith("=") for step in calls),
+            unrepeatable=tuple(found),
+            is_original_open=original.state in UNDECIDED,
+            has_undo_steps=bool(inherited) and UNDO in steps_of(original).by_place,
+        )
+
+
+def _spec(original: Task, envelope: Envelope) -> TaskSpec:
+    """Return a top-level task with the options of a run, and its limits from the start."""
+    bounds, deadline_ms, tags = original.bounds, 0, envelope.tags
+    if envelope.deadline_wall_ns:
+        began = original.redriven_wall or original.accepted_wall
+        deadline_ms = max(1, (envelope.deadline_wall_ns - began) // MILLISECOND_NS)
+    terms = Terms(
+        budget=bounds.limits,
+        ask=any(budget.asks for budget in bounds.budgets),
+        repeats=bounds.repeats,
+        depth=bounds.deepest and max(1, bounds.deepest - envelope.depth),
+    )
+    if len(marked := merged_tags(tags, ((FORKED_FROM, original.id),))) <= TAGS_LIMIT:
+        tags = marked
+    return _spec_of(
+        envelope, input=original.input, parent="", depth=0, deadline_ms=deadline_ms, tags=tags,
+        terms=None if terms == Terms() else terms,
+    )  # fmt: skip
+
+
+def _uncached(group: Group) -> Group:
+    """A cached result would end the fork before its first step."""
+    bounds = group.envelope.bounds
+    if bounds is not None:
+        bounds = replace(bounds, skill=replace(bounds.skill, cache_ms=0))
+    return replace(group, envelope=replace(group.envelope, bounds=bounds))
+
+
+def _history(original: Task, inherited: list[KeptStep], now: Now) -> Steps:
+    """Return the first history of a fork. Its steps took no time, and have no children.
+
+    Raises:
+        Refused: TooLarge, or NoHistory.
+    """
+    if len(inherited) > INHERITED_LIMIT or sum(map(size_of, inherited)) > INHERITED_BYTES:
+        raise Refused(
+            "TooLarge",
+            f"a fork can inherit at most {INHERITED_LIMIT} steps with {INHERITED_BYTES} bytes: "
+            "fork from an earlier place",
+        )
+    steps = Steps()
+    steps.clear(_state(original))
+    for wall, step in enumerate(inherited, now.wall_ns - len(inherited)):
+        copy = replace(
+            step, child="", source=(step.child or step.source) if step.kind == CALL else "",
+            begun_wall_ns=wall, ended_wall_ns=wall, signature=b"", is_own=False,
+            is_repeatable=is_repeatable(step), is_inherited=True,
+        )  # fmt: skip
+        steps.put(copy)
+    return steps
+
+
+def _state(original: Task) -> msgspec.Raw:
+    """Return the continue-as-new count and state, and the id that seeds `ctx.random`."""
+    try:
+        times, state, *seed = _state_decoder.decode(steps_of(original).state) or (0, NIL)
+    except (msgspec.MsgspecError, RecursionError, ValueError):
+        raise Refused("NoHistory", "the state that it passed to go_on cannot be read") from None
+    return msgspec.Raw(encode([times, state, *(seed or [original.id])]))
