@@ -68,7 +68,7 @@ def read_plan(path: Path) -> Plan:
         for name in names_in(fault):
             if name not in names:
                 raise PlanError(f"{path}: a fault at {fault.at_ms:g} ms names {name!r}")
-    return Plan(resized(plan.scenario, plan.scenario.peers, None), plan.seed, plan.faults)
+    return msgspec.structs.replace(plan, scenario=resized(plan.scenario, plan.scenario.peers, None))
 
 
 def resized(

@@ -7,6 +7,8 @@ from typing import get_args
 
 import msgspec
 
+from mesh.core.settings import CoreSettings
+from protocols.machine import MILLISECOND_NS
 from simulations.scenario import LIES, Rates, Scenario, read_file
 from simulations.scenario import PlanError as PlanError
 from simulations.schedule import (
@@ -34,14 +36,36 @@ from simulations.schedule import (
 
 EACH = "each"
 """Instead of a liar's name: which lie is told is drawn by the seed."""
+RESIDENT_TASKS = (0, 0, 1, 1, 4)
+"""Most seeds leave so little memory that small loads are paged out, as large ones are in life."""
+RESIDENT_NS, PAGE_OUT_NS = 100 * MILLISECOND_NS, 5 * MILLISECOND_NS
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """All that a run is made from. `faults` holds those of the scenario and those drawn."""
+    """All that a run is made from. `faults` holds those of the scenario and those drawn.
+
+    Attributes:
+        resident_tasks: If set, leaders keep only this many idle tasks in memory, and only briefly.
+    """
 
     scenario: Scenario
     seed: int
     faults: tuple[Fault, ...] = ()
+    resident_tasks: int = 0
+
+    @property
+    def settings(self) -> CoreSettings:
+        """The parameters of the peers."""
+        settings = self.scenario.settings or CoreSettings()
+        if not self.resident_tasks:
+            return settings
+        tasks = msgspec.structs.replace(
+            settings.tasks,
+            resident_tasks=self.resident_tasks,
+            resident_ns=self.resident_tasks**2 * RESIDENT_NS,
+            page_out_ns=self.resident_tasks * PAGE_OUT_NS,
+        )
+        return msgspec.structs.replace(settings, tasks=tasks)
 
 
 def draw(scenario: Scenario, seed: int) -> Plan:
@@ -68,7 +92,8 @@ def draw(scenario: Scenario, seed: int) -> Plan:
     ]
     faults.sort(key=lambda fault: fault.at_ms)
     _check_fit(scenario, faults)
-    return Plan(scenario, seed, tuple(faults))
+    resident_tasks = random.Random(f"{scenario.name} {seed} memory").choice(RESIDENT_TASKS)
+    return Plan(scenario, seed, tuple(faults), resident_tasks)
 
 
 def _check_fit(scenario: Scenario, faults: list[Fault]) -> None:

@@ -195,7 +195,6 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
     liars = plan.scenario.liars
     away = Crash | Pause | Cut | Partition | Restore | Lose | Blackout | Revoke
     is_somebody_away = any(isinstance(fault, away) for fault in plan.faults)
-    settings = plan.scenario.settings or CoreSettings()
     return (
         ResultsAreRight(),
         OneKeyOneTask(),
@@ -207,7 +206,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         EndsHaveReasons(_can_fail(plan)),
         NoLateStarts(),
         CancelledStaysCancelled(),
-        ChildrenFollow(settings.tasks.claim_ns),
+        ChildrenFollow(plan.settings.tasks.claim_ns),
         WorkflowsGoOn(),
         RequestsAreAnswered(),
         WorkPassesCutLinks(has_only_lasting_cuts(plan)),
@@ -291,7 +290,7 @@ class Run:
         self.world = World(
             plan.seed,
             scenario.peers,
-            settings or scenario.settings,
+            settings or plan.settings,
             checkers=(
                 self.blobs,
                 self.queries,

@@ -333,8 +333,9 @@ def redrive(
         task = refusal["task"]
         if task not in redriven and (task not in refused or refused[task]["reason"] == UNKNOWN):
             refused[task] = refusal
+    has_more = any(answer.get("more") for answer in answers)
     if as_json:
-        print_json({"redriven": redriven, "refused": list(refused.values())})
+        print_json({"redriven": redriven, "refused": list(refused.values()), "more": has_more})
     else:
         for task in redriven:
             print(task)
@@ -343,7 +344,9 @@ def redrive(
         verdict = "" if refusal.get("outcome_unknown") else " is not redriven"
         say(f"mesh: task {task}{verdict}: {refusal['reason']}")
     say_silent(answers, "its dead letters may or may not have been redriven")
-    if refused:
+    if has_more:
+        say("mesh: there are more tasks than one command redrives; run it again")
+    if refused or has_more:
         raise SystemExit(FAILED)
 
 

@@ -12,11 +12,15 @@ class LeaderRows:
 
     What they return may be shown to others only after a later `Commit` has been reported. They
     are valid until the leadership ends.
+
+    Attributes:
+        last_commit: The number of the last commit that they see.
     """
 
     def __init__(self, store: Store, space: int) -> None:
         self._store = store
         self._space = space
+        self.last_commit = 0
         self._pending: dict[bytes, Change] = {}
         """The last change of each key that is not known to be in the store."""
         self._numbers: dict[bytes, int] = {}
@@ -53,6 +57,7 @@ class LeaderRows:
 
     def add(self, number: int, changes: Iterable[Change]) -> None:
         """Show the changes of a commit."""
+        self.last_commit = number
         for change in changes:
             if change.key not in self._pending:
                 insort(self._keys, change.key)

@@ -41,7 +41,7 @@ class Answering:
         replaced may not know it yet.
         """
         partitions = self._custodian.partitions
-        found = partitions.locate(message.task, message.partition)
+        found = partitions.locate(message.task, message.partition, now)
         if not isinstance(found, Task):
             is_prompt = found in (NOT_HERE, PENDING)
             leaders = self._leaders
@@ -61,8 +61,10 @@ class Answering:
         custodian = self._custodian
         match message:
             case messages.ExportWanted() | messages.DetailsWanted() | messages.MoveWanted():
+                custodian.partitions.page_in_descendants(task, now)
                 custodian.run_requests.answer(link, message, task, now)
             case messages.ForkWanted():
+                custodian.partitions.page_in_descendants(task, now)
                 custodian.run_requests.fork(link, message, task, now)
             case messages.AnswerGiven():
                 custodian.answers.answer(link, message, now)
@@ -98,12 +100,12 @@ class Answering:
                 answer = custodian.redrives.redrive(link, message, now)
                 is_miss = bool(message.shared)
             case messages.QuestionsWanted():
-                answer = custodian.questions.wanted(message)
+                answer = custodian.all_questions.wanted(message, now)
                 is_miss = bool(message.question) and not answer.questions
                 if is_miss:
                     answer = replace(answer, keepers=self._absent(message.question))
             case messages.KeeperWanted():
-                answer = custodian.questions.keeper(message)
+                answer = custodian.all_questions.keeper(message)
                 is_miss = not answer.task
                 if is_miss:
                     answer = replace(answer, keepers=self._absent(message.question))

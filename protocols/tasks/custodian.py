@@ -8,6 +8,7 @@ passes through these folders:
     placement/    chooses the slot that runs it
     workflows/    records what its handler calls and waits for
     replication/  stores what has changed as rows of its partition
+    paging/       takes it out of memory while it only waits, and after its end
 
 All of them work on what `state/` holds.
 """
@@ -28,8 +29,9 @@ from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.direct import DirectTasks
 from protocols.tasks.lifecycle.followers import Followers
+from protocols.tasks.lifecycle.lists import Lists
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.lifecycle.queries import Queries, awaits
+from protocols.tasks.lifecycle.queries import Queries
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.lifecycle.redrive import Redrives
 from protocols.tasks.lifecycle.stopping import Stopping
@@ -47,6 +49,9 @@ from protocols.tasks.messages import (
     ASK,
     Beat,
 )
+from protocols.tasks.paging.backlog import Backlog
+from protocols.tasks.paging.loading import Loader
+from protocols.tasks.paging.pager import Pager
 from protocols.tasks.parameters import (
     MEMBERS_LIMIT,
     NEVER,
@@ -73,6 +78,8 @@ from protocols.tasks.state.task import (
     Task,
 )
 from protocols.tasks.state.timers import CLAIM, RETRY, Timers
+from protocols.tasks.state.waiting import awaits
+from protocols.tasks.workflows.all_questions import AllQuestions
 from protocols.tasks.workflows.answers import Answers
 from protocols.tasks.workflows.consequences import Consequences
 from protocols.tasks.workflows.forks import Forks
@@ -111,7 +118,6 @@ class Custodian:
         self.peer = me = keyring.peer
         self._parameters = parameters
         self._catalogue = catalogue
-        self._leaders = leaders
         self.outbox = self._outbox = outbox
         self._boots: dict[bytes, int] = {}
         self._sweep_at = NEVER
@@ -120,17 +126,22 @@ class Custodian:
         drawn = rng.getrandbits(64)
         self.store = store = TaskStore(parameters, outbox.changed)
         self.questions = Questions(store, outbox)
-        self.partitions = partitions = LedPartitions(leaders, store, self.questions, outbox)
-        self.followers = Followers(partitions, outbox)
+        self.loader = Loader(self)
+        self.partitions = partitions = LedPartitions(
+            leaders, store, self.questions, outbox, self.loader.page_in
+        )
+        self.backlog = Backlog(parameters, partitions)
+        self.pager = Pager(parameters, catalogue, leaders, self)
+        self.followers = Followers(store, partitions, outbox)
         self.timers = timers = Timers()
         self.breakers = breakers = Breakers()
         self.pools = pools = Pools(me, parameters, outbox, breakers, catalogue, rng)
         self.exclusion = exclusion = Exclusion(me, boot, drawn, pools.dirty, outbox, store)
-        self.gate = gate = Gate(exclusion, pools.dirty, outbox)
+        self.gate = gate = Gate(exclusion, self.backlog, pools.dirty, outbox)
         self.outcomes = outcomes = Outcomes(
             parameters, store, exclusion, gate, catalogue, breakers, timers, outbox, rng
         )
-        self.promotion = promotion = Promotion(leaders, store, self.questions, outbox)
+        self.promotion = promotion = Promotion(leaders, store, partitions, self.questions, outbox)
         self._direct = DirectTasks(parameters, catalogue, store, pools, outcomes)
         self.versions = Versions(catalogue, pools, outbox)
         self.attempts = Attempts(
@@ -142,12 +153,13 @@ class Custodian:
         self.reclaiming = Reclaiming(store, catalogue, outbox)
         ids = Ids(me, boot, drawn)
         self.submissions = Submissions(
-            me, parameters, ids, leaders, store, pools, gate, outcomes, promotion, timers,
-            catalogue, outbox, may_submit,
+            me, parameters, ids, leaders, store, partitions, pools, gate, outcomes, promotion,
+            timers, catalogue, outbox, may_submit,
         )  # fmt: skip
         self.redrives = Redrives(
-            store, pools, gate, exclusion, outcomes, self.submissions, promotion, catalogue, outbox
-        )
+            store, partitions, pools, gate, exclusion, outcomes, self.submissions, promotion,
+            catalogue, outbox,
+        )  # fmt: skip
         self.replies = replies = StepReplies(self.followers, promotion, outbox)
         self.open_steps = open_steps = OpenSteps(
             parameters, store, outcomes, self.attempts, self.questions, replies, promotion, outbox
@@ -160,7 +172,9 @@ class Custodian:
         self.register_rows = RegisterRows(leaders, partitions, outbox)
         self.settlements = UncommittedSettlements(outbox)
         registers = Registers(leaders, rng, outbox)
-        firing = ScheduleFiring(leaders, store, gate, registers, self.submissions, outcomes)
+        firing = ScheduleFiring(
+            leaders, store, partitions, gate, registers, self.submissions, outcomes
+        )
         self.schedules = ScheduleControl(
             gate, firing, self.submissions.checks, catalogue, outcomes, outbox
         )
@@ -191,7 +205,11 @@ class Custodian:
             self.gatekeeper,
             outbox,
         )
-        self.queries = Queries(me, store, partitions, breakers, catalogue, pools.decisions)
+        self.lists = Lists(store, partitions)
+        self.queries = Queries(
+            me, store, partitions, self.lists, breakers, catalogue, pools.decisions
+        )
+        self.all_questions = AllQuestions(self.questions, partitions)
         self.answers = Answers(keyring, trust, store, open_steps, compile_schema, outbox)
 
     def cancel_task(self, task: Task, cancellation: Cancellation, now: Now) -> None:
@@ -207,7 +225,7 @@ class Custodian:
             self.stopping.stop_below(task.id, "its parent was cancelled")
 
     def leave(self, tasks: Iterable[Task]) -> None:
-        """Remove tasks that belong to another peer from now on."""
+        """Remove tasks that are paged out, or belong to another peer from now on."""
         for task in tasks:
             if task.state in UNDECIDED:
                 if task.is_watched:
@@ -220,6 +238,7 @@ class Custodian:
                             self.questions.closed(task, step)
                 self.pools.touch(task.pool)
             self.store.leave(task)
+            self.pager.forget(task)
 
     def restored(self, tasks: list[Task], now: Now) -> None:
         """Resume restored tasks. Their attempts are adopted, or lost if their peer is gone."""
@@ -319,20 +338,25 @@ class Custodian:
     def end_step(self, now: Now) -> bool:
         """Close a step and commit its changes. Return whether imports or probes may be due."""
         mono, has_frozen, probed = now.monotonic_ns, False, self.promotion.to_probe
+        is_paging = self.pager.is_due(now)
+        if is_paging:
+            self.pager.page_in(now)
         self._settle(now)
-        frozen = self.promotion.move(mono)
+        written: list[Task] = []
+        frozen = self.promotion.move(now)
         while self.promotion.has_moved:
             has_frozen = has_frozen or bool(frozen)
             self.leave(frozen)
             self.step_requests.keys_changed((UNREPLICATED,), now)
             self._settle(now)
-            if self.partitions.has_changes:
-                self.partitions.end_step()
+            written += self.partitions.write()
+            self.partitions.commit()
             self.promotion.written()
-            frozen = self.promotion.move(mono)
+            frozen = self.promotion.move(now)
         self.claims.end_step(mono)
-        if self.partitions.has_changes:
-            self.partitions.end_step()
+        if is_paging or written or self.partitions.has_changes or self.backlog.leaving:
+            self.pager.page_out(written + self.partitions.write(), now)
+            self.partitions.commit()
         self.settlements.written()
         if self._sweep_at == NEVER:
             self._sweep_at = self.attempts.sweep_at(mono)
@@ -421,11 +445,7 @@ class Custodian:
             self.promotion.deadline(), self.register_rows.due,
             0 if self.gate.touched or self.settlements.ready else self.gatekeeper.due,
         )  # fmt: skip
-        if self._sweep_at == NEVER and self._leaders.terms:
-            # An idle leader wakes up to delete the rows of old tasks.
-            least = min(least, self.store.forget_at())
-        least = min(least, self._direct.deadline())
-        return least
+        return min(least, self._direct.deadline(), self.pager.deadline())
 
     def check(self) -> None:
         """Check the invariants of all parts."""
@@ -442,6 +462,7 @@ class Custodian:
         self._outbox.check()
         self.promotion.check()
         self.partitions.check()
+        self.backlog.check(self.store.tasks.values())
         self.pools.check(self.store.tasks.values())
 
 

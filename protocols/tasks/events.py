@@ -442,6 +442,8 @@ class TasksRedriven(msgspec.Struct, frozen=True, tag="tasks.redriven"):
     """The partitions for which no leader has answered."""
     outcome_unknown: tuple[str, ...] = ()
     """Those of `refused` that may have been redriven by a leader that has not answered."""
+    has_more: bool = False
+    """Whether there are more tasks to redrive than one request takes."""
 
 
 class TasksResumed(msgspec.Struct, frozen=True, tag="tasks.resumed"):

@@ -1,13 +1,5 @@
-"""Tasks come to this custodian with a leadership or an import, and go when a leadership ends.
+"""Loads a partition's tasks when its leadership starts here, and lets go of them when it ends."""
 
-A custodian has each id once. A local call gives way to its *twin*, the call of the same id that its
-client has submitted elsewhere, and leaves its messages to it. If two partitions that are led here
-have one id, then one of these leaderships has usually ended unnoticed. So the second partition is
-loaded only when the first leadership has ended, or has been confirmed.
-"""
-
-from collections.abc import Iterable
-from contextlib import suppress
 from typing import NamedTuple
 
 from protocols.errors import Refused
@@ -16,12 +8,9 @@ from protocols.signals import PartitionLed
 from protocols.tasks.custodian import Custodian
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
-from protocols.tasks.records import Frozen, KeptTask, TasksCopiedRecorded
-from protocols.tasks.recovery import Recovery
-from protocols.tasks.replication.partition import Partition, RowsOf
-from protocols.tasks.replication.promotion import group_of
-from protocols.tasks.replication.snapshots import kept_of
-from protocols.tasks.state.steps import MAIL
+from protocols.tasks.replication.partition import Partition
+from protocols.tasks.replication.rows import RowsOf
+from protocols.tasks.state.task import UNDECIDED
 
 
 class _Postponed(NamedTuple):
@@ -34,10 +23,7 @@ class _Postponed(NamedTuple):
 class Failover:
     """Loads and unloads the partitions of one custodian."""
 
-    def __init__(
-        self, me: bytes, leaders: Leaders, custodian: Custodian, rows: RowsOf | None
-    ) -> None:
-        self._me = me
+    def __init__(self, leaders: Leaders, custodian: Custodian, rows: RowsOf | None) -> None:
         self._leaders = leaders
         self._custodian = custodian
         self._rows = rows
@@ -68,80 +54,34 @@ class Failover:
             rows = self._rows(number)
         except Refused:
             return  # The leadership has ended already.
-        partition = Partition(number, custodian.outbox)
-        tasks, unreadable = partition.load(rows)
+        partition = Partition(number, rows, custodian.outbox)
+        tasks, unreadable = partition.load()
         ids = [each.whole.accepted.task for each in tasks]
-        others = {task.partition for task in map(custodian.store.tasks.get, ids) if task}
-        if rivals := sorted(others - {LOCAL, *confirmed}):
-            for rival in rivals:
-                custodian.outbox.commit(rival, ())
-            commits = {rival: custodian.outbox.last(rival) for rival in rivals}
+        if commits := custodian.loader.confirm_rivals(ids, confirmed):
             self._postponed[number] = _Postponed(led, confirmed | commits)
             return
         self._leaders.started(led)
         custodian.partitions.by_number[number] = partition
-        for key in unreadable:
-            text = f"partition {number} has a row that cannot be read, and is left as it is"
-            custodian.outbox.blame(self._me, f"{text}: {key[:80]!r}")
-        dropped = self._drop_local(ids)
-        recovery = Recovery(custodian, now)
-        with custodian.store.loading():
-            for each in tasks:
-                if each.whole.accepted.task in custodian.store.tasks:
-                    partition.delete_task(each.whole.accepted.task)  # Another partition has it.
-                    custodian.partitions.change(number)
-                    continue
-                custodian.questions.restore(each.head.told)
-                partition.restored(recovery.restore(each.whole, number))
-            recovery.finish()
-        self._pass_on_messages(dropped, now)
+        custodian.loader.restore(partition, tasks, unreadable, now)
+        custodian.pager.leadership_started(partition)
+        if partition.index.exists:
+            self._drop_twins_of_paged_out(number, now)
         custodian.claims.leadership_started(number, now.monotonic_ns)
         custodian.register_rows.leadership_started(number, now.monotonic_ns)
 
-    def imported(
-        self, partition: int, tasks: list[Frozen], left_out: list[Frozen], now: Now
-    ) -> None:
-        """Go on with tasks that come from a local store. Those that are left out have twins."""
-        dropped = self._drop_local([each.task.accepted.task for each in tasks])
-        recovery = Recovery(self._custodian, now)
-        with self._custodian.store.loading():
-            for each in tasks:
-                if each.task.accepted.task not in self._custodian.store.tasks:
-                    self._custodian.questions.restore(each.told)
-                    recovery.restore(each.task, partition)
-            recovery.finish()
-        self._custodian.questions.imported({each.task.accepted.task for each in tasks})
-        self._pass_on_messages([*dropped, *[each.task for each in left_out]], now)
-
-    def _pass_on_messages(self, calls: Iterable[KeptTask], now: Now) -> None:
-        """Give the messages of calls that were dropped to their twins, unless those have ended."""
-        mail = self._custodian.open_steps.mail
-        for call in calls:
-            for step in call.steps if not call.envelope.is_workflow else ():
-                if step.kind == MAIL:
-                    with suppress(Refused):
-                        mail(call.accepted.task, step.place, step.label, step.value, now=now)
-
-    def _drop_local(self, ids: list[str]) -> list[KeptTask]:
-        """Delete calls from the local store that their partition has, too, and return them."""
-        custodian = self._custodian
-        calls: list[KeptTask] = []
-        for task in map(custodian.store.tasks.get, ids):
-            if task is not None and task.partition == LOCAL:
-                group = group_of(task, custodian.store)
-                dropped = tuple([each.id for each in group])
-                calls.append(kept_of(task, custodian.store))
-                custodian.leave(group)
-                custodian.outbox.persist(TasksCopiedRecorded(dropped, is_certain=True))
-                custodian.followers.moved(dropped)
-        return calls
+    def _drop_twins_of_paged_out(self, number: int, now: Now) -> None:
+        """Stop the local calls that the partition has too. Ended ones go when they are wanted."""
+        for task in tuple(self._custodian.store.tasks.values()):
+            is_open = task.partition == LOCAL and task.state in UNDECIDED
+            if is_open and self._leaders.partition_of(task.id) == number:
+                self._custodian.partitions.page_in(task.id, number, now)
 
     def leadership_ended(self, number: int, now: Now) -> list[str]:
         """Let go of a partition's tasks. Return those whose ends were about to be reported."""
         custodian, store = self._custodian, self._custodian.store
         if self._postponed.pop(number, None) is not None:
             # Loading may have made commits.
-            return custodian.outbox.lose(number, store.tasks, now.monotonic_ns)
+            return custodian.outbox.lose(number, custodian.pager.remaining(), now.monotonic_ns)
         if custodian.partitions.by_number.pop(number, None) is None:
             return []
         self._leaders.ended(number, now.monotonic_ns)
@@ -150,6 +90,14 @@ class Failover:
         custodian.settlements.leadership_ended(number)
         tasks = {task.id: task for task in store.tasks.values() if task.partition == number}
         custodian.leave(tasks.values())
-        untold = custodian.outbox.lose(number, store.tasks, now.monotonic_ns)
-        custodian.followers.moved([task for task in tasks if task not in store.frozen])
+        custodian.pager.leadership_ended(number)
+        untold = custodian.outbox.lose(number, custodian.pager.remaining(), now.monotonic_ns)
+        paged_out = [
+            task
+            for task in custodian.followers.followed
+            if task not in store.tasks
+            and self._leaders.partition_of(task) not in self._leaders.terms
+        ]
+        moved = dict.fromkeys((*tasks, *paged_out))
+        custodian.followers.moved([task for task in moved if task not in store.frozen])
         return [task for task in untold if task not in tasks or tasks[task].is_watched]

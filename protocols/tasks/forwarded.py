@@ -102,7 +102,7 @@ class Forwarded:
             return Redirect(message.request, NOT_HERE)
         moved: list[tuple[int, int]] = []
         for index, task in enumerate(ids):
-            found = self._partitions.locate(task, partition, must_confirm=False)
+            found = self._partitions.locate(task, partition, now, must_confirm=False)
             if isinstance(found, Task):
                 self._partitions.confirm(found.partition)
                 is_misdirected = partition not in (LOCAL, self._leaders.partition_of(task))
@@ -122,6 +122,8 @@ class Forwarded:
     def _accept(
         self, link: bytes, message: SubmitBatch, specs: tuple[TaskSpec, ...], now: Now
     ) -> Redirect | SubmitAnswer:
+        for parent in dict.fromkeys([spec.parent for spec in specs if spec.parent]):
+            self._partitions.page_in_ancestors(parent, message.partition, now)
         command = SubmitTasks(0, specs, again=True, is_awaited=message.is_awaited)
         groups = self._submissions.checks.plan(command, now)
         if isinstance(groups, bytes):

@@ -165,22 +165,25 @@ class Imports:
                 self._outbox.blame(link, f"an import that does not decode: {error}")
                 return
             self._partitions.confirm(partition)
-            self._restore(partition, *self._split(partition, tasks), now)
+            self._restore(partition, *self._split(partition, tasks, now), now)
         self._outbox.send(link, ImportProgress(message.number, partition, len(transfer.data)))
 
-    def _split(self, partition: int, tasks: list[Frozen]) -> tuple[list[Frozen], list[Frozen]]:
+    def _split(
+        self, partition: int, tasks: list[Frozen], now: Now
+    ) -> tuple[list[Frozen], list[Frozen]]:
         """Return the new tasks, and those that the partition has or that are below such a one."""
-        forwards = self._partitions.by_number[partition].forwards
+        led = self._partitions.by_number[partition]
         known: set[str] = set()
         for each in sorted(tasks, key=lambda each: each.task.envelope.depth):
             task = each.task.accepted.task
+            is_in_doubt = not self._partitions.page_in(task, partition, now)
             there = self._store.tasks.get(task)
             # A call that this leader has on its fast path stands for an imported call, too.
             has_it = there is not None and (
                 there.partition != LOCAL or each.task.accepted.is_awaited
             )
-            is_foreign = task in forwards or self._leaders.partition_of(task) != partition
-            if has_it or is_foreign or each.task.envelope.parent in known:
+            is_foreign = self._leaders.partition_of(task) != partition or led.forward(task)
+            if has_it or is_in_doubt or is_foreign or each.task.envelope.parent in known:
                 known.add(task)
         new = [each for each in tasks if each.task.accepted.task not in known]
         return new, [each for each in tasks if each.task.accepted.task in known]

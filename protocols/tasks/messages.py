@@ -710,14 +710,20 @@ class TasksWanted(Message, frozen=True, array_like=True, tag="tasks.list"):
     limit: CountField
     only_workflows: bool = False
     skip: CountField = 0
-    """How many of the newest tasks to skip, because earlier pages had them."""
+    """How many tasks earlier pages had."""
     histories: bool = False
     """Include all attempts, not only the last one."""
     only: Selection | None = None
+    after: tuple[CountField, NameField] | None = None
+    """The `searched_to` of the previous page."""
 
 
 class TasksTold(Message, frozen=True, array_like=True, tag="tasks.listed"):
-    """The answer to `TasksWanted`: encoded `TaskView`s, after `skip` others; `left` are older."""
+    """The answer to `TasksWanted`: encoded `TaskView`s, after `skip` others.
+
+    At least `left` further tasks match. If `searched_to` is set, the tasks that are older than that
+    time of acceptance and id have yet to be looked at.
+    """
 
     request: CountField
     views: Annotated[tuple[msgspec.Raw, ...], msgspec.Meta(max_length=1000)]
@@ -725,6 +731,7 @@ class TasksTold(Message, frozen=True, array_like=True, tag="tasks.listed"):
     left: CountField = 0
     partitions: LedField = ()
     importing: LedField = ()
+    searched_to: tuple[CountField, NameField] | None = None
 
 
 REDRIVEN_LIMIT = 10_000
@@ -739,6 +746,7 @@ class RedriveWanted(Message, frozen=True, array_like=True, tag="tasks.redrive"):
         shared: Keyed children that are to go on for callers in other partitions.
         resumed: Such children that go on now, or have a result.
         gone: Such children that have to be called anew.
+        after: With `begun_ns`, asks for a further page; both are from the previous answer.
     """
 
     request: CountField
@@ -749,6 +757,8 @@ class RedriveWanted(Message, frozen=True, array_like=True, tag="tasks.redrive"):
     shared: RedrivenField = ()
     resumed: RedrivenField = ()
     gone: RedrivenField = ()
+    after: tuple[CountField, NameField] | None = None
+    begun_ns: CountField = 0
 
 
 class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
@@ -757,6 +767,8 @@ class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
     Attributes:
         waiting: Refused tasks, each with a shared child in another partition that must go on first.
         resumed: The shared children that were asked for and go on now, or have a result.
+        searched_to: Set if there may be more to redrive: the `after` of the next page.
+        begun_ns: When the first page was redriven, by this member's clock.
     """
 
     request: CountField
@@ -770,6 +782,8 @@ class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
         tuple[tuple[TaskId, TaskId], ...], msgspec.Meta(max_length=REDRIVEN_LIMIT)
     ] = ()
     resumed: RedrivenField = ()
+    searched_to: tuple[CountField, NameField] | None = None
+    begun_ns: CountField = 0
 
 
 # The history and the version of one run: `workflows/run_requests.py`.

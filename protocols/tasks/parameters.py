@@ -116,6 +116,12 @@ class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):
     runs_tasks: int = 100_000
     runs_bytes: int = 256 * 1024 * 1024
     runs_age_ns: int = 30 * 24 * 3600 * SECOND_NS
+    keys_age_ns: int = 24 * 3600 * SECOND_NS
+    least_age_ns: int = 60 * SECOND_NS
+    resident_tasks: int = 512
+    resident_bytes: int = 16 * 1024 * 1024
+    resident_ns: int = 60 * SECOND_NS
+    page_out_ns: int = 2 * SECOND_NS
     observe_ns: int = 50 * MILLISECOND_NS
     load_ns: int = 200 * MILLISECOND_NS
     claim_window_ns: int = 2 * MILLISECOND_NS

@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 from itertools import chain, repeat
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from protocols.machine import Now
-from protocols.tasks.custodian import Custodian
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.outcomes import OVER, Change
@@ -32,7 +32,7 @@ from protocols.tasks.records import (
     TasksRecorded,
     TasksRedrivenRecorded,
 )
-from protocols.tasks.replication.snapshots import kept_of, records_of_kept
+from protocols.tasks.replication.snapshots import kept_of, own, records_of_kept, stored_steps
 from protocols.tasks.state.steps import MAIL, Steps, call_of, ended_call, steps_of
 from protocols.tasks.state.task import (
     ACCEPTED,
@@ -41,7 +41,11 @@ from protocols.tasks.state.task import (
     SETTLED,
     Attempt,
     Task,
+    restore_history,
 )
+
+if TYPE_CHECKING:
+    from protocols.tasks.custodian import Custodian
 
 
 class Recovery:
@@ -51,7 +55,7 @@ class Recovery:
     The custodian may be working on other tasks meanwhile.
     """
 
-    def __init__(self, custodian: Custodian, now: Now) -> None:
+    def __init__(self, custodian: "Custodian", now: Now) -> None:
         self._custodian = custodian
         self._store = custodian.store
         self._now = now
@@ -279,23 +283,11 @@ class Recovery:
             kept.envelope, kept.accepted, kept.accepted_wall_ns, kept.fingerprint, partition
         )
         task.accepted_by = kept.accepted_by or task.accepted_by
-        task.attempts = max(task.attempts, kept.attempts_before)
-        for one in kept.history:
-            attempt = Attempt(one.number, one.lot, one.peer, None, 0, one.started_wall_ns)
-            attempt.ended_wall, attempt.status = one.ended_wall_ns, one.status
-            attempt.message, attempt.token = one.message, one.token
-            task.history.append(attempt)
-            task.attempts = max(task.attempts, one.number)
+        restore_history(task, kept)
         self._store.restore_askers(task.id, kept.askers)
-        if kept.steps or kept.state != NIL or kept.status is not None:
-            steps = task.steps = Steps()
-            steps.clear(msgspec.Raw(kept.state).copy())
-            for step in map(own, kept.steps):
-                (steps.post if step.kind == MAIL else steps.put)(step)
-            steps.put_parts(0, kept.parts)
-            steps.status = kept.status or steps.status
-            self._store.steps_bytes += steps.size
-            steps.awaited = kept.awaited
+        task.steps = stored_steps(kept)
+        if task.steps is not None:
+            self._store.steps_bytes += task.steps.size
         task.due_wall = kept.due_wall_ns
         task.account = kept.account or task.account
         end = kept.end if kept.end is not None and kept.end.state in SETTLED else None
@@ -363,7 +355,7 @@ class Recovery:
             self._store.steps_bytes += steps.size - before
 
 
-def kept_records(custodian: Custodian) -> Iterator[msgspec.Struct]:
+def kept_records(custodian: "Custodian") -> Iterator[msgspec.Struct]:
     """The local store of a custodian, for a snapshot of the journal."""
     store = custodian.store
     frozen = list(custodian.promotion.in_journal())
@@ -375,14 +367,6 @@ def kept_records(custodian: Custodian) -> Iterator[msgspec.Struct]:
         yield from records_of_kept(each.task for each in frozen)
         yield TasksCopiedRecorded(tuple(each.task.accepted.task for each in frozen))
     yield from records_of_kept(kept_of(task, store) for task in local)
-
-
-def own(step: KeptStep) -> KeptStep:
-    """Return a step with copied values, which do not keep their whole record in memory."""
-    if step.value == NIL and step.body == NIL:
-        return step
-    value, body = msgspec.Raw(step.value).copy(), msgspec.Raw(step.body).copy()
-    return msgspec.structs.replace(step, value=value, body=body)
 
 
 def _is_unclaimed(task: Task, record: StepsRecorded) -> bool:

@@ -44,14 +44,14 @@ from protocols.tasks.following import CLIENTS, Following
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.imports import Imports
 from protocols.tasks.leaders import Leaders
-from protocols.tasks.lifecycle.queries import view_of, views_of
+from protocols.tasks.lifecycle.queries import views_of
 from protocols.tasks.limits.cache import Cache
 from protocols.tasks.messages import AboutAll, AboutOne
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.records import LabelsRecorded, SpecRecorded
 from protocols.tasks.recovery import Recovery, kept_records
-from protocols.tasks.replication.partition import RowsOf
+from protocols.tasks.replication.rows import RowsOf
 from protocols.tasks.requests.lookups import Lookups
 from protocols.tasks.requests.submissions import ClientSubmissions
 from protocols.tasks.requests.surveys import Surveys
@@ -112,10 +112,10 @@ class Tasks:
         )  # fmt: skip
         self._store = store = custodian.store
         self._answering = Answering(keyring, leaders, custodian)
-        self._failover = Failover(me, leaders, custodian, rows)
+        self._failover = Failover(leaders, custodian, rows)
         self._imports = Imports(
             leaders, store, custodian.partitions, custodian.promotion, custodian.followers,
-            custodian.outbox, self._failover.imported,
+            custodian.outbox, custodian.loader.imported,
         )  # fmt: skip
         self._submissions = ClientSubmissions(
             me, parameters, catalogue, leaders, store, custodian.submissions, following, outbox,
@@ -123,7 +123,7 @@ class Tasks:
         )  # fmt: skip
         self._lookups = Lookups(keyring, parameters, catalogue, leaders, store, outbox)
         self._surveys = Surveys(me, parameters, catalogue, leaders, self._lookups, outbox)
-        self._streams = Streams(me, catalogue, self._worker, store, outbox)
+        self._streams = Streams(me, catalogue, self._worker, store, custodian.partitions, outbox)
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
         self._has_told_drained = False
         self._stepped_at = 0
@@ -226,25 +226,24 @@ class Tasks:
 
     def view(self, task: str) -> TaskView | None:
         """Return the view of a task that this peer has, or None."""
-        found = self._store.tasks.get(task)
-        partitions = self._custodian.partitions
-        return None if found is None else view_of(found, self._me, self._store, partitions)
+        return self._custodian.queries.view(task)
 
     def named_peer(self, task: str) -> bytes:
         """Return the peer that a task of this peer was submitted for with ``to``, or b""."""
-        return self._store.tasks[task].envelope.to
+        found = self._custodian.queries.read(task)
+        return b"" if found is None else found.envelope.to
 
     def untold(self) -> tuple[str, ...]:
         """Return the ids of open questions that nobody was notified of, oldest first."""
-        return self._custodian.questions.untold
+        return self._custodian.all_questions.untold()
 
     def question(self, question: str) -> messages.QuestionView | None:
         """Return a question in the short form used in lists, or None if it is not here."""
-        return self._custodian.questions.view(question)
+        return self._custodian.all_questions.view(question)
 
     def input(self, task: str) -> msgspec.Raw | None:
         """Return the input of a task that this peer has, or None if it is not known."""
-        found = self._store.tasks.get(task)
+        found = self._custodian.queries.read(task)
         return msgspec.Raw(found.input) if found is not None and found.input else None
 
     def hint(self, number: int) -> str:
@@ -299,7 +298,7 @@ class Tasks:
     @property
     def kept_undecided(self) -> int:
         """How many tasks have not ended, in the local store and the partitions led here."""
-        return self._store.open_tasks
+        return self._store.open_tasks + self._custodian.lists.paged_out_undecided()
 
     @property
     def importing(self) -> int:
@@ -449,7 +448,12 @@ class Tasks:
 
     def _on_routed(self, command: PartitionRouted, now: Now) -> None:
         self._leaders.routed(command, now.monotonic_ns)
+        self._custodian.pager.look_again()
         self._leaders_changed(now, partition=command.partition)
+
+    def _on_space_reported(self, command: SpaceReported, now: Now) -> None:
+        self._leaders.space_reported(command)
+        self._custodian.pager.look_again()
 
     def _on_led(self, command: PartitionLed, now: Now) -> None:
         self._failover.leadership_started(command, now)
@@ -467,6 +471,8 @@ class Tasks:
         )
         self._custodian.promotion.committed(command.partition)
         self._custodian.settlements.committed(command.partition)
+        if (led := self._custodian.partitions.by_number.get(command.partition)) is not None:
+            led.rows.release()
         self._load_postponed(now)
 
     def _load_postponed(self, now: Now) -> None:
@@ -572,8 +578,8 @@ class Tasks:
             ),
             lambda self, command, now: self._surveys.want(command, now),
         ),
-        commands.QuestionsTold: lambda self, command, now: self._custodian.questions.told(
-            command.questions
+        commands.QuestionsTold: lambda self, command, now: self._custodian.all_questions.told(
+            command.questions, now
         ),
         commands.Drain: lambda self, command, now: self._worker.drain(now),
         commands.EmptyLocalStore: lambda self, command, now: self._custodian.promotion.want_all(),
@@ -582,7 +588,7 @@ class Tasks:
         PartitionLed: _on_led,
         PartitionLost: _on_lost,
         RowsCommitted: _on_committed,
-        SpaceReported: lambda self, command, now: self._leaders.space_reported(command),
+        SpaceReported: _on_space_reported,
     }  # fmt: skip
     _ASKED: ClassVar[dict[type[msgspec.Struct], Callable[[Custodian, bytes, Any, Now], None]]] = {
         messages.Results: lambda of, link, message, now: of.attempts.results(link, message, now),
@@ -604,9 +610,7 @@ class Tasks:
             link, message, now
         ),
         messages.SwapAnswer: lambda of, link, message, now: of.gatekeeper.swapped(message, now),
-        messages.ClaimKeys: lambda of, link, message, now: of.claims.wanted(
-            link, message, now.monotonic_ns
-        ),
+        messages.ClaimKeys: lambda of, link, message, now: of.claims.wanted(link, message, now),
         messages.ClaimsAnswer: lambda of, link, message, now: of.claims.answered(
             link, message, now.monotonic_ns
         ),

@@ -83,9 +83,15 @@ FROZEN = [
     ),
     (
         messages.TasksTold(
-            request=1, views=(SEVEN,), skip=2, left=3, partitions=(4,), importing=(5,)
+            request=1,
+            views=(SEVEN,),
+            skip=2,
+            left=3,
+            partitions=(4,),
+            importing=(5,),
+            searched_to=(6, "t"),
         ),
-        "97ac7461736b732e6c6973746564019107020391049105",
+        "98ac7461736b732e6c69737465640191070203910491059206a174",
     ),
     (
         messages.RedriveTold(
@@ -97,7 +103,7 @@ FROZEN = [
             waiting=(("u", "v"),),
             resumed=("w",),
         ),
-        "98ae7461736b732e726564726976656e0191a1749192a175a3776879910291059192a175a17691a177",
+        "9aae7461736b732e726564726976656e0191a1749192a175a3776879910291059192a175a17691a177c000",
     ),
     (
         messages.SubmitBatch(

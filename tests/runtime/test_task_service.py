@@ -290,7 +290,7 @@ def test_dead_letters_are_redriven_with_word_of_who_said_nothing() -> None:
     made.tasks.notify(events.TasksRedriven(command.request, ("t",), (), (BOSS,), unavailable=(3,)))
     (told,) = made.heard
     assert msgspec.msgpack.decode(told.value) == {
-        "redriven": ["t"], "refused": [], "silent": ["anna"], "unavailable": [3],
+        "redriven": ["t"], "refused": [], "more": False, "silent": ["anna"], "unavailable": [3],
     }  # fmt: skip
 
 

@@ -19,13 +19,13 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.parameters import PartitionParameters
 from protocols.tasks.commands import Drain, LookUpTask, SubmitTasks, TaskSpec
 from protocols.tasks.events import TaskLookedUp
-from protocols.tasks.parameters import TaskParameters
 from protocols.voting.ledger import Transact
 from simulations.agents import Behaviour, ModelledSkill
 from simulations.checkers.blame import NobodyHonestIsBlamed
 from simulations.clients.voting import VotingClients, VotingLoad
 from simulations.evacuations import Evacuations
 from simulations.world import Layout, World
+from tests.protocols.tasks.mesh_with_partitions import keeping
 from tests.simulation.object_graph import mentions, texts_in
 
 STAYING = 3
@@ -34,7 +34,7 @@ FORGET_NS = 10 * SECOND_NS
 """Stands in for all periods of retention, which are between half an hour and a week."""
 SETTINGS = CoreSettings(
     gossip=GossipParameters(forget_after_ns=FORGET_NS),
-    tasks=TaskParameters(settled_age_ns=FORGET_NS, results_age_ns=FORGET_NS, runs_age_ns=FORGET_NS),
+    tasks=keeping(FORGET_NS, results_age_ns=FORGET_NS),
     partitions=PartitionParameters(replace_ns=3 * SECOND_NS, balance_ns=SECOND_NS, log_entries=8),
 )
 SKILL = ModelledSkill("work", 2, behaviour=Behaviour(duration_ms=20))

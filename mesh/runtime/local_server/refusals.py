@@ -15,5 +15,7 @@ def unavailable(subject: str, why: str) -> Refused:
 def unknown_task(task: str, command: str = "tasks") -> Refused:
     """The refusal of a request about a task that does not exist; `command` lists those that do."""
     return Refused(
-        "UnknownTask", f"no peer knows a task {task!r}: `mesh {command}` shows whole ids"
+        "UnknownTask",
+        f"no peer knows a task {task!r}: `mesh {command}` shows whole ids. If the id is right, "
+        "the task may have ended long ago and expired",
     )

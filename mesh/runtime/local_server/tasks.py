@@ -360,7 +360,7 @@ class TaskService:
                 {"task": task, "reason": reason, "outcome_unknown": task in unknown}
                 for task, reason in event.refused
             ]
-            value = {"redriven": list(event.tasks), "refused": refused}
+            value = {"redriven": list(event.tasks), "refused": refused, "more": event.has_more}
             told = self._with_missing(value, event)
             connection.send(Answer(request=request, value=encode_value(told)))
 

@@ -26,7 +26,9 @@ from protocols.tasks.messages import (
 from protocols.tasks.parameters import MESSAGE_BYTES
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, Task
+from protocols.tasks.stored.reading import peek
 
 FOLLOWERS_LIMIT = 262_144
 """The maximum number of (task, follower) pairs. Further followers find out by polling."""
@@ -38,7 +40,10 @@ END_BYTES = 128
 class Followers:
     """The followers of this custodian's tasks."""
 
-    def __init__(self, partitions: LedPartitions, outbox: CustodianOutbox) -> None:
+    def __init__(
+        self, store: TaskStore, partitions: LedPartitions, outbox: CustodianOutbox
+    ) -> None:
+        self._store = store
         self._partitions = partitions
         self._outbox = outbox
         self._peers: dict[str, tuple[bytes, ...]] = {}
@@ -51,6 +56,11 @@ class Followers:
             self._peers[task] = (*peers, peer)
             self._count += 1
 
+    @property
+    def followed(self) -> Iterable[str]:
+        """The ids of the tasks that have followers."""
+        return self._peers.keys()
+
     def has(self, peer: bytes, task: str) -> bool:
         """Return whether a peer follows a task."""
         return peer in self._peers.get(task, ())
@@ -61,7 +71,7 @@ class Followers:
         moved: list[tuple[str, int]] = []
         size, is_local = 0, True
         for task_id in message.tasks:
-            found = self._partitions.locate(task_id, message.partition)
+            found = self._locate(task_id, message.partition)
             is_local = is_local and isinstance(found, Task) and found.partition == LOCAL
             if found == UNKNOWN:
                 ends.append(TaskEnd(task_id, ""))
@@ -84,6 +94,17 @@ class Followers:
             self._outbox.local_since(mark)
         if moved:
             self._outbox.send(peer, TasksEnded((), message.round, tuple(moved)))
+
+    def _locate(self, task_id: str, partition: int) -> Task | int:
+        """Find a task without paging it in. `PENDING` also stands for one that is still open."""
+        task = self._store.tasks.get(task_id)
+        if task is not None and (task.partition != LOCAL or partition == LOCAL):
+            return task
+        found = self._partitions.paged_out(task_id, partition)
+        if found is None:
+            return self._partitions.look_for(task_id, partition)
+        peeked = peek(found[0], task_id) if found[1].state in SETTLED else None
+        return PENDING if peeked is None else peeked.task
 
     def ended(self, settled: Sequence[Settled]) -> None:
         """Tell the followers of tasks that have ended."""

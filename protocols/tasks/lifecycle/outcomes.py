@@ -75,6 +75,7 @@ from protocols.tasks.state.task import (
     Attempt,
     Task,
     own_message,
+    restore_outcome,
 )
 from protocols.tasks.state.timers import Timers
 
@@ -708,24 +709,7 @@ class Outcomes:
                 current.status, current.ended_wall = "cancelled", wall
         elif task.lease is not None:
             self._exclusion.left(task)
-        task.state = end.state
-        task.settled_wall = wall
-        task.value = msgspec.Raw(end.value).copy()
-        task.error_kind = end.error_kind
-        task.error_message = end.error_message
-        task.incomplete = end.incomplete
-        task.confidence = end.confidence
-        task.elapsed_us = end.elapsed_us
-        task.is_unasked = end.is_unasked
-        task.by, task.signature = end.by, end.signature
-        attempt = task.attempt(end.attempt) if end.attempt else None
-        if attempt is not None:
-            attempt.status = end.status
-            attempt.ended_wall = wall
-            if end.state != DONE:
-                attempt.message = end.attempt_message or end.error_message
-            task.producer = attempt.peer
-            task.decided = attempt.number
+        restore_outcome(task, end, wall)
         if not _keeps_input(task):
             task.input = NIL
         self._store.settle(task, now.monotonic_ns)

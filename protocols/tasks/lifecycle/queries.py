@@ -3,10 +3,8 @@
 Clients reach the custodian that has a task through `requests/`.
 """
 
-import heapq
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from itertools import islice
-from operator import attrgetter
 
 import msgspec
 
@@ -20,46 +18,32 @@ from protocols.tasks.events import (
     StepView,
     TaskView,
 )
+from protocols.tasks.lifecycle.lists import Lists
 from protocols.tasks.lifecycle.redrive_plan import has_undo_left
 from protocols.tasks.messages import (
-    ASK,
-    BEGIN,
     CALL,
     INPUT_LIMIT,
     NIL,
-    RECEIVE,
-    SLEEP,
     UNDO,
-    Selection,
     TasksTold,
     TasksWanted,
 )
 from protocols.tasks.parameters import (
     CHILDREN_LIMIT,
     HISTORY_LIMIT,
-    LISTED_EVERYWHERE_LIMIT,
-    LISTED_LIMIT,
     STEPS_SHOWN,
 )
 from protocols.tasks.placement.breakers import CLOSED, FAULTS_LEAST, OPEN, Breakers
 from protocols.tasks.placement.exclusive import waits_for
-from protocols.tasks.records import KeptStep
+from protocols.tasks.replication.index import PagedOut
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.schedule import current_schedule, is_schedule, state_of
-from protocols.tasks.state.selection import run_of, selected
-from protocols.tasks.state.steps import is_undo, size_of
+from protocols.tasks.state.steps import size_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, DONE, UNDECIDED, Attempt, Task
+from protocols.tasks.state.waiting import AWAITED, awaited_steps, awaits
+from protocols.tasks.stored.reading import peek_anywhere
 
-AWAITED = {
-    CALL: "the call of",
-    BEGIN: "the step",
-    SLEEP: "the end of a",
-    ASK: "an answer to:",
-    RECEIVE: "a message",
-}
-"""The words that come before its label when an awaited step is described."""
 CALLS_CHECKED = 64
 """How many of the calls that a task waits for are checked for a missing host."""
 VIEW_LIMIT = INPUT_LIMIT + 64 * 1024
@@ -76,6 +60,7 @@ class Queries:
         me: bytes,
         store: TaskStore,
         partitions: LedPartitions,
+        lists: Lists,
         breakers: Breakers,
         catalogue: Catalogue,
         decisions: Mapping[str, ClaimsDecided],
@@ -84,52 +69,43 @@ class Queries:
         self._me = me
         self._store = store
         self._partitions = partitions
+        self._lists = lists
         self._breakers = breakers
         self._catalogue = catalogue
         self._decisions = decisions
 
     def listed(self, message: TasksWanted) -> TasksTold:
-        """A page of this custodian's tasks, newest first."""
+        """Return a page of this custodian's tasks, newest first."""
+        page, left, searched_to = self._lists.page(message)
+        is_run = message.only is not None and bool(message.only.run)
         views: list[msgspec.Raw] = []
         size = 0
-        skip = min(message.skip, LISTED_EVERYWHERE_LIMIT)
-        limit = skip + min(message.limit, LISTED_LIMIT)
-        first, count = self._first(limit, message)
-        for task in first[skip:]:
-            view = self._listed(task, message.only)
+        for task, paged_out in page:
+            view = self._view(task, with_value=False, paged_out=paged_out)
             history = view.history if message.histories else view.history[-1:]
-            short = msgspec.structs.replace(view, history=history, children=())
+            steps = _steps_of(task) if is_run else ()
+            short = msgspec.structs.replace(view, history=history, children=(), steps=steps)
             views.append(msgspec.Raw(msgspec.msgpack.encode(short)))
             size += len(views[-1])
-            if size > TOLD_BYTES:
+            if size > TOLD_BYTES and len(views) < len(page):
+                searched_to = None if is_run else (task.accepted_wall, task.id)
                 break
-        left = count - skip - len(views)
-        return TasksTold(message.request, tuple(views), skip, max(0, left))
+        left += len(page) - len(views)
+        return TasksTold(message.request, tuple(views), message.skip, left, searched_to=searched_to)
 
-    def _first(self, limit: int, wanted: TasksWanted) -> tuple[Sequence[Task], int]:
-        """Return the first `limit` matching tasks, and the total number of matches."""
-        only, states = wanted.only, wanted.states
-        if only is not None and only.run:
-            tasks = run_of(self._store, only.run)
-            return tasks[:limit], len(tasks)
-        tasks = [
-            task for task in reversed(self._store.tasks.values()) if not task.envelope.stands_for
-        ]
-        if "scheduling" in states:
-            tasks = [task for task in tasks if is_schedule(task)]
-        elif states:
-            tasks = [task for task in tasks if task.state in states]
-        if wanted.only_workflows and "scheduling" not in states:
-            tasks = [t for t in tasks if t.envelope.is_workflow and t.envelope.skill != PEOPLE]
-        if only is None:
-            return heapq.nlargest(limit, tasks, key=attrgetter("accepted_wall")), len(tasks)
-        tasks = selected(tasks, only)
-        return heapq.nlargest(limit, tasks, key=attrgetter("accepted_wall", "id")), len(tasks)
+    def read(self, task_id: str) -> Task | None:
+        """Return a task that is in memory, or a copy of one that is paged out."""
+        task = self._store.tasks.get(task_id)
+        peeked = None if task else peek_anywhere(self._partitions, task_id, is_whole=True)
+        return task if peeked is None else peeked.task
 
-    def _listed(self, task: Task, only: Selection | None) -> TaskView:
-        view = self._view(task, with_value=False)
-        has_steps = only is not None and only.run and task.steps is not None
-        return msgspec.structs.replace(view, steps=_steps_of(task)) if has_steps else view
+    def view(self, task_id: str) -> TaskView | None:
+        """Return the view of a task that is here, without paging it in."""
+        task = self.read(task_id)
+        if task is None:
+            return None
+        view = view_of(task, self._me, self._partitions)
+        return msgspec.structs.replace(view, children=self._lists.children(task, CHILDREN_LIMIT))
 
     def shown(self, task: Task, now: Now) -> bytes:
         """Return the encoded view of a task for another peer, shortened if it is too large."""
@@ -147,24 +123,39 @@ class Queries:
         has_input = task.input != NIL and len(task.input) <= INPUT_SHOWN_BYTES
         return msgspec.structs.replace(
             view,
+            children=self._lists.children(task, CHILDREN_LIMIT),
             input=bytes(task.input) if has_input else b"",
             requires=task.envelope.requires,
             breakers=tuple(views_of(self._breakers, view.skill, now.monotonic_ns)),
             claims=tuple([self._decisions[lot] for lot in lots if lot in self._decisions]),
         )
 
-    def _view(self, task: Task, with_value: bool = True) -> TaskView:
-        view = view_of(task, self._me, self._store, self._partitions, with_value)
+    def _view(
+        self, task: Task, with_value: bool = True, paged_out: PagedOut | None = None
+    ) -> TaskView:
+        view = view_of(task, self._me, self._partitions, with_value)
+        if paged_out is not None:
+            view = msgspec.structs.replace(
+                view,
+                waits_for=paged_out.waits_for,
+                is_held=paged_out.is_held,
+                step_count=paged_out.step_count,
+                step_bytes=paged_out.step_bytes,
+                has_undo_left=paged_out.has_undo_left,
+            )
         if missing := self._missing_host(task):
             view = msgspec.structs.replace(view, waits_for=missing)
         return view
 
     def _missing_host(self, task: Task) -> str:
         """Describe the missing host that a task or one of its calls waits for, or return ""."""
-        children = [self._store.tasks.get(step.child) for step in _awaited(task)[:CALLS_CHECKED]]
+        children = [
+            self._store.tasks.get(step.child) for step in awaited_steps(task)[:CALLS_CHECKED]
+        ]
         for each in filter(None, (task, *children)):
             envelope = each.envelope
-            if each.state != ACCEPTED or each.is_aside:
+            is_limited = each.is_aside and (each.waits_for or envelope.exclusive is not None)
+            if each.state != ACCEPTED or is_limited:
                 continue
             hosts = self._catalogue.hosts(envelope.skill, envelope.version, envelope.requires)
             if not hosts or (envelope.to and envelope.to not in hosts):
@@ -181,12 +172,9 @@ class Queries:
         return ""
 
 
-def view_of(
-    task: Task, me: bytes, store: TaskStore, partitions: LedPartitions, with_value: bool = True
-) -> TaskView:
-    """Return the view of a task, with everything that its custodian knows of it."""
+def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool = True) -> TaskView:
+    """Return the view of a task, with everything that its custodian knows but its children."""
     envelope = task.envelope
-    children = tuple(store.children.get(task.id, ()))[:CHILDREN_LIMIT]
     held_by = task.waits_for if task.state in UNDECIDED else ""
     schedule = _schedule_of(task)
     return TaskView(
@@ -210,7 +198,7 @@ def view_of(
         incomplete=task.incomplete,
         producer=task.producer,
         history=tuple(_attempt_view(attempt) for attempt in task.history[-HISTORY_LIMIT:]),
-        children=children,
+        children=(),
         progress=task.progress,
         confidence=task.confidence,
         redriven_wall_ns=task.redriven_wall,
@@ -255,31 +243,6 @@ def _schedule_of(task: Task) -> ScheduleView | None:
         it.name, it.cron, it.zone, it.skill, it.missed, task.account.fired, it.version, it.overlap,
         state.is_paused, len(state.queue), state.skipped, state.last_task,
     )  # fmt: skip
-
-
-def awaits(task: Task) -> str:
-    """Describe the steps that an undecided task waits for, or return "" if there are none."""
-    if task.envelope.stands_for and task.state in UNDECIDED:
-        return f"the task {task.envelope.stands_for}, which has its key"
-    awaited = _awaited(task)
-    if not awaited:
-        return "its undo steps" if task.ending is not None and task.state in UNDECIDED else ""
-    first = awaited[0]
-    more = f", and {len(awaited) - 1} more" if len(awaited) > 1 else ""
-    words = AWAITED.get(first.kind, first.kind)
-    if first.kind == SLEEP and first.label.startswith("retry of "):
-        words = "the next"
-    elif first.kind == BEGIN and is_undo(first.place):
-        words = "the undo step"
-    return f"{words} {first.label}".rstrip() + more
-
-
-def _awaited(task: Task) -> list[KeptStep]:
-    steps = task.steps
-    if steps is None or task.state not in UNDECIDED:
-        return []
-    places = [place for place in steps.awaited if place in steps.open] or list(steps.open)
-    return [steps.by_place[place] for place in places if place != UNDO]
 
 
 def _steps_of(task: Task) -> tuple[StepView, ...]:

@@ -6,6 +6,9 @@ tombstone. Its retry count is reset, but attempt numbers keep rising, because th
 """
 
 from collections.abc import Iterable
+from functools import partial
+
+from msgspec.structs import replace
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
@@ -21,10 +24,13 @@ from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.records import Redriven, TasksRedrivenRecorded
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import CLIENT, TaskStore
-from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.task import DEAD, FAILED, UNDECIDED, Task
+from protocols.tasks.stored.facets import Kind
+from protocols.tasks.stored.listing import Listing, Position
 
 BUSY_RETRY_NS = 100 * MILLISECOND_NS
 REMEMBERED_NS = 10 * SECOND_NS
@@ -32,6 +38,8 @@ REMEMBERED_NS = 10 * SECOND_NS
 UNKNOWN_HERE = "not known here"
 """The reason given for a task that this custodian does not have."""
 REASON_LIMIT = 4096
+PAGED_IN_LIMIT = 256
+"""How many paged-out tasks one page of a request for all dead letters loads."""
 
 
 class Redrives:
@@ -40,6 +48,7 @@ class Redrives:
     def __init__(
         self,
         store: TaskStore,
+        partitions: LedPartitions,
         pools: Pools,
         gate: Gate,
         exclusion: Exclusion,
@@ -50,6 +59,8 @@ class Redrives:
         outbox: CustodianOutbox,
     ) -> None:
         self._store = store
+        self._partitions = partitions
+        self._listing = Listing(partitions)
         self._pools = pools
         self._gate = gate
         self._exclusion = exclusion
@@ -58,17 +69,20 @@ class Redrives:
         self._promotion = promotion
         self._catalogue = catalogue
         self._outbox = outbox
-        self._done: dict[tuple[bytes, int, int], int] = {}
-        """Until when a duplicate of a completed request may arrive, by peer, boot and number."""
+        self._done: dict[tuple[bytes, int, int, Position | None], int] = {}
+        """Until when a completed request may arrive again, by peer, boot, number and page."""
 
     def redrive(self, link: bytes, message: RedriveWanted, now: Now) -> RedriveTold | None:
         """Redrive tasks for a peer. A duplicate of a request that redrove some is ignored."""
         member, mono = self._catalogue.members.get(link), now.monotonic_ns
-        asked = (link, 0 if member is None else member.boot, message.request)
+        asked = (link, 0 if member is None else member.boot, message.request, message.after)
         if mono < self._done.pop(asked, 0):
             self._done[asked] = mono + REMEMBERED_NS
             return None
-        wanted = self._wanted(message)[: REDRIVEN_LIMIT - len(message.shared)]
+        wanted, searched_to = self._wanted(message, now)
+        del wanted[REDRIVEN_LIMIT - len(message.shared) :]
+        for task in (*wanted, *message.shared):
+            self._page_in(task, now)
         try:
             told = self._redrive(wanted, message, now)
         except Refused as error:
@@ -78,14 +92,32 @@ class Redrives:
             self._done[asked] = mono + REMEMBERED_NS
             if len(self._done) > LOOKUPS_LIMIT:
                 del self._done[next(iter(self._done))]
-        return told
+        return replace(told, searched_to=searched_to, begun_ns=message.begun_ns or now.wall_ns)
 
-    def _wanted(self, request: RedriveWanted) -> list[str]:
+    def _wanted(self, request: RedriveWanted, now: Now) -> tuple[list[str], Position | None]:
+        """Return the tasks to redrive, and how far the paged-out ones go if there are more."""
         if request.tasks or request.shared:
-            return list(request.tasks)
-        failed = self._store.failed_workflows(request.skill) if request.with_failed else []
-        dead = map(self._store.tasks.__getitem__, self._store.dead_letters(request.skill))
-        return [task.id for task in dead if not task.envelope.stands_for] + failed
+            return list(request.tasks), None
+        page = self._listing.newest(partial(_is_redrivable, request), request.after, PAGED_IN_LIMIT)
+        for (_, task), partition in page:
+            self._partitions.page_in(task, partition, now)
+        tasks = self._store.redrivable(request.skill, request.with_failed)
+        if request.after is not None:
+            # A task that an earlier page has redriven may have failed again by now.
+            ids = {task for (_, task), _ in page}
+            tasks = [t for t in tasks if t.id in ids and t.redriven_wall < request.begun_ns]
+        return [task.id for task in tasks], page[-1][0] if len(page) == PAGED_IN_LIMIT else None
+
+    def _page_in(self, task_id: str, now: Now) -> None:
+        """Load a task from any partition, with its ancestors and the children that may resume."""
+        tasks, partitions = self._store.tasks, self._partitions
+        for partition in () if task_id in tasks else tuple(partitions.by_number):
+            partitions.page_in(task_id, partition, now)
+        top = tasks.get(task_id)
+        if top is None or top.partition == LOCAL:
+            return
+        partitions.page_in_ancestors(top.envelope.parent, top.partition, now)
+        partitions.page_in_descendants(top, now)
 
     def _redrive(self, wanted: Iterable[str], request: RedriveWanted, now: Now) -> RedriveTold:
         plan = Plan(self._store, self._catalogue, request, now.wall_ns)
@@ -153,3 +185,9 @@ class Redrives:
         for task in entries:
             self._promotion.want(task)
             self._submissions.resume(task, now)
+
+
+def _is_redrivable(request: RedriveWanted, kind: Kind) -> bool:
+    """Return whether a request that names no tasks is for paged-out tasks of this kind."""
+    is_failed = request.with_failed and kind.state == FAILED and kind.is_workflow and kind.is_root
+    return (kind.state == DEAD or is_failed) and request.skill in ("", kind.skill)

@@ -41,6 +41,7 @@ from protocols.tasks.records import (
     Envelope,
     TasksRecorded,
 )
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.skills import KnownSkill, fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -105,6 +106,7 @@ class Submissions:
         ids: Ids,
         leaders: Leaders,
         store: TaskStore,
+        partitions: LedPartitions,
         pools: Pools,
         gate: Gate,
         outcomes: Outcomes,
@@ -118,6 +120,7 @@ class Submissions:
         self.ids = ids
         self._leaders = leaders
         self._store = store
+        self._partitions = partitions
         self._pools = pools
         self._gate = gate
         self._outcomes = outcomes
@@ -155,6 +158,13 @@ class Submissions:
             else spec
             for spec in specs
         ]
+        for spec in placed:
+            if spec.key and not self.page_in(
+                parent, spec.id or keyed_id(spec.space, spec.key), now
+            ):
+                raise Refused(
+                    "Busy", "a partition is changing its leader: try again", BUSY_RETRY_NS
+                )
         command = SubmitTasks(0, tuple(placed))
         planned = self.checks.plan(command, now)
         if isinstance(planned, bytes):
@@ -163,6 +173,10 @@ class Submissions:
         return self.accept(
             command, planned, parent.partition, parent.accepted_by, now, self.hint_below(parent)
         )
+
+    def page_in(self, parent: Task, task: str, now: Now) -> bool:
+        """Load a task that a parent's partition has paged out. Return False if that has to wait."""
+        return parent.partition == LOCAL or self._partitions.page_in(task, parent.partition, now)
 
     def id_below(self, parent: Task, space: str, key: str) -> str:
         """Return the id for a key that is unique only in one partition, as for scheduled runs."""

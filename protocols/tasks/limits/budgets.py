@@ -287,8 +287,10 @@ class Budgets:
             text = f"The{name[3:]} is at its end. Allow {' and '.join(more)} more?"
             key = f"budget/{keyed_id(str(since), text)}"
             asking = keyed_id(task.envelope.space, key)  # Its id if it was migrated from a shard.
+            self._submissions.page_in(task, asking, now)
             if asking not in self._store.tasks or self._store.tasks[asking].is_unasked:
                 asking = self._submissions.id_below(task, task.envelope.space, key)
+                self._submissions.page_in(task, asking, now)
             if budget.principal:
                 asking = self._shared_question(budget.principal, key, asking)
             question = self._store.tasks.get(asking)

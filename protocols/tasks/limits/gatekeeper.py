@@ -144,6 +144,8 @@ class Gatekeeper:
             task.waits_for = "its time"
             self._put_off(task, bounds.not_before_wall_ns)
             return False
+        if self._gate.backlog.turns_away(task):
+            return False
         if (bounds.run or bounds.skill.cache_ms) and not task.account.digest:
             digest = call_digest(envelope.space, envelope.skill, envelope.version, task.input)
             self._gate.note(task, digest=digest)

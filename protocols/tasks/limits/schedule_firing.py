@@ -20,11 +20,13 @@ from mesh.limits import SCHEDULES_PREFIX
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.bounds import SCHEDULE_QUEUE_LIMIT, QueuedRun, ScheduleState
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits.registers import Register, Registers, decoded
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.schedule import Schedule, current_schedule, state_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import FAILED, UNDECIDED, Task
@@ -80,6 +82,7 @@ class ScheduleFiring:
         self,
         leaders: Leaders,
         store: TaskStore,
+        partitions: LedPartitions,
         gate: Gate,
         registers: Registers,
         submissions: Submissions,
@@ -87,6 +90,7 @@ class ScheduleFiring:
     ) -> None:
         self._leaders = leaders
         self._store = store
+        self._partitions = partitions
         self._gate = gate
         self._registers = registers
         self._submissions = submissions
@@ -113,7 +117,10 @@ class ScheduleFiring:
     def is_running(self, state: ScheduleState) -> bool:
         """Return whether the task that a schedule last submitted is still open."""
         last = self._store.tasks.get(state.last_task)
-        return last is not None and last.state in UNDECIDED
+        if last is not None or not state.last_task:
+            return last is not None and last.state in UNDECIDED
+        found = self._partitions.paged_out(state.last_task, LOCAL)
+        return found is not None and found[1].state in UNDECIDED
 
     def _has_name(self, task: Task, schedule: Schedule, now: Now) -> bool:
         key, who = SCHEDULES_PREFIX + schedule.name, f"{task.id} {task.accepted_wall}"

@@ -2,13 +2,13 @@
 
 The gate only records which tasks have arrived, left or changed. At the end of the step,
 `limits/gatekeeper.py` checks those tasks and admits them. Most tasks have no bounds and pass at
-once.
+once, unless their queue is so long that they have to wait on disk (`paging/backlog.py`).
 
 Invariants:
     held-aside: a task at the gate is in the state accepted, and is in no queue.
 """
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -25,6 +25,9 @@ from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.task import ACCEPTED, UNDECIDED, WAITING, Task
 from protocols.wire import encode
 
+if TYPE_CHECKING:
+    from protocols.tasks.paging.backlog import Backlog
+
 
 class Gate:
     """The tasks of one custodian that have bounds or accounts.
@@ -36,8 +39,13 @@ class Gate:
     """
 
     def __init__(
-        self, exclusion: Exclusion, dirty: dict[Pool, None], outbox: CustodianOutbox
+        self,
+        exclusion: Exclusion,
+        backlog: "Backlog",
+        dirty: dict[Pool, None],
+        outbox: CustodianOutbox,
     ) -> None:
+        self.backlog = backlog
         self._exclusion = exclusion
         self._dirty = dirty
         self._outbox = outbox
@@ -48,7 +56,7 @@ class Gate:
 
     def enter(self, task: Task, is_first: bool = False) -> None:
         """Hold a task that is ready to run if it has bounds, and otherwise pass it on."""
-        if task.envelope.bounds is None:
+        if task.envelope.bounds is None and not self.backlog.turns_away(task):
             self._exclusion.enter(task, is_first)
             return
         task.is_aside = True
@@ -57,8 +65,14 @@ class Gate:
 
     def touch(self, task: Task) -> None:
         """Have a task checked, because it or its attempt has started, paused or ended."""
-        if task.envelope.bounds is not None or task.account != UNUSED:
+        if task.envelope.bounds is not None or task.is_aside or task.account != UNUSED:
             self.touched[task] = None
+
+    def forget(self, task: Task) -> None:
+        """Forget a task that was paged out. Only the cache may still have to hear of that."""
+        if not task.bounds.skill.cache_ms:
+            self.held.pop(task, None)
+            self.touched.pop(task, None)
 
     def open(self, task: Task) -> None:
         """Let a task through the gate."""

@@ -1,8 +1,12 @@
 """The partitions that this peer leads: where a task is, and the rows that each step changes."""
 
+from collections.abc import Callable
+
+from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
-from protocols.tasks.messages import NOT_HERE, PENDING, UNKNOWN
+from protocols.tasks.messages import CALL, NOT_HERE, PENDING, UNKNOWN
+from protocols.tasks.replication.index import PagedOut
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.snapshots import kept_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -19,8 +23,15 @@ class LedPartitions:
     """
 
     def __init__(
-        self, leaders: Leaders, store: TaskStore, questions: Questions, outbox: CustodianOutbox
+        self,
+        leaders: Leaders,
+        store: TaskStore,
+        questions: Questions,
+        outbox: CustodianOutbox,
+        page_in: Callable[[Partition, str, PagedOut, Now], bool],
     ) -> None:
+        """`page_in` loads a paged-out task with its family."""
+        self._page_in = page_in
         self._leaders = leaders
         self._store = store
         self._questions = questions
@@ -39,8 +50,39 @@ class LedPartitions:
         if partition != LOCAL:
             self._touched[partition] = True
 
-    def locate(self, task_id: str, partition: int, must_confirm: bool = True) -> Task | int:
-        """Find a task for a peer that takes this one for the leader of a partition.
+    def partition_of(self, task_id: str) -> int:
+        """Return the partition that an id belongs to."""
+        return self._leaders.partition_of(task_id)
+
+    def paged_out(self, task_id: str, partition: int) -> tuple[Partition, PagedOut] | None:
+        """Return where a task is if it is paged out. `LOCAL` stands for the id's own partition."""
+        led = self.by_number.get(self.partition_of(task_id) if partition == LOCAL else partition)
+        found = None if led is None else led.index.paged_out(task_id)
+        return None if led is None or found is None else (led, found)
+
+    def page_in(self, task_id: str, partition: int, now: Now) -> bool:
+        """Load a task if that partition has paged it out. Return False if it has to wait."""
+        task = self._store.tasks.get(task_id)
+        if task is not None and task.partition != LOCAL:  # A local call gives way to its twin.
+            return True
+        found = self.paged_out(task_id, partition)
+        return found is None or self._page_in(found[0], task_id, found[1], now)
+
+    def has(self, task_id: str, partition: int) -> bool:
+        """Return whether this partition has a task, in memory or paged out."""
+        task = self._store.tasks.get(task_id)
+        is_here = task is not None and task.partition == partition
+        return is_here or self.paged_out(task_id, partition) is not None
+
+    def locate(
+        self, task_id: str, partition: int, now: Now, must_confirm: bool = True
+    ) -> Task | int:
+        """Page a task in if that is needed, and then find it as `look_for` does."""
+        is_ready = self.page_in(task_id, partition, now)
+        return self.look_for(task_id, partition, must_confirm) if is_ready else PENDING
+
+    def look_for(self, task_id: str, partition: int, must_confirm: bool = True) -> Task | int:
+        """Find a task that is not paged out, for a peer that takes this one for its leader.
 
         With `LOCAL` for the partition, the peer asks for whatever is here. That a partition
         lacks the task is confirmed by a majority, unless the caller is about to commit anyway.
@@ -61,8 +103,28 @@ class LedPartitions:
             return UNKNOWN
         if must_confirm:
             self.confirm(partition)
-        forward = self.by_number[partition].forwards.get(task_id)
+        forward = self.by_number[partition].forward(task_id)
         return UNKNOWN if forward is None else forward.partition
+
+    def page_in_ancestors(self, parent: str, partition: int, now: Now) -> None:
+        """Load a task and its ancestors, because it is about to get an undecided child."""
+        seen = {""}
+        while parent not in seen and self.page_in(parent, partition, now):
+            seen.add(parent)
+            above = self._store.tasks.get(parent)
+            parent = "" if above is None else above.envelope.parent
+
+    def page_in_descendants(self, top: Task, now: Now) -> None:
+        """Load all tasks that a task's steps have called, even those that they have given up."""
+        tasks, seen = self._store.tasks, {"", top.id}
+        left = [] if top.partition == LOCAL else [top]
+        while left:
+            steps = left.pop().steps
+            for step in () if steps is None else tuple(steps.by_place.values()):
+                child = (step.child or step.source) if step.kind == CALL else ""
+                if child not in seen and self.page_in(child, top.partition, now):
+                    seen.add(child)
+                    left += [tasks[child]] if child in tasks else []
 
     def copies(self, task: Task) -> int:
         """Return how many copies to show for a task. It has one until its partition commits it."""
@@ -70,8 +132,9 @@ class LedPartitions:
         is_committed = partition is not None and partition.has_committed(task.id)
         return self._leaders.copies(task.partition) if is_committed else 1
 
-    def end_step(self) -> None:
-        """Write the rows of the tasks that have changed, and commit."""
+    def write(self) -> list[Task]:
+        """Write the rows of the tasks that have changed. Return those that may be idle now."""
+        written: list[Task] = []
         changed, stepped, store = self._outbox.changed, self._outbox.stepped, self._store
         for task_id, number in changed.items():
             if number not in self.by_number:
@@ -82,29 +145,34 @@ class LedPartitions:
             else:
                 kept = kept_of(task, store, with_steps=False)
                 self.change(number).write_task(task, kept, self._questions.told_at(task))
+                written.append(task)
         for task_id, number in stepped.items():
             if task_id not in changed and number in self.by_number:
                 self.change(number).write_steps(store.tasks[task_id])
         changed.clear()
         stepped.clear()
+        return written
+
+    def commit(self) -> None:
+        """Commit what this step has written."""
         for number, must_confirm in self._touched.items():
             self.by_number[number].commit(must_confirm)
         self._touched.clear()
 
     @property
     def has_changes(self) -> bool:
-        """Whether `end_step` has anything to do."""
+        """Whether `write` or `commit` has anything to do."""
         return bool(self._outbox.changed or self._outbox.stepped or self._touched)
 
     def check(self) -> None:
         """Assert that every replicated task has current rows, and that no others have any."""
-        counts = dict.fromkeys(self.by_number, 0)
+        tasks: dict[int, list[str]] = {number: [] for number in self.by_number}
         for task in self._store.tasks.values():
             if task.partition != LOCAL:
-                assert task.partition in counts, "rows-are-current: its partition is not led here"
-                counts[task.partition] += 1
+                assert task.partition in tasks, "rows-are-current: its partition is not led here"
+                tasks[task.partition].append(task.id)
                 kept = kept_of(task, self._store, with_steps=False)
                 told = self._questions.told_at(task)
                 self.by_number[task.partition].check_task(task, kept, told)
-        for number, count in counts.items():
-            assert count == len(self.by_number[number]), "rows-are-current: rows of no task"
+        for number, mine in tasks.items():
+            self.by_number[number].check(mine)

@@ -1,60 +1,27 @@
-"""One partition as its leader has it in memory: it reads the rows once, and writes what changes.
-
-All that one step changes in a partition takes effect together. Usually that is one commit. A change
-that is too large for one is first staged in several commits, and then applied in as many. A new
-leader finishes applying it if its last part was staged, and discards it otherwise.
+"""One partition as its leader has it: it reads tasks from rows, and writes what changes.
 
 Invariants:
     rows-are-current: at the end of a step, the rows of a task say what the task is.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Iterable
 from hashlib import blake2b
-from typing import Protocol
 
 import msgspec
 
-from protocols.signals import RowChanges
 from protocols.tasks.messages import NIL
 from protocols.tasks.records import KeptTask
 from protocols.tasks.replication import tables
+from protocols.tasks.replication.index import Index, PagedOut
+from protocols.tasks.replication.rows import PartitionRows, Rows
 from protocols.tasks.replication.snapshots import kept_step, kept_steps
-from protocols.tasks.replication.tables import Forward, Staged, StoredTask
+from protocols.tasks.replication.tables import Forward, Row, StoredTask
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.steps import MAIL, Steps
 from protocols.tasks.state.task import Task
 from protocols.wire import encode
 
-COMMIT_BYTES = 2 * tables.PIECE_BYTES
-"""Changes of more than this many bytes are staged."""
-ROW_BYTES = 16
-"""What a change takes in a commit beside its key and value."""
-PAGE_ROWS = 4096
-LAST_KEY = b"\xff"
 NO_VALUES = (NIL, ())
-
-
-class RowRead(Protocol):
-    """A row that was read."""
-
-    @property
-    def key(self) -> bytes:
-        """Its key."""
-
-    @property
-    def value(self) -> bytes:
-        """Its value."""
-
-
-class Rows(Protocol):
-    """The rows of a partition that this peer leads."""
-
-    def scan(self, start: bytes, end: bytes, max_rows: int) -> Sequence[RowRead]:
-        """Return the first rows with `start <= key < end`. There are none only at the end."""
-
-
-RowsOf = Callable[[int], Rows]
-"""Returns the rows of a partition, or raises `Refused` if this peer does not lead it."""
 
 
 class _Written:
@@ -79,42 +46,54 @@ class Partition:
     """The rows of one partition during one leadership.
 
     Attributes:
-        forwards: The ids of this partition that other partitions have claimed.
+        has_forwards: Whether other partitions may have claimed ids of this one.
         registers: The values of its registers, by name.
     """
 
-    def __init__(self, number: int, outbox: CustodianOutbox) -> None:
+    def __init__(self, number: int, stored: Rows, outbox: CustodianOutbox) -> None:
         self.number = number
         self._outbox = outbox
-        self.forwards: dict[str, Forward] = {}
+        self.rows = PartitionRows(number, stored, outbox)
+        self.index = Index(self.rows)
+        self.has_forwards = False
         self.registers: dict[str, bytes] = {}
         self._written: dict[str, _Written] = {}
+        """The tasks that are in memory."""
         self._pieces: dict[bytes, int] = {}
-        """How many rows each long value takes."""
-        self._changes: dict[bytes, bytes | None] = {}
+        """How many rows each of their long values takes."""
         self._next_rank = 0
 
     # Reading.
 
-    def load(self, rows: Rows) -> tuple[list[StoredTask], list[bytes]]:
-        """Read all rows. Return the tasks, oldest first, and the keys of what cannot be read."""
-        found: dict[bytes, bytes] = {}
-        start = b""
-        while page := rows.scan(start, LAST_KEY, PAGE_ROWS):
-            found.update((row.key, row.value) for row in page)
-            start = page[-1].key + b"\0"
-        unreadable = self._finish_staged(found)
-        values, self._pieces = tables.joined(found)
-        for key, value in values.items():
+    def load(self) -> tuple[list[StoredTask], list[bytes]]:
+        """Read all but the paged-out tasks. Return them, and the keys of what cannot be read."""
+        rows = self.rows
+        unreadable = rows.finish_staged() + self.index.load()
+        self.has_forwards = bool(rows.first(tables.FORWARDS, 1))
+        registers, self._pieces = tables.joined(dict(rows.all_before_step(tables.REGISTERS)))
+        for key, value in registers.items():
             try:
-                if key.startswith(tables.FORWARDS):
-                    task = key.removeprefix(tables.FORWARDS).decode()
-                    self.forwards[task] = tables.forward_decoder.decode(value)
-                elif key.startswith(tables.REGISTERS):
-                    self.registers[key.removeprefix(tables.REGISTERS).decode()] = value
+                self.registers[key.removeprefix(tables.REGISTERS).decode()] = value
             except tables.UNREADABLE:
                 unreadable.append(key)
+        prefixes = self.index.resident() if self.index.exists else [tables.TASKS]
+        tasks, bad = self.read(row for each in prefixes for row in rows.all_before_step(each))
+        return tasks, unreadable + bad
+
+    def rows_of(self, task: str, paged_out: PagedOut) -> list[Row]:
+        """Return the rows of a paged-out task."""
+        prefix = tables.prefix_of(task)
+        if not paged_out.rows:
+            return list(self.rows.all_before_step(prefix))
+        keys = [prefix + bytes((letter,)) for letter in paged_out.rows]
+        return [(key, value) for key in keys if (value := self.rows.get(key)) is not None]
+
+    def read(self, rows: Iterable[Row]) -> tuple[list[StoredTask], list[bytes]]:
+        """Return the tasks in these rows, oldest first, and the keys of what cannot be read."""
+        values, pieces = tables.joined(dict(rows))
+        self._pieces |= pieces
         tasks: list[StoredTask] = []
+        unreadable: list[bytes] = []
         for prefix, mine in tables.grouped(values.items()):
             try:
                 tasks.append(tables.read_task(prefix, mine))
@@ -124,22 +103,6 @@ class Partition:
                 self._note(tasks[-1], mine)
         tasks.sort(key=lambda task: (task.whole.accepted_wall_ns, task.head.rank))
         return tasks, unreadable
-
-    def _finish_staged(self, rows: dict[bytes, bytes]) -> list[bytes]:
-        keys = [key for key in rows if key.startswith(tables.STAGED)]
-        try:
-            parts = [tables.staged_decoder.decode(rows.pop(key)) for key in keys]
-        except tables.UNREADABLE:
-            return keys
-        for key, part in zip(keys, parts, strict=True):
-            changes = part.changes if parts[-1].is_last else ()
-            self._outbox.commit(self.number, (*changes, (key, None)))
-            for changed, value in changes:
-                if value is None:
-                    rows.pop(changed, None)
-                else:
-                    rows[changed] = value
-        return []
 
     def _note(self, stored: StoredTask, rows: dict[bytes, bytes]) -> None:
         written = self._written[stored.whole.accepted.task] = _Written(stored.head.rank)
@@ -157,10 +120,27 @@ class Partition:
         if task.steps is not None:
             task.steps.changed = {}
 
+    def rank_of(self, task: str) -> int:
+        """Return the number that orders a task among those accepted at the same instant."""
+        return self._written[task].rank
+
+    def forward(self, task: str) -> Forward | None:
+        """Return which other partition has claimed an id, if any has."""
+        value = self.rows.get(tables.FORWARDS + task.encode()) if self.has_forwards else None
+        return None if value is None else _forward_in(value)
+
+    def forwards_after(self, task: str, most: int) -> list[str]:
+        """Return the next ids that other partitions have claimed."""
+        start = tables.FORWARDS + task.encode() + b"\0"
+        rows = self.rows.scan(start, tables.end_of(tables.FORWARDS), most)
+        return [key.removeprefix(tables.FORWARDS).decode(errors="replace") for key, _ in rows]
+
     def has_committed(self, task: str) -> bool:
         """Return whether the first rows of a task are committed."""
         written = self._written.get(task)
-        return written is not None and not self._outbox.is_held(written.ticket)
+        if written is None:
+            return self.index.paged_out(task) is not None
+        return not self._outbox.is_held(written.ticket)
 
     # Writing.
 
@@ -170,6 +150,7 @@ class Partition:
         if written is None:
             written = self._written[task.id] = _Written(self._next_rank, self._outbox.ticket())
             self._next_rank += 1
+            self.index.set_resident(task.id, True)
         prefix = tables.prefix_of(task.id)
         head = tables.head_value(kept, written.rank, told)
         if (digest := _digest(head)) != written.digest:
@@ -218,18 +199,31 @@ class Partition:
         if written is None:
             return
         prefix = tables.prefix_of(task)
+        self.index.set_resident(task, False)
         self._put(prefix + tables.HEAD, None)
         if written.has_input:
             self._put(prefix + tables.INPUT, None)
         self._write_steps(prefix, None, written)
 
+    def let_go(self, task: str) -> bytes:
+        """Forget a task that is paged out, and return its `PagedOut.rows`."""
+        if not self.index.exists:
+            self.index.create(self._written)
+        self.index.set_resident(task, False)
+        written, prefix = self._written.pop(task), tables.prefix_of(task)
+        long = [key for key in self._pieces if key.startswith(prefix)]
+        for key in long:
+            del self._pieces[key]
+        if long or written.ranks or written.values != NO_VALUES:
+            return b""
+        return tables.HEAD + tables.INPUT if written.has_input else tables.HEAD
+
     def set_forward(self, task: str, forward: Forward | None) -> None:
         """Say which other partition has claimed an id, or that none has."""
         if forward is None:
-            del self.forwards[task]
             self._put(tables.FORWARDS + task.encode(), None)
         else:
-            self.forwards[task] = forward
+            self.has_forwards = True
             self._put(*tables.forwarding_row(task, forward.partition, forward.nonce))
 
     def set_register(self, name: str, value: bytes | None) -> None:
@@ -241,30 +235,21 @@ class Partition:
         self._put(tables.REGISTERS + name.encode(), value)
 
     def _put(self, key: bytes, value: bytes | None) -> None:
+        changes = self.rows.changes
         before = self._pieces.pop(key, 1) if self._pieces else 1
         for number in range(1, before):
-            self._changes[tables.piece_key(key, number)] = None
+            changes[tables.piece_key(key, number)] = None
         if value is None or len(value) <= tables.PIECE_BYTES:
-            self._changes[key] = value
+            changes[key] = value
         else:
             pieces = tables.pieces_of(key, value)
             self._pieces[key] = len(pieces)
-            self._changes.update(pieces)
+            changes.update(pieces)
 
     def commit(self, must_confirm: bool) -> None:
         """Commit what this step has changed, or confirm its reads if it has changed nothing."""
-        if not (self._changes or must_confirm):
-            return
-        parts = _parts_of(self._changes)
-        self._changes = {}
-        if len(parts) == 1:
-            self._outbox.commit(self.number, parts[0])
-            return
-        keys = [tables.STAGED + b"%08d" % number for number in range(len(parts))]
-        for key, part in zip(keys, parts, strict=True):
-            self._outbox.commit(self.number, ((key, encode(Staged(part, key == keys[-1]))),))
-        for key, part in zip(keys, parts, strict=True):
-            self._outbox.commit(self.number, (*part, (key, None)))
+        self.index.end_step()
+        self.rows.commit(must_confirm)
 
     def check_task(self, task: Task, kept: KeptTask, told: tuple[str, ...]) -> None:
         """Assert that the rows of a task are current."""
@@ -276,24 +261,18 @@ class Partition:
         is_current = steps is written.steps and (steps is None or not steps.changed)
         assert is_current, f"rows-are-current: the steps of {task.id} are old"
 
-    def __len__(self) -> int:
-        """Return how many tasks have rows."""
-        return len(self._written)
+    def check(self, tasks: list[str]) -> None:
+        """Assert that these are the tasks in memory, and that the index is right."""
+        assert len(tasks) == len(self._written), "rows-are-current: rows of no task"
+        self.index.check(tasks)
 
 
 def _digest(head: bytes) -> bytes:
     return blake2b(head, digest_size=16).digest()
 
 
-def _parts_of(changes: dict[bytes, bytes | None]) -> list[RowChanges]:
-    """Split changes into parts that each fit into a commit. There is at least one."""
-    parts: list[list[tuple[bytes, bytes | None]]] = [[]]
-    size = 0
-    for key, value in changes.items():
-        more = len(key) + len(value or b"") + ROW_BYTES
-        if size + more > COMMIT_BYTES:
-            parts.append([])
-            size = 0
-        parts[-1].append((key, value))
-        size += more
-    return [tuple(part) for part in parts]
+def _forward_in(value: bytes) -> Forward | None:
+    try:
+        return tables.forward_decoder.decode(value)
+    except tables.UNREADABLE:
+        return None

@@ -23,11 +23,12 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from protocols.machine import MILLISECOND_NS
+from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.ids import HINT_LENGTH, LOCAL, was_drawn_for_local_store
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.snapshots import kept_bytes, kept_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import Questions
@@ -59,8 +60,14 @@ class Promotion:
     """Moves the local tasks of one custodian into their partitions."""
 
     def __init__(
-        self, leaders: Leaders, store: TaskStore, questions: Questions, outbox: CustodianOutbox
+        self,
+        leaders: Leaders,
+        store: TaskStore,
+        partitions: LedPartitions,
+        questions: Questions,
+        outbox: CustodianOutbox,
     ) -> None:
+        self._partitions = partitions
         self._leaders = leaders
         self._store = store
         self._questions = questions
@@ -138,7 +145,9 @@ class Promotion:
 
     def _can_move_at_once(self, task: Task) -> bool:
         is_led = self._leaders.partition_of(task.id) in self._leaders.terms
-        return is_led and not (self.is_held_back(task) or self._outbox.is_full)
+        if not is_led or self.is_held_back(task) or self._outbox.is_full:
+            return False
+        return self._partitions.paged_out(task.id, LOCAL) is None  # It would give way to its twin.
 
     def is_held_back(self, task: Task) -> bool:
         """Return whether a task stays local for now, even if this peer leads its partition."""
@@ -173,8 +182,9 @@ class Promotion:
 
     # A step.
 
-    def move(self, now: int) -> list[Task]:
+    def move(self, moment: Now) -> list[Task]:
         """Move what is due. Return the tasks that were frozen, which have to leave the store."""
+        now = moment.monotonic_ns
         if self._out or self._slow:
             self._look_at_attempts(now)
         while self._awaited and self._awaited[0][0] <= now:
@@ -196,7 +206,7 @@ class Promotion:
                 ready.setdefault(partition, []).extend(self._take_batch(ending))
         frozen: list[Task] = []
         for partition, tasks in ready.items():
-            frozen += self._move(partition, tasks)
+            frozen += self._move(partition, tasks, moment)
         return frozen
 
     def _move_if_open(self, ids: list[str], now: int) -> None:
@@ -258,12 +268,14 @@ class Promotion:
             del self._backlog[ending]
         return batch
 
-    def _move(self, partition: int, tasks: Iterable[Task]) -> list[Task]:
+    def _move(self, partition: int, tasks: Iterable[Task], now: Now) -> list[Task]:
         store = self._store
         chosen: dict[Task, None] = {}
         for task in tasks:
             if store.tasks.get(task.id) is task and task.partition == LOCAL and task not in chosen:
-                chosen |= group_of(task, store)
+                group = group_of(task, store)
+                if not self._gives_way(group, partition, now):
+                    chosen |= group
         if not chosen:
             return []
         frozen = {t.id: Frozen(kept_of(t, store), self._questions.told_at(t)) for t in chosen}
@@ -279,6 +291,17 @@ class Promotion:
             store.replicate(task, partition)
         self._written.setdefault(partition, {}).update(frozen)
         return []
+
+    def _gives_way(self, group: Iterable[Task], partition: int, now: Now) -> bool:
+        """Load the paged-out twin of a local task, which drops its group, and say if it has one."""
+        for task in group:
+            if self._partitions.paged_out(task.id, partition) is not None:
+                if self._partitions.page_in(task.id, partition, now):
+                    self.has_moved = True
+                else:
+                    self._put_off(task)
+                return True
+        return False
 
     def written(self) -> None:
         """Take note that this step's commits have been made."""

@@ -8,7 +8,7 @@ from protocols.tasks.bounds import UNUSED
 from protocols.tasks.messages import NIL
 from protocols.tasks.parameters import HISTORY_LIMIT
 from protocols.tasks.records import NO_STATUS, Accepted, KeptAttempt, KeptStep, KeptTask, TasksKept
-from protocols.tasks.state.steps import Steps, size_of
+from protocols.tasks.state.steps import MAIL, Steps, size_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, Task, end_of
 
@@ -66,6 +66,28 @@ def kept_steps(steps: Steps) -> Iterator[KeptStep]:
 def kept_step(step: KeptStep) -> KeptStep:
     """Return a step without the value that its child stores."""
     return msgspec.structs.replace(step, value=NIL) if step.child and not step.is_own else step
+
+
+def stored_steps(kept: KeptTask) -> Steps | None:
+    """Return the steps of a task in its snapshot form, or None if it has none."""
+    if not (kept.steps or kept.state != NIL or kept.status is not None):
+        return None
+    steps = Steps()
+    steps.clear(msgspec.Raw(kept.state).copy())
+    for step in map(own, kept.steps):
+        (steps.post if step.kind == MAIL else steps.put)(step)
+    steps.put_parts(0, kept.parts)
+    steps.status = kept.status or steps.status
+    steps.awaited = kept.awaited
+    return steps
+
+
+def own(step: KeptStep) -> KeptStep:
+    """Return a step with copied values, which do not keep their whole record in memory."""
+    if step.value == NIL and step.body == NIL:
+        return step
+    value, body = msgspec.Raw(step.value).copy(), msgspec.Raw(step.body).copy()
+    return msgspec.structs.replace(step, value=value, body=body)
 
 
 def records_of_kept(tasks: Iterable[KeptTask]) -> Iterator[TasksKept]:

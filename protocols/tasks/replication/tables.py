@@ -12,6 +12,8 @@ that it concerns: a step of a workflow is one small row, however long the histor
     r/NAME        a register: a rate limit, a principal's budget or a schedule's name
     w/NUMBER      a `Staged` part of a change that is too large for one commit
 
+`index.py` has the other tables, which say where to find the tasks that are not in memory.
+
 A value of over `PIECE_BYTES` goes on in further rows, whose keys add the byte 255 and a number.
 """
 
@@ -27,7 +29,7 @@ from protocols.tasks.state.steps import MAIL
 from protocols.wire import encode
 
 TASKS, FORWARDS, REGISTERS, STAGED = b"t/", b"f/", b"r/", b"w/"
-HEAD, INPUT, VALUES, STEP, LETTER = b"h", b"i", b"v", b"s", b"m"
+HEAD, INPUT, VALUES, STEP, LETTER, PAGED_OUT = b"h", b"i", b"v", b"s", b"m", b"z"
 INLINE_BYTES = 512
 """An input of up to this size is part of its task's head."""
 PIECE_BYTES = 2 * 1024 * 1024
@@ -85,6 +87,11 @@ UNREADABLE = (msgspec.MsgspecError, RecursionError, UnicodeDecodeError)
 def prefix_of(task: str) -> bytes:
     """Return what the keys of a task's rows begin with."""
     return TASKS + task.encode() + b"\0"
+
+
+def end_of(prefix: bytes) -> bytes:
+    """Return a key that sorts after all keys with this prefix, and before all later ones."""
+    return prefix[:-1] + bytes((prefix[-1] + 1,)) if prefix else _PIECE
 
 
 def step_key(prefix: bytes, place: str, is_letter: bool) -> bytes:

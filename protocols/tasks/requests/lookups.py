@@ -358,7 +358,8 @@ class Lookups:
             )
             event = events.GivenAnswered(request, "Unreachable", text)
         elif isinstance(command, commands.SendToTask):
-            event = events.GivenAnswered(request, "UnknownTask", f"no peer knows a task {task!r}")
+            text = f"no peer knows a task {task!r}: it may have ended long ago and expired"
+            event = events.GivenAnswered(request, "UnknownTask", text)
         else:
             text = "the question is no longer open: its task has ended"
             event = events.GivenAnswered(request, "QuestionEnded", text)

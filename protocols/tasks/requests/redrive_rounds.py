@@ -19,10 +19,12 @@ class RedriveRounds:
 
     Attributes:
         redriven: The tasks that were redriven.
+        has_more: Whether a member has more tasks to redrive than one request takes.
     """
 
     def __init__(self, wanted: tuple[str, ...]) -> None:
         self.redriven: dict[str, None] = {}
+        self.has_more = False
         self._reasons = dict.fromkeys(wanted, UNKNOWN_HERE)
         """Why tasks are not redriven."""
         self._waiting: dict[str, dict[str, None]] = {}
@@ -36,6 +38,11 @@ class RedriveRounds:
         self._answered: set[str] = set()
         """The tasks of this round that some member has said that it has."""
         self._rounds = 1
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the answer to the client can name further tasks."""
+        return len(self.redriven) + len(self._reasons) < REDRIVEN_LIMIT
 
     def told(self, asked: RedriveWanted, message: RedriveTold) -> None:
         """Take one member's answer."""

@@ -57,6 +57,8 @@ ELECTION_NS = 5 * SECOND_NS
 """How long after the loss of a leader its successor is waited for."""
 PAGES_NS = 10 * SECOND_NS
 """How much longer a list of many pages may take."""
+SEARCH_NS = 3 * SECOND_NS
+"""How long a search for text goes on, before it says how far it got."""
 QUESTIONS_BYTES = 16 * 1024 * 1024
 """Of the questions that all members together tell for one list."""
 
@@ -77,6 +79,7 @@ class _Survey:
         importing: The partitions that members were sending tasks to in this round.
         has_lost_member: A member went down without an answer, and may have done what was asked.
         left: How many more tasks or questions each member has than it has told.
+        searched_to: How far each member has searched, if it has older tasks.
     """
 
     def __init__(self, command: Command, message: AboutAll, begun: int) -> None:
@@ -95,6 +98,7 @@ class _Survey:
         self.views: dict[str, TaskView] = {}
         self.questions: dict[str, QuestionView] = {}
         self.left: dict[bytes, int] = {}
+        self.searched_to: dict[bytes, tuple[int, str]] = {}
         self.size = 0
         self.redrive = RedriveRounds(command.tasks if isinstance(command, RedriveTasks) else ())
 
@@ -159,6 +163,7 @@ class Surveys:
                 survey.again_at = now + SOON_NS
                 return
             survey.waiting = dict.fromkeys((self._me, *self._catalogue.members), 0)
+            survey.searched_to.clear()
             if question := _question_of(survey.command):
                 survey.absent = self._leaders.absent_keepers_of_question(question)
                 survey.known = self._leaders.known_peers()
@@ -205,7 +210,10 @@ class Surveys:
         return tuple([each for each in range(self._leaders.count) if each not in survey.covered])
 
     def _ask(self, peer: bytes, survey: _Survey, told: int) -> None:
-        self._outbox.send(peer, replace(survey.message, skip=told) if told else survey.message)
+        message = survey.message
+        if isinstance(message, messages.TasksWanted):
+            message = replace(message, skip=told, after=survey.searched_to.get(peer))
+        self._outbox.send(peer, message)
 
     # What members say.
 
@@ -230,6 +238,9 @@ class Surveys:
         if survey is None or message.skip != survey.waiting[link]:
             return
         assert isinstance(survey.command, ListTasks), "tasks were asked for"
+        before, reached = survey.searched_to.get(link), message.searched_to
+        if before is not None and reached is not None and reached >= before:
+            return  # It repeats an earlier page, which had no match.
         views = [decoded_view(link, encoded, self._outbox) for encoded in message.views]
         for view in views:
             if view is None:
@@ -240,7 +251,12 @@ class Surveys:
         told = survey.waiting[link] = message.skip + len(views)
         survey.size += sum(map(len, message.views))
         is_enough = told >= _most(survey.command) or survey.size >= LISTED_EVERYWHERE_BYTES
-        if message.left and views and not is_enough:
+        survey.searched_to.pop(link, None)
+        if reached is not None:
+            survey.searched_to[link] = reached
+            is_text = survey.command.only is not None and survey.command.only.text
+            is_enough = is_enough or now >= survey.begun + (SEARCH_NS if is_text else PAGES_NS)
+        if (reached is not None or (message.left and views)) and not is_enough:
             latest = survey.begun + ELECTION_NS + PAGES_NS
             survey.round_ends = min(now + self._parameters.lookup_ns, latest)
             self._ask(link, survey, told)
@@ -254,7 +270,19 @@ class Surveys:
         if survey is None:
             return
         assert isinstance(survey.message, messages.RedriveWanted), "a redrive was asked for"
+        before, reached = survey.searched_to.get(link), message.searched_to
         survey.redrive.told(survey.message, message)
+        if before is not None and reached is not None and reached >= before:
+            return  # It repeats an earlier page.
+        survey.searched_to.pop(link, None)
+        if reached is not None:
+            survey.searched_to[link] = reached
+            if now < survey.begun + PAGES_NS and survey.redrive.has_room:
+                survey.round_ends = now + self._parameters.lookup_ns
+                page = replace(survey.message, after=reached, begun_ns=message.begun_ns)
+                self._outbox.send(link, page)
+                return
+            survey.redrive.has_more = True
         self._answered(link, survey, message, now)
 
     def questions_found(self, link: bytes, message: messages.QuestionsFound, now: int) -> None:
@@ -307,10 +335,9 @@ class Surveys:
         event: msgspec.Struct
         match command:
             case ListTasks():
-                by = ("accepted_wall_ns",) if command.only is None else ("accepted_wall_ns", "task")
-                newest = heapq.nlargest(_most(command), survey.views.values(), key=attrgetter(*by))
+                newest, unsearched = _newest(command, survey)
                 left += len(survey.views) - len(newest)
-                event = TasksListed(command.request, tuple(newest), silent, left, missing)
+                event = TasksListed(command.request, newest, silent, left, missing, unsearched)
             case RedriveTasks():
                 unsure = self._why_unsure(survey)
                 reasons = dict(survey.redrive.refused())
@@ -323,7 +350,15 @@ class Surveys:
                 for task in [task for task, why in reasons.items() if why == UNKNOWN_HERE]:
                     reasons[task] = self._lookups.why_out_of_reach(task) or UNKNOWN_HERE
                 redriven, refused = tuple(survey.redrive.redriven), tuple(reasons.items())
-                event = TasksRedriven(command.request, redriven, refused, silent, missing, unknown)
+                event = TasksRedriven(
+                    command.request,
+                    redriven,
+                    refused,
+                    silent,
+                    missing,
+                    unknown,
+                    survey.redrive.has_more,
+                )
             case ListQuestions():
                 order = attrgetter("asked_wall_ns", "task", "place")
                 found = sorted(survey.questions.values(), key=order)
@@ -402,6 +437,20 @@ def _message_for(command: Command) -> AboutAll:
             f"the user name and the key of an answer can each have at most {NAME_LIMIT} characters",
         )
     return messages.KeeperWanted(0, command.question)
+
+
+def _newest(
+    command: ListTasks, survey: _Survey
+) -> tuple[tuple[TaskView, ...], tuple[int, str] | None]:
+    """Return the tasks of a list, and where to go on if it is short because a search was cut off.
+
+    The list ends where the first member stopped, so that it has no gaps.
+    """
+    position = attrgetter("accepted_wall_ns", "task")
+    reached = max(survey.searched_to.values(), default=None)
+    views = [view for view in survey.views.values() if reached is None or position(view) >= reached]
+    newest = tuple(heapq.nlargest(_most(command), views, key=position))
+    return newest, reached if len(newest) < _most(command) else None
 
 
 def _rest_of(survey: _Survey) -> AboutAll | None:

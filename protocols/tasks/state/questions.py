@@ -21,23 +21,18 @@ from protocols.tasks.messages import (
     ASK,
     NIL,
     OPEN,
-    QUESTIONS_LIMIT,
     KeeperFound,
     KeeperWanted,
     Question,
-    QuestionsFound,
-    QuestionsWanted,
     QuestionView,
 )
 from protocols.tasks.records import KeptStep, QuestionsToldRecorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
-from protocols.wire import NAME_LIMIT, encode
+from protocols.wire import NAME_LIMIT
 
 ID_LENGTH = 10
-LIST_BYTES = 1024 * 1024
-"""The maximum size of the questions in one list."""
 ABOUT_LIMIT = 4 * 1024
 """If a question's `about` has more bytes than this, a list shows only its size."""
 CLOSED_LIMIT = 10_000
@@ -186,24 +181,13 @@ class Questions:
 
     # Requests from peers, including this one.
 
-    def wanted(self, message: QuestionsWanted) -> QuestionsFound:
-        """Return the open questions, or the one question that the request names."""
-        if message.question:
-            found = self.find(message.question)
-            views = () if found is None else (self._view(*found, is_whole=True),)
-            return QuestionsFound(message.request, views)
-        listed: list[QuestionView] = []
-        size = 0
-        for question in islice(self._open, min(message.limit, QUESTIONS_LIMIT)):
-            found = self.find(question)
-            assert found is not None, "open-questions: an open one is not here"
-            view = self._view(*found)
-            size += len(encode(view))
-            if size > LIST_BYTES:
-                break
-            listed.append(view)
-        left = len(self._open) - len(listed)
-        return QuestionsFound(message.request, tuple(listed), left)
+    def __len__(self) -> int:
+        """Return how many questions are open."""
+        return len(self._open)
+
+    def open(self, most: int) -> list[str]:
+        """Return the ids of the first open questions."""
+        return list(islice(self._open, most))
 
     def keeper(self, message: KeeperWanted) -> KeeperFound:
         """Return the task and place of a question, even if another peer leads that task now."""
@@ -222,10 +206,15 @@ class Questions:
         """Return the task and place of an open or closed question, or two empty strings."""
         return self._open.get(question) or self._closed.get(question, ("", ""))
 
-    def view(self, question: str) -> QuestionView | None:
-        """Return a question in the short form used in lists, or None if it is not here."""
+    def view(self, question: str, is_whole: bool = False) -> QuestionView | None:
+        """Return a question, by default in the short form used in lists, or None."""
         found = self.find(question)
-        return None if found is None else self._view(*found)
+        return None if found is None else self._view(*found, is_whole)
+
+    def views_at(self, task: Task) -> list[QuestionView]:
+        """Return the open and closed questions of a task, in the short form."""
+        steps = () if task.steps is None else task.steps.by_place.values()
+        return [self._view(task, step) for step in steps if step.kind == ASK]
 
     def _view(self, task: Task, step: KeptStep, is_whole: bool = False) -> QuestionView:
         # A closed question has no body any more, so only its label can be shown.

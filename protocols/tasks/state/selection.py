@@ -1,7 +1,6 @@
 """Which of a custodian's tasks fit a `Selection`."""
 
 from protocols.tasks.messages import Selection
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import Task
 
 
@@ -35,13 +34,3 @@ def _words(task: Task) -> str:
         f"{task.id}\n{task.key}\n{task.envelope.skill}\n{task.progress}\n"
         f"{task.error_kind}: {task.error_message}"
     )
-
-
-def run_of(store: TaskStore, top: str) -> list[Task]:
-    """Return a task and its descendants that are here, parents before children."""
-    ids, seen = [top], {top}
-    for each in ids:
-        below = [child for child in store.children.get(each, ()) if child not in seen]
-        seen.update(below)
-        ids.extend(below)
-    return [store.tasks[each] for each in ids if each in store.tasks]

@@ -1,9 +1,9 @@
 """The tasks of one custodian in memory, with their askers, retention and totals.
 
-An *asker* is a step, a parent or a client that wants a task's result. A task that has ended is
-retained for a while on one of three shelves: dead letters, workflows, and all others. A child that
-a step of an undecided task refers to is never evicted, and the descendants of a workflow are
-retained with it.
+An *asker* is a step, a parent or a client that wants a task's result. A local task that has
+ended is retained for a while on one of three shelves: dead letters, workflows, and all others. A
+child that a step of an undecided task refers to is never evicted, and the descendants of a workflow
+are retained with it. Replicated tasks are on no shelf, because they are paged out (`paging/`).
 
 Invariants:
     one-place: an accepted task waits in a queue or for its key, runs, waits for a retry or for
@@ -15,9 +15,7 @@ Invariants:
 """
 
 from collections import OrderedDict
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
-from itertools import chain
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -25,7 +23,7 @@ import msgspec
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import CALL, DONE, OPEN
-from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
 from protocols.tasks.state.steps import Steps, ended_call, is_stray, is_undo
 from protocols.tasks.state.task import (
@@ -87,10 +85,6 @@ class Shelf:
         self._taken(task)
         return task
 
-    def sort(self) -> None:
-        """Sort the tasks by the time at which they ended."""
-        self.since = OrderedDict(sorted(self.since.items(), key=lambda each: each[0].settled_wall))
-
     def _taken(self, task: Task) -> None:
         self.tasks -= 1
         self.bytes -= task.size
@@ -107,12 +101,6 @@ class Shelf:
     def is_over(self, now: int) -> bool:
         """Return whether the oldest task has outlived its retention time."""
         return next(iter(self.since.values()), now) < now - self._age_ns
-
-    def over_at(self) -> int:
-        """Return when the retention time of the oldest task ends."""
-        for since in self.since.values():
-            return since + self._age_ns
-        return NEVER
 
     def check(self) -> None:
         """Check the shelf's totals."""
@@ -142,7 +130,6 @@ class TaskStore:
         self.importing: dict[int, None] = {}
         self.reserved: dict[str, None] = {}
         self.unsure_until = 0
-        self._is_loading = False
         self.tasks: dict[str, Task] = {}
         self.open_tasks = 0
         self.open_bytes = 0
@@ -160,8 +147,6 @@ class TaskStore:
         self._dead = Shelf(parameters.dead_tasks, parameters.dead_bytes, parameters.dead_age_ns)
         """Dead letters; they keep their inputs."""
         self._runs = Shelf(parameters.runs_tasks, parameters.runs_bytes, parameters.runs_age_ns)
-        self._dead_below: dict[Task, None] = {}
-        """Dead letters that a step refers to."""
 
     def may_lack(self, task: str, now: int) -> bool:
         """Whether another peer may be about to adopt the attempts at a task that is not here."""
@@ -178,6 +163,7 @@ class TaskStore:
 
     def replicate(self, task: Task, partition: int) -> None:
         """Move a task from the local store to a partition."""
+        self._unshelve(task)
         task.partition = self._changed[task.id] = partition
 
     def lineage(self, task: Task) -> dict[Task, None]:
@@ -214,7 +200,7 @@ class TaskStore:
         if asker[1] and not self.is_named(task):
             there = self.tasks.get(task)
             if there is not None and there.state in SETTLED:
-                self._hold(there)
+                self._unshelve(there)
         askers[asker] = None
         self.touch(self.tasks.get(task))
         if asker[0]:
@@ -290,6 +276,8 @@ class TaskStore:
         ):
             # This shortcut handles nearly all tasks.
             task.size = size = len(task.value) + len(task.error_message) + len(task.input)
+            if task.partition != LOCAL:
+                return
             ended = self._ended
             ended.since[task] = monotonic_ns
             ended.tasks += 1
@@ -312,26 +300,23 @@ class TaskStore:
             self.touch(task)
             if self.is_named(task.id):
                 task.size = size_of(task)
-                if task.state == DEAD:
-                    self._dead_below[task] = None
                 continue
-            self._dead_below.pop(task, None)
             for asker, _ in self.askers.pop(task.id, ()):
                 self._disown(asker, task.id)
             if task.steps is not None and not task.envelope.is_workflow:
                 tasks += self.let_go(task)
                 task.steps = None
             task.size = size_of(task)
-            shelf = self._shelf_of(task)
-            shelf.put(task, now, self._below(task))
-            if shelf.is_crowded:
+            if task.partition == LOCAL:
+                shelf = self._shelf_of(task)
+                shelf.put(task, now, self._below(task))
                 self._make_room(shelf)
 
-    def _hold(self, task: Task) -> None:
-        """Take an ended task off its shelf, because a step refers to it now."""
-        self._shelf_of(task).take(task)
-        if task.state == DEAD:
-            self._dead_below[task] = None
+    def _unshelve(self, task: Task) -> None:
+        """Take a task off its shelf, if it is on one."""
+        shelf = self._shelf_of(task)
+        if task in shelf.since:
+            shelf.take(task)
 
     def _shelf_of(self, task: Task) -> Shelf:
         if task.state == DEAD:
@@ -339,22 +324,8 @@ class TaskStore:
         return self._runs if task.envelope.is_workflow else self._ended
 
     def _make_room(self, shelf: Shelf) -> None:
-        while shelf.is_crowded and len(shelf.since) > 1 and not self._is_loading:
+        while shelf.is_crowded and len(shelf.since) > 1:
             self._forget(shelf)
-
-    @contextmanager
-    def loading(self) -> Iterator[None]:
-        """Defer eviction while tasks are loaded, then evict those that ended first."""
-        shelves = {shelf: shelf.tasks for shelf in (self._ended, self._dead, self._runs)}
-        self._is_loading = True
-        try:
-            yield
-        finally:
-            self._is_loading = False
-        for shelf, before in shelves.items():
-            if shelf.tasks != before:
-                shelf.sort()
-                self._make_room(shelf)
 
     def let_go(self, task: Task) -> list[Task]:
         """Release the children of all of a task's steps, as `release` does."""
@@ -409,29 +380,34 @@ class TaskStore:
             while shelf.is_over(monotonic_ns):
                 self._forget(shelf)
 
-    def forget_at(self) -> int:
-        """Return when to call `forget_old`: slightly late, so that tasks are evicted in batches."""
-        due = min(self._ended.over_at(), self._dead.over_at(), self._runs.over_at())
-        return min(due + SECOND_NS, NEVER)
+    def redrivable(self, skill: str, with_failed: bool) -> list[Task]:
+        """Return the dead letters of a skill, or of all, and then the failed workflows.
 
-    def dead_letters(self, skill: str) -> list[str]:
-        """The dead letters of a skill, or all, the oldest first."""
-        every = chain(self._dead.since, self._dead_below)
-        return [task.id for task in every if not skill or task.envelope.skill == skill]
-
-    def failed_workflows(self, skill: str) -> list[str]:
-        """The workflows of a skill, or all, that ended ``failed`` and that no step names."""
-        failed = [task for task in self._runs.since if task.state == FAILED]
-        return [task.id for task in failed if skill in ("", task.envelope.skill)]
+        A failed workflow that a step refers to is left out. The oldest come first.
+        """
+        tasks = [
+            task
+            for task in self.tasks.values()
+            if task.state == DEAD
+            or (with_failed and task.state == FAILED and task.envelope.is_workflow)
+        ]
+        return sorted(
+            [
+                task
+                for task in tasks
+                if skill in ("", task.envelope.skill)
+                and not task.envelope.stands_for
+                and (task.state == DEAD or not self.is_named(task.id))
+            ],
+            key=lambda task: (task.state != DEAD, task.settled_wall),
+        )
 
     def reopen(self, task: Task, redriven: Redriven, now: Now) -> None:
         """Accept an ended task again, with the steps that `redriven` keeps."""
         if task.envelope.parent and not redriven.is_child:
             # The client that redrives it becomes an asker, whatever became of its parent.
             self.ask(task.id, CLIENT)
-        self._dead_below.pop(task, None)
-        if task in self._shelf_of(task).since:
-            self._shelf_of(task).take(task)
+        self._unshelve(task)
         self.touch(task)
         task.reopen(redriven.deadline_wall_ns, now.wall_ns)
         task.size = len(task.input)
@@ -512,19 +488,19 @@ class TaskStore:
 
     def replace(self, task: Task) -> None:
         """Remove a task that was stopped for lack of askers, so that its id can be used again."""
-        self._shelf_of(task).take(task)
+        self._unshelve(task)
         self._drop(task)
 
     def leave(self, task: Task) -> None:
-        """Remove a task that another peer has now. If undecided, it must have left its pool."""
+        """Remove a task that goes on elsewhere. If undecided, it must have left its pool."""
         if task.state in UNDECIDED:
             self.open_tasks -= 1
             self.open_bytes -= task.size
             self.steps_bytes -= 0 if task.steps is None else task.steps.size
-        elif task in self._shelf_of(task).since:
-            self._shelf_of(task).take(task)
-        self._dead_below.pop(task, None)
+        else:
+            self._unshelve(task)
         self._drop(task)
+        task.leave_window()
         task.state = LEFT
 
     def _forget(self, shelf: Shelf) -> None:
@@ -538,7 +514,6 @@ class TaskStore:
             task = tasks.pop()
             if task.steps is not None:
                 tasks += self.let_go(task)
-            self._dead_below.pop(task, None)
             self._drop(task)
 
     def _drop(self, task: Task) -> None:
@@ -610,11 +585,9 @@ class TaskStore:
         shelves = (self._ended, self._dead, self._runs)
         for shelf in shelves:
             shelf.check()
-        loose = [task for task in settled if not self.is_named(task.id)]
+        loose = [each for each in settled if each.partition == LOCAL and not self.is_named(each.id)]
         kept = sorted(task.id for shelf in shelves for task in shelf.since)
         assert kept == sorted(task.id for task in loose), "tasks-add-up: ended, and on no shelf"
-        letters = sorted(task.id for task in settled if task.state == DEAD)
-        assert sorted(self.dead_letters("")) == letters, "tasks-add-up: dead letters"
         for task in self.tasks.values():
             for step in task.steps.by_place.values() if task.steps is not None else ():
                 if not step.child or (step.state == OPEN and task.state in SETTLED):

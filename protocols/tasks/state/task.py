@@ -20,9 +20,10 @@ from protocols.tasks.bounds import UNBOUND, UNUSED, Amounts, Bounds
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import NIL, SPENT, Outcome
 from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
-from protocols.tasks.records import End, Envelope
+from protocols.tasks.records import End, Envelope, KeptTask
 
 if TYPE_CHECKING:
+    from protocols.tasks.paging.backlog import Window
     from protocols.tasks.placement.scheduler import Pool, Slots
     from protocols.tasks.state.steps import Steps
 
@@ -36,7 +37,7 @@ DEAD = "dead"
 CANCELLED = "cancelled"
 EXPIRED = "expired"
 LEFT = "left"
-"""The state of a task that another peer leads now. Timers that remain here ignore it."""
+"""The state of a task that is paged out, or led elsewhere. Timers that remain here ignore it."""
 UNDECIDED = (ACCEPTED, RUNNING, WAITING)
 SETTLED = (DONE, FAILED, DEAD, CANCELLED, EXPIRED)
 WHY = {
@@ -212,6 +213,7 @@ class Task:
         "value",
         "waits_for",
         "weight_us",
+        "window",
     )
 
     def __init__(
@@ -278,6 +280,8 @@ class Task:
         self.account = UNUSED
         self.waits_for = ""
         """A description of the limit that is holding it back."""
+        self.window: Window | None = None
+        """The tasks in memory of its lane of the queue, while it counts as one of them."""
 
     @property
     def bounds(self) -> Bounds:
@@ -288,6 +292,14 @@ class Task:
         """Changes the state along `TRANSITIONS`."""
         assert (self.state, state) in TRANSITIONS, f"settled-stays: {self.state} to {state}"
         self.state = state
+        if self.window is not None:
+            self.leave_window()
+
+    def leave_window(self) -> None:
+        """Make room in memory for the next task of its lane."""
+        if self.window is not None:
+            self.window.remove(self)
+            self.window = None
 
     def advance(self, places: Iterable[str]) -> None:
         """Note that a workflow has recorded new steps, so earlier losses have not stopped it.
@@ -336,6 +348,39 @@ class Task:
             if attempt.number == number and peer in (b"", attempt.peer):
                 return attempt
         return None
+
+
+def restore_history(task: Task, kept: KeptTask) -> None:
+    """Give a task the attempts of its snapshot form."""
+    task.attempts = max(task.attempts, kept.attempts_before)
+    for one in kept.history:
+        attempt = Attempt(one.number, one.lot, one.peer, None, 0, one.started_wall_ns)
+        attempt.ended_wall, attempt.status = one.ended_wall_ns, one.status
+        attempt.message, attempt.token = one.message, one.token
+        task.history.append(attempt)
+        task.attempts = max(task.attempts, one.number)
+
+
+def restore_outcome(task: Task, end: End, wall: int) -> None:
+    """Give a task its stored end. This is the inverse of `end_of`."""
+    task.state = end.state
+    task.settled_wall = wall
+    task.value = msgspec.Raw(end.value).copy()
+    task.error_kind = end.error_kind
+    task.error_message = end.error_message
+    task.incomplete = end.incomplete
+    task.confidence = end.confidence
+    task.elapsed_us = end.elapsed_us
+    task.is_unasked = end.is_unasked
+    task.by, task.signature = end.by, end.signature
+    attempt = task.attempt(end.attempt) if end.attempt else None
+    if attempt is not None:
+        attempt.status = end.status
+        attempt.ended_wall = wall
+        if end.state != DONE:
+            attempt.message = end.attempt_message or end.error_message
+        task.producer = attempt.peer
+        task.decided = attempt.number
 
 
 def end_of(task: Task) -> End:

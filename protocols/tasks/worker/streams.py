@@ -18,9 +18,11 @@ from protocols.tasks.events import PartsRead
 from protocols.tasks.messages import BATCH_LIMIT, INPUT_LIMIT, PartsTold, PartsWanted
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, PAGE_BYTES
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.skills import fault_of
 from protocols.tasks.state.steps import busy
 from protocols.tasks.state.store import TaskStore
+from protocols.tasks.stored.reading import peek_anywhere
 from protocols.tasks.worker.worker import Worker
 
 WAIT_NS = SECOND_NS
@@ -49,8 +51,15 @@ class Streams:
     """The parts that one peer's handlers have yielded, and the requests that wait for parts."""
 
     def __init__(
-        self, me: bytes, catalogue: Catalogue, worker: Worker, store: TaskStore, outbox: TaskOutbox
+        self,
+        me: bytes,
+        catalogue: Catalogue,
+        worker: Worker,
+        store: TaskStore,
+        partitions: LedPartitions,
+        outbox: TaskOutbox,
     ) -> None:
+        self._partitions = partitions
         self._me = me
         self._catalogue = catalogue
         self._worker = worker
@@ -137,6 +146,8 @@ class Streams:
     def _stored(self, task_id: str) -> _Source | None:
         """Return the stored parts of a workflow that is led here and has no running attempt."""
         task = self._store.tasks.get(task_id)
+        if task is None and (peeked := peek_anywhere(self._partitions, task_id, is_whole=True)):
+            task = peeked.task
         if task is None or task.current is not None or task.steps is None or not task.steps.parts:
             return None
         return _Source(task.attempts, STORED_TAKE, True, list(task.steps.parts))

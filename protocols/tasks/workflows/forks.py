@@ -86,7 +86,7 @@ class Forks:
             raise busy("it is not replicated yet: try again once its partition has a leader")
         key = f"fork/{original.id}/{wanted.key}"
         task_id = self._submissions.id_below(original, original.envelope.space, key)
-        there = self._partitions.locate(task_id, original.partition, must_confirm=False)
+        there = self._partitions.locate(task_id, original.partition, now, must_confirm=False)
         if isinstance(there, Task):
             return ForkTold(task_id, there.envelope.version)
         if there == PENDING:

@@ -19,7 +19,7 @@ from typing import TypeVar
 
 import msgspec
 
-from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.ids import LOCAL, Ids, hint_for
 from protocols.tasks.leaders import Leaders
@@ -52,6 +52,8 @@ KEPT_NS = 30 * SECOND_NS
 """A claim that no call has used for this long is given up."""
 VERIFY_NS = 60 * SECOND_NS
 """How often a partition asks whether the claims on its ids are still in use."""
+VERIFIED_AT_ONCE = 256
+"""A partition with more claims asks about this many of them each second."""
 CLAIMS_LIMIT = 65_536
 
 T = TypeVar("T")
@@ -99,13 +101,17 @@ class KeyClaims:
         self._claims: dict[tuple[int, str], Claim] = {}
         self._unsent: dict[tuple[int, str], None] = {}
         self._to_verify: dict[tuple[int, str], None] = {}
+        self._verified: dict[int, str] = {}
+        """The last id that was asked about in each partition whose round is not complete."""
         self._due = self._verify_at = NEVER
         self.news: set[str] = set()
 
     # The caller's partition.
 
-    def claim(self, partition: int, task: str, call: Call, now: int) -> Claim | None:
+    def claim(self, partition: int, task: str, call: Call, moment: Now) -> Claim | None:
         """Return None if a partition may accept an id as it is, and otherwise its claim on it."""
+        now = moment.monotonic_ns
+        self._partitions.page_in(task, partition, moment)
         claim = self._claims.get((partition, task))
         due = 0 if claim is None else now + SOON_NS  # A claim that is made again must not spin.
         if claim is not None:
@@ -122,7 +128,7 @@ class KeyClaims:
         if there is not None:
             if there.partition == partition:
                 return None
-        elif own == partition and task not in self._partitions.by_number[own].forwards:
+        elif own == partition and self._partitions.by_number[own].forward(task) is None:
             return None
         # The id of the stand-in is drawn now, so that the key's task can name it as an asker.
         stand_in = self._ids.next(hint_for(partition))
@@ -144,7 +150,7 @@ class KeyClaims:
         task = claim.wanted.task
         there = self._store.tasks.get(task)
         is_elsewhere = there is not None and there.partition not in (partition, LOCAL)
-        is_forwarded = task in self._partitions.by_number[partition].forwards
+        is_forwarded = self._partitions.by_number[partition].forward(task) is not None
         return claim.verdict == GRANTED and (is_forwarded or is_elsewhere)
 
     def used(self, partition: int, task: str) -> None:
@@ -179,7 +185,7 @@ class KeyClaims:
             (task, nonce)
             for task, nonce in message.claims
             if (message.claimant, task) not in self._claims
-            and getattr(self._store.tasks.get(task), "partition", LOCAL) != message.claimant
+            and not self._partitions.has(task, message.claimant)
         ]
         if unused:
             self._partitions.confirm(message.claimant)
@@ -187,7 +193,7 @@ class KeyClaims:
 
     # The key's partition.
 
-    def wanted(self, link: bytes, message: ClaimKeys, now: int) -> None:
+    def wanted(self, link: bytes, message: ClaimKeys, now: Now) -> None:
         """Answer the claims of another partition."""
         verdicts = [
             (claim.task, claim.stand_in, self._judge(message, claim, now))
@@ -195,11 +201,11 @@ class KeyClaims:
         ]
         self._outbox.send(link, ClaimsAnswer(message.claimant, tuple(verdicts)))
 
-    def _judge(self, message: ClaimKeys, claim: KeyClaim, now: int) -> int:
-        partition, claimant = message.partition, message.claimant
+    def _judge(self, message: ClaimKeys, claim: KeyClaim, moment: Now) -> int:
+        partition, claimant, now = message.partition, message.claimant, moment.monotonic_ns
         if partition not in self._partitions.by_number or claimant >= self._leaders.count:
             return NOT_HERE
-        found = self._partitions.locate(claim.task, partition)
+        found = self._partitions.locate(claim.task, partition, moment)
         if isinstance(found, Task):
             return self._share(found, claim, claimant, now)
         if found >= 0 and found != claimant:
@@ -240,14 +246,14 @@ class KeyClaims:
             return
         for task, nonce in message.claims:
             led = self._partitions.by_number.get(self._leaders.partition_of(task))
-            if led is not None and led.forwards.get(task) == Forward(message.claimant, nonce):
+            if led is not None and led.forward(task) == Forward(message.claimant, nonce):
                 self._partitions.change(led.number).set_forward(task, None)
 
     # Leadership changes and timers.
 
     def leadership_started(self, partition: int, now: int) -> None:
         """Schedule the verification of a partition's forwarding rows."""
-        if self._partitions.by_number[partition].forwards:
+        if self._partitions.by_number[partition].has_forwards:
             self._verify_at = min(self._verify_at, now + VERIFY_NS)
 
     def leadership_ended(self, partition: int) -> None:
@@ -264,9 +270,7 @@ class KeyClaims:
     def end_step(self, now: int) -> None:
         """Send the claims and verifications that are due."""
         if self._verify_at <= now:
-            for led in self._partitions.by_number.values():
-                self._to_verify |= dict.fromkeys((led.number, task) for task in led.forwards)
-            self._verify_at = now + VERIFY_NS if self._to_verify else NEVER
+            self._choose_verifications(now)
         if self._to_verify:
             self._send_verifications(now)
         if self._due <= now:
@@ -274,6 +278,19 @@ class KeyClaims:
             self._send_claims(tuple(self._claims), now)
         elif self._unsent:
             self._send_claims(tuple(self._unsent), now)
+
+    def _choose_verifications(self, now: int) -> None:
+        """Go on with the round through all forwarding rows, or start the next one."""
+        led = self._partitions.by_number
+        cursors = self._verified or {n: "" for n, each in led.items() if each.has_forwards}
+        is_any, self._verified = bool(self._verified), {}
+        for number, after in cursors.items():
+            tasks = led[number].forwards_after(after, VERIFIED_AT_ONCE) if number in led else []
+            self._to_verify |= dict.fromkeys((number, task) for task in tasks)
+            is_any = is_any or bool(tasks)
+            if len(tasks) == VERIFIED_AT_ONCE:
+                self._verified[number] = tasks[-1]
+        self._verify_at = now + (SECOND_NS if self._verified else VERIFY_NS) if is_any else NEVER
 
     def _send_claims(self, keys: tuple[tuple[int, str], ...], now: int) -> None:
         self._unsent.clear()
@@ -297,7 +314,7 @@ class KeyClaims:
         batches: dict[int, list[tuple[str, int]]] = {}
         for partition, task in self._to_verify:
             led = self._partitions.by_number.get(partition)
-            if led is not None and (forward := led.forwards.get(task)) is not None:
+            if led is not None and (forward := led.forward(task)) is not None:
                 batches.setdefault(forward.partition, []).append((task, forward.nonce))
         self._to_verify = {}
         for claimant, claims in batches.items():

@@ -29,6 +29,7 @@ from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.steps import MAIL, Body, body_of, busy, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import FAILED, UNDECIDED, WAITING, Task
+from protocols.tasks.state.timers import STALE_LIMIT
 from protocols.tasks.workflows.step_replies import StepReplies
 
 MESSAGE_ID_LIMIT = 64
@@ -62,6 +63,7 @@ class OpenSteps:
         self._patience: list[tuple[int, int, Task, str, int]] = []
         """The same steps by the monotonic clock, in case the wall clock is set back."""
         self._order = 0
+        self._sweep_size = STALE_LIMIT
         self._looked = Now(0, 0)
 
     # Steps begin.
@@ -112,6 +114,14 @@ class OpenSteps:
             heapq.heappush(self._clock, (due, self._order, task, step.place))
             at = now.monotonic_ns + left
             heapq.heappush(self._patience, (at, self._order, task, step.place, due))
+            if len(self._clock) > self._sweep_size:
+                self._sweep()
+
+    def _sweep(self) -> None:
+        """Drop the stale timers, which would keep tasks in memory that have been paged out."""
+        self._clock = sorted(each for each in self._clock if self._timed(each[0], *each[2:]))
+        self._patience = sorted(each for each in self._patience if self._timed(each[4], *each[2:4]))
+        self._sweep_size = max(STALE_LIMIT, 2 * len(self._clock))
 
     # Steps end.
 

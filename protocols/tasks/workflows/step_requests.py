@@ -427,7 +427,7 @@ class StepRequests:
             self._promotion.want(task)
             raise _KeysUndecided(UNREPLICATED)
         child = keyed_id(task.envelope.space, call.key)
-        claim = self._claims.claim(task.partition, child, call, now.monotonic_ns)
+        claim = self._claims.claim(task.partition, child, call, now)
         if claim is not None and claim.verdict == CONFLICT:
             self._claims.used(task.partition, child)
             raise key_conflict(index, call.key)

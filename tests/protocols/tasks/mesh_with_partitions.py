@@ -28,6 +28,7 @@ from protocols.partitions.store import LAST_KEY, Write, Written
 from protocols.signals import MemberDown, MemberUp
 from protocols.tasks import commands, events
 from protocols.tasks.ids import keyed_id, partition_of
+from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
 from protocols.wire import BULK_LIMIT, Codec, encode
@@ -407,6 +408,12 @@ class MeshWithPartitions(MeshWithLog):
 
 def id_of(key: str) -> str:
     return keyed_id("default", key)
+
+
+def keeping(age_ns: int, **fields: Any) -> TaskParameters:
+    """Return parameters with which every ended task and key is kept for this long."""
+    ages = ("settled_age_ns", "runs_age_ns", "keys_age_ns", "least_age_ns", "resident_ns")
+    return TaskParameters(**dict.fromkeys(ages, age_ns) | fields)
 
 
 def founded(

@@ -7,10 +7,9 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.messages import RaftMessages
 from protocols.tasks import commands, events
 from protocols.tasks.messages import RedriveTold, StepsWanted
-from protocols.tasks.parameters import TaskParameters
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.mesh import echo, failing, hanging, spec
-from tests.protocols.tasks.mesh_with_partitions import PARTITION_KINDS, founded, id_of
+from tests.protocols.tasks.mesh_with_partitions import PARTITION_KINDS, founded, id_of, keeping
 
 
 def cut_off_from_partition(made, monkeypatch, name, partition):
@@ -57,14 +56,14 @@ def test_a_granted_claim_does_not_join_the_task_of_a_leadership_that_has_ended(m
     assert made.starts(id_of(key)) == 1
 
 
-def test_an_ended_task_is_kept_for_its_whole_time_again_after_a_handover():
-    made = founded(parameters=TaskParameters(settled_age_ns=10 * SECOND_NS))
+def test_a_handover_does_not_change_how_long_an_ended_task_is_kept():
+    made = founded(parameters=keeping(10 * SECOND_NS, resident_ns=SECOND_NS))
     (task,) = made.submit("a", spec(key="k"))
-    made.run(8 * SECOND_NS)
+    made.run(5 * SECOND_NS)
     made.lead("b")
-    made.run(8 * SECOND_NS)
+    made.run(3 * SECOND_NS)
     assert made.look_up("w", task).view is not None
-    made.run(4 * SECOND_NS)
+    made.run(3 * SECOND_NS)
     assert made.look_up("w", task).view is None
 
 

@@ -3,11 +3,10 @@
 import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.replication.tables import FORWARDS, forward_decoder
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.mesh import hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh_with_partitions import founded, id_of, keeping
 
 
 @pytest.fixture(params=["aaa", "abc", "aba"])
@@ -171,7 +170,7 @@ def test_a_claim_that_a_failover_interrupts_makes_one_child(victim, delay_ms):
 def test_a_forwarding_row_lasts_as_long_as_its_task_and_no_longer(leaders, monkeypatch):
     monkeypatch.setattr("protocols.tasks.workflows.key_claims.VERIFY_NS", 2 * SECOND_NS)
     age_ns = 3 * SECOND_NS
-    made, key = mesh(leaders, parameters=TaskParameters(settled_age_ns=age_ns, runs_age_ns=age_ns))
+    made, key = mesh(leaders, parameters=keeping(age_ns))
     flow = caller(made, 0, "plain")
     flow.call("1", key=key)
     child = Attempt(made, id_of(key))
@@ -179,7 +178,6 @@ def test_a_forwarding_row_lasts_as_long_as_its_task_and_no_longer(leaders, monke
     assert made.view(child.task).state == "running"
     child.end(value=9)
     flow.end()
-    caller(made, 0, "plain")  # A leader forgets old tasks only while it has work.
     made.run_until(lambda: not made.is_recorded(child.task), 10 * age_ns)
     assert made.look_up("w", child.task).view is None
     made.submit("w", spec(key=key))

@@ -6,12 +6,11 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.messages import SubmitBatch
-from protocols.tasks.parameters import TaskParameters
 from simulations.store import StoreImage
 from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.mesh import echo, hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh_with_partitions import founded, id_of, keeping
 
 TASK = id_of("k")
 
@@ -197,7 +196,7 @@ def test_a_peer_with_a_wiped_disk_tells_its_client_how_its_task_ended():
 
 
 def test_a_key_that_was_forgotten_does_not_get_the_result_that_its_worker_remembers():
-    made = founded(parameters=TaskParameters(settled_age_ns=2 * SECOND_NS))
+    made = founded(parameters=keeping(2 * SECOND_NS))
     made.submit("a", spec(key="k", value=5))
     made.run(3 * SECOND_NS)
     made.submit("a", spec())

@@ -9,7 +9,7 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.commands import Commit
 from protocols.partitions.store import Change
-from protocols.tasks.replication.tables import FORWARDS, STAGED
+from protocols.tasks.replication.tables import STAGED
 from tests.protocols.tasks.handlers import ask, timed
 from tests.protocols.tasks.mesh import echo, failing, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
@@ -100,7 +100,7 @@ def test_a_leader_goes_on_whatever_is_changed_in_the_rows(seed: int, tables: Any
     go_on(rows)
 
 
-@pytest.mark.parametrize("key", [FORWARDS + b"x", STAGED + b"0", b"t/x\0h", b"t/x\0s1", b"t/\xfe"])
+@pytest.mark.parametrize("key", [STAGED + b"0", b"t/x\0h", b"t/x\0s1", b"t/\xfe"])
 def test_a_row_that_cannot_be_read_is_reported_and_kept(key: bytes) -> None:
     made = go_on({key: "nonsense"})
     assert ["cannot be read" in blame.offence for blame in made.blamed] == [True]

@@ -26,7 +26,8 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.parameters import LOOKUPS_LIMIT
 from protocols.tasks.records import KeptStep
-from protocols.tasks.state.questions import ABOUT_LIMIT, LIST_BYTES, question_id
+from protocols.tasks.state.questions import ABOUT_LIMIT, question_id
+from protocols.tasks.workflows.all_questions import LIST_BYTES
 from protocols.tasks.workflows.answers import ANSWERED
 from protocols.wire import Signed
 from tests.protocols.chains import make_chain

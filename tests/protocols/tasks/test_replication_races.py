@@ -11,7 +11,7 @@ from protocols.tasks.state.task import Task
 from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.mesh import echo, hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh_with_partitions import founded, id_of, keeping
 
 
 def lose(made, *kinds):
@@ -145,18 +145,6 @@ def test_a_worker_holds_no_more_for_a_new_leader_than_a_heartbeat_can_name(monke
     assert max(len(beat.running) for beat in sent(made, messages.Beat)) == 2
 
 
-def test_the_older_ends_of_a_new_partition_do_not_push_out_the_newest():
-    made = founded(partitions=2, parameters=TaskParameters(settled_tasks=4))
-    made.lead("b", 1)
-    older = made.submit("w", *[spec(key=made.key_in(1)) for _ in range(4)])
-    made.run(SECOND_NS)
-    (newest,) = made.submit("w", spec(key=made.key_in(0)))
-    made.run(SECOND_NS)
-    made.lead("a", 1)
-    assert made.view(newest).state == "done"
-    assert sum(map(made.is_recorded, older)) == 3
-
-
 def test_a_peer_that_is_cut_off_lets_go_of_the_tasks_that_it_has_forgotten():
     made = founded(parameters=TaskParameters(settled_tasks=2))
     made.isolate("w")
@@ -230,7 +218,7 @@ def test_an_attempt_is_not_given_up_while_it_waits_for_its_commit(timeout_ms):
 
 
 def test_an_idle_leader_forgets_ended_tasks_at_their_age():
-    made = founded(parameters=TaskParameters(settled_age_ns=20 * SECOND_NS))
+    made = founded(parameters=keeping(20 * SECOND_NS))
     (task,) = made.submit("b", spec())
     made.run(19 * SECOND_NS)
     assert made.is_recorded(task)

@@ -10,7 +10,7 @@ from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events, messages
 from protocols.tasks.cancelling import CANCELLED
-from protocols.tasks.lifecycle import queries
+from protocols.tasks.lifecycle import lists
 from protocols.tasks.messages import REDRIVEN_LIMIT
 from protocols.tasks.requests import surveys
 from protocols.wire import Signed, encode
@@ -60,7 +60,7 @@ def test_any_peer_lists_the_tasks_of_all_the_newest_first() -> None:
 
 
 def test_long_lists_come_in_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (queries, surveys):
+    for module in (lists, surveys):
         monkeypatch.setattr(module, "LISTED_LIMIT", 10)
     made = plain("a", "b", "c")
     for name in "bc":

@@ -8,14 +8,16 @@ from protocols.partitions.commands import Commit
 from protocols.partitions.messages import RaftMessages
 from protocols.partitions.parameters import PartitionParameters
 from protocols.partitions.store import Change
+from protocols.signals import SpaceReported, SpaceUse
 from protocols.tasks import commands, events
+from protocols.tasks.bounds import Terms
 from protocols.tasks.ids import keyed_id, partition_of
 from protocols.tasks.messages import NOT_HERE, SubmitAnswer, SubmitBatch
-from protocols.tasks.parameters import TaskParameters
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import timed
 from tests.protocols.tasks.mesh import hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import HOUR_NS, PARTITION_CODEC, founded
+from tests.protocols.tasks.mesh_with_partitions import HOUR_NS, PARTITION_CODEC, founded, keeping
+from tests.protocols.tasks.paged import is_paged_out, little_memory
 
 
 def send(made, name, task, value):
@@ -66,13 +68,15 @@ def test_a_message_for_a_local_call_reaches_its_twin_when_its_peer_becomes_the_l
     assert received(made, task) == 7
 
 
-def stale_leader_with_a_forgotten_key():
+def stale_leader_with_a_forgotten_key(is_resident):
     """`a` still believes that it leads partition 0, and has a key that partition 1 has now."""
     settings = PartitionParameters(
         balance_ns=HOUR_NS, starting_ns=1, replace_ns=HOUR_NS, election_ns=10 * SECOND_NS
     )
-    parameters = TaskParameters(settled_tasks=1)
+    parameters = keeping(200 * MILLISECOND_NS, runs_age_ns=HOUR_NS)
     made = founded(hanging, partitions=2, settings=settings, parameters=parameters)
+    # Only `b` hears that space is short, and therefore deletes ended tasks.
+    made["b"].command(SpaceReported(made["b"].id, "b", SpaceUse("short", 80, 100, True)))
     made.lead("c", 1)
     key = made.key_in(0)
     (task,) = made.submit("w", spec(key=key))
@@ -88,16 +92,18 @@ def stale_leader_with_a_forgotten_key():
             deliver(sender, to, msgspec.msgpack.encode(message))
 
     made._deliver_to_partitions = without_partition_0  # noqa: SLF001
-    made.run(100 * MILLISECOND_NS)
-    Attempt(made, *made.submit("w", spec(key=made.key_in(0)))).end()
+    made.run_until(lambda: made.leader(0) is made["b"] and not made.is_recorded(task))
     flow = Attempt(made, *made.submit("w", spec("flow", key=made.key_in(1))))
     assert made.answer("w", flow.call("1", key=key)).tasks == (task,)
+    if is_resident:
+        made.send("a", commands.LookUpTask, task)
     assert (made["a"].view(task).partition, made["c"].view(task).partition) == (0, 1)
     return made, task
 
 
-def test_a_stale_leader_does_not_delete_a_task_of_a_partition_that_it_takes_over():
-    made, task = stale_leader_with_a_forgotten_key()
+@pytest.mark.parametrize("is_resident", [True, False])
+def test_a_stale_leader_does_not_delete_a_task_of_a_partition_that_it_takes_over(is_resident):
+    made, task = stale_leader_with_a_forgotten_key(is_resident)
     made.transfer(1, "a")
     made.run_until(lambda: made["a"].leads == {0, 1})
     made.run(100 * MILLISECOND_NS)
@@ -119,6 +125,20 @@ def test_of_a_task_that_two_partitions_really_have_one_is_kept():
     made.run(SECOND_NS)
     assert (made.view(task).partition, made.rows(1)) == (0, {})
     assert made.submit("w", spec(key=made.key_in(1)))
+
+
+def test_of_a_paged_out_task_that_two_partitions_really_have_one_runs():
+    made = founded(partitions=2, parameters=little_memory(resident_bytes=1))
+    made.lead("b", 1)
+    (task,) = made.submit("w", spec(value="large", key=made.key_in(0), terms=Terms(delay_ms=5000)))
+    assert is_paged_out(made, task)
+    rows = tuple(Change(key, value) for key, value in made.rows(0).items())
+    made["b"].partitions.submit(Commit(1, 1, rows), made.clock())
+    made.run(SECOND_NS)
+    made.lead("a", 1)
+    made.run(6 * SECOND_NS)
+    assert (made.result(task)[0], made.starts(task)) == ("done", 1)
+    assert sorted(len(made.rows(partition)) > 1 for partition in (0, 1)) == [False, True]
 
 
 def test_a_call_that_was_recorded_elsewhere_has_that_result_at_its_first_peer_too():

@@ -1,0 +1,137 @@
+"""Chooses the tasks of a list from those in memory and those that are paged out."""
+
+import heapq
+from collections.abc import Iterator
+from itertools import islice
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from protocols.tasks.messages import Selection, TasksWanted
+from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT, LISTED_LIMIT
+from protocols.tasks.replication.index import PagedOut
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.state.people import PEOPLE
+from protocols.tasks.state.schedule import is_schedule
+from protocols.tasks.state.selection import selected
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.stored.facets import Kind
+from protocols.tasks.stored.listing import CANDIDATES_LIMIT, Listing, Position
+from protocols.tasks.stored.reading import peek, peek_anywhere
+
+Listed = tuple[Task, PagedOut | None]
+"""A task in memory, or a copy of a paged-out one with what else is known of it."""
+
+
+class Page(NamedTuple):
+    """Some tasks of a list. `left` and `searched_to` are those of `messages.TasksTold`."""
+
+    tasks: list[Listed]
+    left: int
+    searched_to: Position | None
+
+
+class Lists:
+    """The lists of one custodian's tasks."""
+
+    def __init__(self, store: TaskStore, partitions: LedPartitions) -> None:
+        self._store = store
+        self._partitions = partitions
+        self._listing = Listing(partitions)
+
+    def paged_out_undecided(self) -> int:
+        """Return how many paged-out tasks have not ended."""
+        return self._listing.count(lambda kind: kind.state in UNDECIDED)
+
+    def page(self, wanted: TasksWanted) -> Page:
+        """Return the tasks that a peer has asked for."""
+        only, most = wanted.only or Selection(), min(wanted.limit, LISTED_LIMIT)
+        if only.run:
+            return self._run(only.run, min(wanted.skip, LISTED_EVERYWHERE_LIMIT), most)
+        rest = only if wanted.after is None else replace(only, before=wanted.after)
+        resident = _matching(list(self._store.tasks.values()), wanted, rest)
+
+        def is_wanted(kind: Kind) -> bool:
+            return _is_wanted(kind, wanted, only)
+
+        found, searched_to = self._listing.search(
+            rest, is_wanted, lambda task: bool(_matching([task], wanted, rest)), most + 1
+        )
+        listed: list[Listed] = [(each.task, each.paged_out) for each in found]
+        listed += [(t, None) for t in resident if searched_to is None or _position(t) > searched_to]
+        first = heapq.nlargest(most, listed, key=lambda each: _position(each[0]))
+        left = len(resident) + len(found) - len(first)
+        if len(listed) > len(first):
+            searched_to = _position(first[-1][0]) if first else None
+        if searched_to is not None and only == Selection(roots=only.roots, skill=only.skill):
+            total = len(_matching(list(self._store.tasks.values()), wanted, only))
+            left = max(left, total + self._listing.count(is_wanted) - wanted.skip - len(first))
+        return Page(first, left, searched_to)
+
+    def children(self, task: Task, most: int) -> tuple[str, ...]:
+        """Return the ids of a task's first children."""
+        return tuple(self._children(task.id, task.partition, most))
+
+    def _children(self, task: str, partition: int, most: int) -> list[str]:
+        paged_out = self._listing.children(task, partition, most)
+        return [*paged_out, *islice(self._store.children.get(task, ()), most - len(paged_out))]
+
+    def _run(self, top: str, skip: int, most: int) -> Page:
+        """Return a task and its descendants, parents before children."""
+        task = self._store.tasks.get(top)
+        if task is None and (peeked := peek_anywhere(self._partitions, top)) is not None:
+            task = peeked.task
+        partition = self._partitions.partition_of(top) if task is None else task.partition
+        ids = [each for each in self._descend(top, partition, skip + most) if each != top or task]
+        page: list[Listed] = []
+        led, read, end = self._partitions.by_number.get(partition), 0, skip
+        for each in ids[skip : skip + most]:
+            if read >= CANDIDATES_LIMIT:
+                break
+            end += 1
+            if (resident := self._store.tasks.get(each)) is not None:
+                page.append((resident, None))
+            elif led is not None and (peeked := peek(led, each, is_whole=True)) is not None:
+                page.append((peeked.task, peeked.paged_out))
+                read += 1 + peeked.paged_out.step_count // 16 + peeked.size // 65_536
+        return Page(page, max(0, len(ids) - end), None)
+
+    def _descend(self, top: str, partition: int, enough: int) -> Iterator[str]:
+        """Yield the ids of a run level by level. Beyond `enough`, only memory is searched."""
+        ids, seen = [top], {top}
+        for each in ids:
+            yield each
+            if len(ids) <= enough + 1:
+                below = self._children(each, partition, LISTED_EVERYWHERE_LIMIT + 1)
+                below += self._store.children.get(each, ())
+            else:
+                below = list(self._store.children.get(each, ()))
+            new = [child for child in dict.fromkeys(below) if child not in seen]
+            seen.update(new)
+            ids += new
+
+
+def _position(task: Task) -> Position:
+    return task.accepted_wall, task.id
+
+
+def _matching(tasks: list[Task], wanted: TasksWanted, only: Selection) -> list[Task]:
+    states = wanted.states
+    tasks = [task for task in tasks if not task.envelope.stands_for]
+    if "scheduling" in states:
+        return selected([task for task in tasks if is_schedule(task)], only)
+    if states:
+        tasks = [task for task in tasks if task.state in states]
+    if wanted.only_workflows:
+        tasks = [t for t in tasks if t.envelope.is_workflow and t.envelope.skill != PEOPLE]
+    return selected(tasks, only)
+
+
+def _is_wanted(kind: Kind, wanted: TasksWanted, only: Selection) -> bool:
+    """Return whether paged-out tasks of a kind may match. Schedules are never paged out."""
+    if "scheduling" in wanted.states or (wanted.states and kind.state not in wanted.states):
+        return False
+    if (wanted.only_workflows or only.warned) and not kind.is_workflow:
+        return False
+    return (kind.is_root or not only.roots) and only.skill in ("", kind.skill)

@@ -1,0 +1,114 @@
+"""Which tasks leave memory together, whether they may leave now, and when they have to be back.
+
+A *family* is a set of tasks that rely on each other being in memory: a task with the children that
+its steps refer to, and an undecided task with its ancestors. An ended child that no step refers to
+is a family of its own. So the rest of the leader's code never meets half a family.
+"""
+
+from collections.abc import Iterator
+
+from protocols.machine import MILLISECOND_NS
+from protocols.tasks.lifecycle.attempts import GIVEN_UP
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.state.schedule import SCHEDULE
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import DONE, SETTLED, WAITING, Task
+from protocols.tasks.workflows.shared_children import REMOTE
+
+
+def idle_family(first: Task, store: TaskStore, is_queued: bool = False) -> tuple[list[Task], bool]:
+    """Return a task's family and True if it is idle, or else some of its members and False.
+
+    With `is_queued`, the task itself may be one that waits for a slot.
+    """
+    if not _is_idle(first, store, is_queued):
+        return [first], False
+    has_relatives = first.envelope.parent or first.id in store.askers or first.id in store.children
+    if not has_relatives:
+        return [first], True  # This shortcut handles nearly all tasks.
+    family = {first: None}
+    left = [first]
+    while left:
+        for other in _relatives(left.pop(), store):
+            if other is not None and other not in family:
+                if other.partition != first.partition or not _is_idle(other, store, False):
+                    return list(family), False
+                family[other] = None
+                left.append(other)
+    return list(family), True
+
+
+def _relatives(task: Task, store: TaskStore) -> Iterator[Task | None]:
+    """Yield the tasks that belong with a task. Those that are likely to be busy come first."""
+    tasks = store.tasks
+    if _needs_parent(task, store):
+        yield tasks.get(task.envelope.parent)
+        yield from (tasks.get(asker) for asker, _ in store.askers.get(task.id, ()))
+    if task.steps is not None and task.state not in SETTLED:
+        yield from (tasks.get(task.steps.by_place[place].child) for place in task.steps.open)
+    for child in map(tasks.get, store.children.get(task.id, ())):
+        if child is not None and _needs_parent(child, store):
+            yield child
+
+
+def _needs_parent(task: Task, store: TaskStore) -> bool:
+    """Return whether a step refers to a task, or a cancellation may have to pass through it."""
+    seen = {task}
+    left = [task]
+    if task.id in store.askers:
+        return True
+    while left:
+        one = left.pop()
+        if one.state not in SETTLED:
+            return True
+        for child in map(store.tasks.get, store.children.get(one.id, ())):
+            if child is not None and child not in seen:
+                seen.add(child)
+                left.append(child)
+    return False
+
+
+def _is_idle(task: Task, store: TaskStore, is_queued: bool) -> bool:
+    """Return whether nothing but a request or a time can make a task change."""
+    if task.account.tab is not None:
+        return False
+    if task.state in SETTLED:
+        return True
+    envelope = task.envelope
+    is_tended = (
+        task.is_watched
+        or envelope.exclusive is not None
+        or envelope.stands_for
+        or envelope.skill == SCHEDULE
+        or any(asker.startswith(REMOTE) for asker, _ in store.askers.get(task.id, ()))
+    )
+    return not is_tended and (is_queued or task.state == WAITING)
+
+
+def due_wall(family: list[Task]) -> int:
+    """Return the earliest wall-clock time at which a member's timer ends, or `NEVER`."""
+    times = [NEVER]
+    for task in family:
+        if task.state not in SETTLED:
+            times += (task.envelope.deadline_wall_ns, task.due_wall)
+            if task.state == WAITING and not task.attempts:
+                times.append(task.bounds.not_before_wall_ns)
+            if task.steps is not None:
+                times += [task.steps.by_place[place].due_wall_ns for place in task.steps.open]
+    return min(filter(None, times))
+
+
+def given_up_wall(family: list[Task]) -> int:
+    """Return when the last attempt was given up that may still be running, or 0 if none was."""
+    attempts = [attempt for task in family for attempt in task.history]
+    return max([each.ended_wall for each in attempts if each.status in GIVEN_UP], default=0)
+
+
+def cached_until_wall(family: list[Task]) -> int:
+    """Return until when the cache may hand out a result that a member has computed, or 0."""
+    times = [
+        task.settled_wall + task.bounds.skill.cache_ms * MILLISECOND_NS
+        for task in family
+        if task.state == DONE and task.bounds.skill.cache_ms and not task.account.is_cached
+    ]
+    return max(times, default=0)

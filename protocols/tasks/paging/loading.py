@@ -1,0 +1,150 @@
+"""Makes tasks in memory of rows: after a failover, after an import, and when they are paged in.
+
+A custodian has each id in memory once. A local call gives way to its *twin*, the call of the same
+id that its client has submitted elsewhere, and leaves its messages to it. If two partitions that
+are led here have one id, then one of these leaderships has usually ended unnoticed. So the second
+task is loaded only when the first leadership has ended, or has been confirmed.
+"""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from protocols.errors import Refused
+from protocols.machine import Now
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.records import Frozen, KeptTask, TasksCopiedRecorded
+from protocols.tasks.recovery import Recovery
+from protocols.tasks.replication.index import PagedOut
+from protocols.tasks.replication.partition import Partition
+from protocols.tasks.replication.promotion import group_of
+from protocols.tasks.replication.snapshots import kept_of
+from protocols.tasks.replication.tables import StoredTask
+from protocols.tasks.state.steps import MAIL
+
+if TYPE_CHECKING:
+    from protocols.tasks.custodian import Custodian
+
+DOUBTS_LIMIT = 1024
+
+
+class Loader:
+    """Loads the tasks of one custodian.
+
+    Attributes:
+        loaded_bytes: How much has been paged in, for those who limit their work in a step.
+    """
+
+    def __init__(self, custodian: "Custodian") -> None:
+        self._custodian = custodian
+        self._doubts: dict[tuple[int, str], dict[int, int]] = {}
+        """The commits that each paged-out family waits for, because others have some of its ids."""
+        self.loaded_bytes = 0
+
+    def confirm_rivals(self, ids: Iterable[str], confirmed: Iterable[int]) -> dict[int, int]:
+        """Make a commit in each further partition that has some of these ids, and return them."""
+        outbox = self._custodian.outbox
+        others = {task.partition for task in map(self._custodian.store.tasks.get, ids) if task}
+        rivals = sorted(others - {LOCAL, *confirmed})
+        for rival in rivals:
+            outbox.commit(rival, ())
+        return {rival: outbox.last(rival) for rival in rivals}
+
+    def page_in(self, partition: Partition, task: str, paged_out: PagedOut, now: Now) -> bool:
+        """Load a paged-out task with its family. Return False if that has to wait for a commit."""
+        family = family_of(partition, task, paged_out)
+        if self._is_in_doubt(partition.number, family):
+            return False
+        self._custodian.partitions.change(partition.number)
+        rows = [row for each, found in family.items() for row in partition.rows_of(each, found)]
+        self.loaded_bytes += sum([len(value) for _, value in rows])
+        for each, found in family.items():
+            partition.index.remove(each, found)
+            partition.index.set_resident(each, True)
+        self.restore(partition, *partition.read(rows), now)
+        for each, found in family.items():
+            if (loaded := self._custodian.store.tasks.get(each)) is not None:
+                loaded.progress = found.progress
+        return True
+
+    def _is_in_doubt(self, number: int, family: dict[str, PagedOut]) -> bool:
+        key = (number, min(family))
+        commits = self._doubts.pop(key, {})
+        if all(self._custodian.outbox.is_committed(*commit) for commit in commits.items()):
+            further = self.confirm_rivals(family, commits)
+            if not further:
+                return False
+            commits |= further
+        self._doubts[key] = commits
+        if len(self._doubts) > DOUBTS_LIMIT:
+            del self._doubts[next(iter(self._doubts))]
+        return True
+
+    def restore(
+        self, partition: Partition, tasks: list[StoredTask], unreadable: list[bytes], now: Now
+    ) -> None:
+        """Go on with tasks that were read from a partition's rows."""
+        custodian, number = self._custodian, partition.number
+        for key in unreadable:
+            text = f"partition {number} has a row that cannot be read, and is left as it is"
+            custodian.outbox.blame(custodian.peer, f"{text}: {key[:80]!r}")
+        dropped = self._drop_local([each.whole.accepted.task for each in tasks])
+        recovery = Recovery(custodian, now)
+        for each in tasks:
+            if each.whole.accepted.task in custodian.store.tasks:
+                partition.delete_task(each.whole.accepted.task)  # Another partition has it.
+                custodian.partitions.change(number)
+                continue
+            custodian.questions.restore(each.head.told)
+            partition.restored(recovery.restore(each.whole, number))
+        recovery.finish()
+        self._pass_on_messages(dropped, now)
+
+    def imported(
+        self, partition: int, tasks: list[Frozen], left_out: list[Frozen], now: Now
+    ) -> None:
+        """Go on with tasks that come from a local store. Those that are left out have twins."""
+        dropped = self._drop_local([each.task.accepted.task for each in tasks])
+        recovery = Recovery(self._custodian, now)
+        for each in tasks:
+            if each.task.accepted.task not in self._custodian.store.tasks:
+                self._custodian.questions.restore(each.told)
+                recovery.restore(each.task, partition)
+        recovery.finish()
+        self._custodian.questions.imported({each.task.accepted.task for each in tasks})
+        self._pass_on_messages([*dropped, *[each.task for each in left_out]], now)
+
+    def _pass_on_messages(self, calls: Iterable[KeptTask], now: Now) -> None:
+        """Give the messages of calls that were dropped to their twins, unless those have ended."""
+        mail = self._custodian.open_steps.mail
+        for call in calls:
+            for step in call.steps if not call.envelope.is_workflow else ():
+                if step.kind == MAIL:
+                    with suppress(Refused):
+                        mail(call.accepted.task, step.place, step.label, step.value, now=now)
+
+    def _drop_local(self, ids: list[str]) -> list[KeptTask]:
+        """Delete calls from the local store that their partition has, too, and return them."""
+        custodian = self._custodian
+        calls: list[KeptTask] = []
+        for task in map(custodian.store.tasks.get, ids):
+            if task is not None and task.partition == LOCAL:
+                group = group_of(task, custodian.store)
+                dropped = tuple([each.id for each in group])
+                calls.append(kept_of(task, custodian.store))
+                custodian.leave(group)
+                custodian.outbox.persist(TasksCopiedRecorded(dropped, is_certain=True))
+                custodian.followers.moved(dropped)
+        return calls
+
+
+def family_of(partition: Partition, task: str, paged_out: PagedOut) -> dict[str, PagedOut]:
+    """Return the members of a paged-out task's family."""
+    family = {task: paged_out}
+    head = partition.index.paged_out(paged_out.head) if paged_out.head else paged_out
+    if head is not None:
+        family[paged_out.head or task] = head
+        for other in head.others:
+            if other not in family and (found := partition.index.paged_out(other)) is not None:
+                family[other] = found
+    return family

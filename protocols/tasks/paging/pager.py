@@ -1,0 +1,352 @@
+"""Pages idle tasks out when memory holds too many, and pages tasks in when their turn has come.
+
+Paging a task out writes only its entries in the index, because its rows are always current. A
+family is paged in when a request names one of its members (`LedPartitions.page_in`), when one of
+its timers ends, or when its lane of the queue has room. One step does a bounded amount of this
+work, and what is not urgent waits until the previous portion has been committed.
+"""
+
+import heapq
+from collections import OrderedDict, deque
+from collections.abc import Container
+from typing import TYPE_CHECKING
+
+from protocols.machine import Now
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.paging.entries import describe
+from protocols.tasks.paging.expiry import Expiry
+from protocols.tasks.paging.families import cached_until_wall, due_wall, given_up_wall, idle_family
+from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
+from protocols.tasks.replication.index import (
+    DUE,
+    NUMBER_LIMIT,
+    QUEUED,
+    entry_key,
+    parsed,
+)
+from protocols.tasks.replication.partition import Partition
+from protocols.tasks.state.task import ACCEPTED, SETTLED, WAITING, Task
+
+if TYPE_CHECKING:
+    from protocols.tasks.custodian import Custodian
+
+TASKS_PER_STEP = 128
+BYTES_PER_STEP = 8 * 1024 * 1024
+"""How much one step pages in of its own accord, and how many idle tasks it pages out."""
+LINGERING_SHARE = 8
+"""Tasks that linger for a reason may take this many times the memory of other idle tasks."""
+QUEUE_NUMBERS = 3
+"""A lane is sorted by weight, time of acceptance and rank."""
+
+
+class _Idle:
+    """Idle tasks in the order in which they were last used, with their sizes and since when."""
+
+    def __init__(self, most_tasks: int, most_bytes: int, age_ns: int) -> None:
+        self._most_tasks = most_tasks
+        self._most_bytes = most_bytes
+        self._age_ns = age_ns
+        self._tasks: OrderedDict[Task, tuple[int, int]] = OrderedDict()
+        self._bytes = 0
+        self._is_emptying = False
+
+    def put(self, task: Task, now: int) -> None:
+        size = task.size + (0 if task.steps is None else task.steps.size)
+        self._tasks[task] = (size, now)
+        self._bytes += size
+
+    def take(self, task: Task) -> None:
+        self._bytes -= self._tasks.pop(task)[0]
+
+    def is_over(self, eighths: int) -> bool:
+        """Return whether it holds more than this share of its limits."""
+        has_many = len(self._tasks) * 8 > self._most_tasks * eighths
+        return has_many or self._bytes * 8 > self._most_bytes * eighths
+
+    def next(self, now: int) -> Task | None:
+        """Return the oldest task if it has to go.
+
+        Once one has to go, the oldest eighth does too, by number, size or age, to share a commit.
+        """
+        for task, (_, since) in self._tasks.items():
+            eighths = 7 if self._is_emptying else 8
+            self._is_emptying = self.is_over(eighths) or since + self._age_ns * eighths // 8 <= now
+            return task if self._is_emptying else None
+        self._is_emptying = False
+        return None
+
+    def deadline(self) -> int:
+        """Return when to call `next`."""
+        for _, since in self._tasks.values():
+            is_urgent = self._is_emptying or self.is_over(8)
+            return 0 if is_urgent else min(NEVER, since + self._age_ns)
+        return NEVER
+
+
+class Pager:
+    """Moves the tasks of one custodian's partitions between memory and disk."""
+
+    def __init__(
+        self,
+        parameters: TaskParameters,
+        catalogue: Catalogue,
+        leaders: Leaders,
+        custodian: "Custodian",
+    ) -> None:
+        self._parameters = parameters
+        self._leaders = leaders
+        self._custodian = custodian
+        self._store, self._outbox = custodian.store, custodian.outbox
+        self._partitions, self._backlog = custodian.partitions, custodian.backlog
+        self._expiry = Expiry(parameters, catalogue, self._store, self._partitions)
+        tasks, size = parameters.resident_tasks, parameters.resident_bytes
+        self._ended = _Idle(tasks, size, parameters.resident_ns)
+        self._waiting = _Idle(tasks, size, NEVER)
+        lingering = (LINGERING_SHARE * tasks, LINGERING_SHARE * size, parameters.settled_age_ns)
+        self._given_up = _Idle(*lingering)
+        """Tasks that linger so that their workers can be told to stop, also by a new leader."""
+        self._cached = _Idle(*lingering)
+        """Tasks that linger so that a new leader puts their results back into the cache."""
+        self._busy = _Idle(NEVER, NEVER, parameters.resident_ns)
+        """Tasks whose families were not idle, and are looked at again after a while."""
+        self._idle = (self._ended, self._waiting, self._given_up, self._cached, self._busy)
+        self._kept_in: dict[Task, _Idle] = {}
+        self._idle_due = NEVER
+        self._timers: dict[int, int] = {}
+        self._expiries: dict[int, int] = {}
+        """By partition: the wall-clock times of its first timer and of its first expiry."""
+        self._wall_due = self._look_at = NEVER
+        """The earliest of these times, and when to look at the wall clock next."""
+        self._background = self._stalled = 0
+        """The tickets of the last step that served timers, and of the last that had to wait."""
+        self._just_left: deque[tuple[int, int, list[str]]] = deque()
+        """The tickets, partitions and ids of the families whose effects may still be held."""
+
+    def deadline(self) -> int:
+        """Return when there is work to do that waits for no commit."""
+        if self._backlog.low and self._may_fill():
+            return 0
+        if self._look_at == NEVER or self._outbox.is_held(self._background):
+            return self._idle_due
+        return min(self._idle_due, self._look_at)
+
+    def is_due(self, now: Now) -> bool:
+        """Return whether `page_in` or `page_out` may have anything to do."""
+        is_time = min(self._idle_due, self._look_at) <= now.monotonic_ns
+        return is_time or bool(self._backlog.low) or self._wall_due <= now.wall_ns
+
+    # Leaderships.
+
+    def leadership_started(self, partition: Partition) -> None:
+        """Look after the paged-out tasks of a partition."""
+        self.look_again()
+        for lane in partition.index.ranges(QUEUED):
+            self._backlog.stored(lane)
+
+    def look_again(self) -> None:
+        """Look at all timers and expiries with this step, because disks may be short of space."""
+        for number, led in self._partitions.by_number.items():
+            if led.index.exists:
+                self._timers[number] = self._expiries[number] = self._wall_due = self._look_at = 0
+
+    def leadership_ended(self, number: int) -> None:
+        """Forget a partition."""
+        self._timers.pop(number, None)
+        self._expiries.pop(number, None)
+        self._just_left = deque([each for each in self._just_left if each[1] != number])
+
+    def remaining(self) -> Container[str]:
+        """Return the ids of the tasks here that held effects may be about."""
+        return {*self._store.tasks, *[task for _, _, ids in self._just_left for task in ids]}
+
+    def forget(self, task: Task) -> None:
+        """Stop counting a task as idle, for example because it leaves memory."""
+        idle = self._kept_in.pop(task, None)
+        if idle is not None:
+            idle.take(task)
+
+    # Paging in.
+
+    def page_in(self, now: Now) -> None:
+        """Load a step's worth of the tasks whose turn or time has come, and delete old ones."""
+        self._custodian.loader.loaded_bytes = 0
+        left, wall = TASKS_PER_STEP, now.wall_ns
+        for lane in tuple(self._backlog.low):
+            if left > 0 and self._may_fill():
+                left -= self._fill(lane, left, now)
+        if self._wall_due > wall or self._outbox.is_held(self._background):
+            return
+        left, led = TASKS_PER_STEP, self._partitions.by_number
+        for number in sorted(self._timers, key=self._timers.__getitem__):
+            if left > 0 and self._timers[number] <= wall:
+                left -= self._wake(led[number], left, now)
+        for number in sorted(self._expiries, key=self._expiries.__getitem__):
+            if self._expiries[number] <= wall:
+                is_short = self._leaders.is_short_of_space(number)
+                self._expiries[number] = self._expiry.expire(led[number], is_short, wall)
+                if self._expiries[number] <= wall:
+                    self._background = self._ticket_in(number)
+                    break
+        self._wall_due = min((NEVER, *self._timers.values(), *self._expiries.values()))
+
+    def _may_fill(self) -> bool:
+        return not (self._outbox.is_full or self._outbox.is_held(self._stalled))
+
+    def _ticket_in(self, number: int) -> int:
+        """Return a ticket that is held until a partition has committed this step."""
+        self._partitions.confirm(number)
+        return self._outbox.ticket()
+
+    def _fill(self, lane: bytes, most: int, now: Now) -> int:
+        """Load the first tasks of a lane from all partitions, and return how many."""
+        backlog, count = self._backlog, 0
+        most = min(most, backlog.room(lane))
+        heads: list[tuple[bytes, int]] = []
+        for number, led in self._partitions.by_number.items():
+            if lane in led.index.counts and most > 0:
+                keys = led.index.first(lane, most)
+                heads += [(key, number) for key in keys]
+                if not keys:
+                    self._partitions.change(number).index.forget(lane)
+        for key, number in heapq.nsmallest(most, heads):
+            head = parsed(key, QUEUE_NUMBERS)[1]
+            if backlog.room(lane) <= 0 or not self._load(number, key, head, now):
+                break
+            count += 1
+            if (task := self._store.tasks.get(head)) is not None:
+                backlog.admit(task, lane)
+        # The lane goes to the end, so that the others have their turn first.
+        del backlog.low[lane]
+        if not backlog.forget_if_empty(lane):
+            backlog.stored(lane)
+        return max(count, 1)
+
+    def _wake(self, partition: Partition, most: int, now: Now) -> int:
+        """Load the families of a partition whose timers have ended, and return how many."""
+        number, count = partition.number, 0
+        keys = partition.index.first(DUE, most)
+        self._timers[number] = now.wall_ns if keys else NEVER
+        for key in keys:
+            due, head = parsed(key)
+            if due > now.wall_ns:
+                self._timers[number] = due
+                break
+            self._background = self._ticket_in(number)
+            if not self._load(number, key, head, now):
+                break
+            count += 1
+        return count
+
+    def _load(self, number: int, entry: bytes, head: str, now: Now) -> bool:
+        """Load the family of an entry. Return False if that has to wait for a later step."""
+        loader, partition = self._custodian.loader, self._partitions.by_number[number]
+        if loader.loaded_bytes >= BYTES_PER_STEP:
+            return False
+        found = partition.index.paged_out(head)
+        if found is not None and not loader.page_in(partition, head, found, now):
+            self._stalled = self._ticket_in(number)
+            return False
+        self._partitions.change(number).index.discard(entry)
+        return True
+
+    # Paging out.
+
+    def page_out(self, written: list[Task], now: Now) -> None:
+        """Page out what has no room in memory. The rows of `written` have just been written."""
+        mono = now.monotonic_ns
+        if self._backlog.leaving:
+            self._page_out_queued(now)
+        for task in written:
+            if task.state in SETTLED:
+                self._keep([task], self._ended, mono)
+            elif task.state != WAITING:
+                self.forget(task)
+            elif task.attempts or not self._waiting.is_over(7):
+                self._keep([task], self._waiting, mono)
+            else:
+                self._page_out_idle(task, now)  # A delayed task is no more use than older ones.
+        left = TASKS_PER_STEP + len(written)
+        for idle in self._idle:
+            while left > 0 and (oldest := idle.next(mono)) is not None:
+                left -= self._page_out_idle(oldest, now, idle in (self._given_up, self._cached))
+        while self._just_left and not self._outbox.is_held(self._just_left[0][0]):
+            self._just_left.popleft()
+        self._idle_due = min([idle.deadline() for idle in self._idle])
+        self._look_at = NEVER
+        if self._wall_due < NEVER:
+            self._look_at = mono + max(0, min(self._wall_due - now.wall_ns, CLOCK_LOOK_NS))
+
+    def _keep(self, tasks: list[Task], idle: _Idle, now: int) -> None:
+        for task in tasks:
+            self.forget(task)
+            self._kept_in[task] = idle
+            idle.put(task, now)
+
+    def _page_out_queued(self, now: Now) -> None:
+        backlog = self._backlog
+        leaving, backlog.leaving = backlog.leaving, {}
+        for task, lane in leaving.items():
+            if task.state != ACCEPTED:
+                continue
+            family, is_idle = idle_family(task, self._store, is_queued=True)
+            if not is_idle or self._must_stay(family, now) or self._is_abandoned(family, now):
+                backlog.admit(task, lane)
+                self._custodian.gate.touch(task)
+            else:
+                self._page_out(family, now, lane)
+        for lane in dict.fromkeys(leaving.values()):
+            if not backlog.forget_if_empty(lane):
+                backlog.stored(lane)
+
+    def _page_out_idle(self, task: Task, now: Now, is_forced: bool = False) -> int:
+        """Page out a task's family if that is idle. Return the work done, counted in tasks."""
+        self.forget(task)
+        if self._store.tasks.get(task.id) is not task or task.state not in (*SETTLED, WAITING):
+            return 1
+        family, is_idle = idle_family(task, self._store)
+        if not is_idle or self._must_stay(family, now):
+            self._keep(family, self._busy, now.monotonic_ns)
+        elif not is_forced and self._is_abandoned(family, now):
+            self._keep(family, self._given_up, now.monotonic_ns)
+        elif not is_forced and now.wall_ns < cached_until_wall(family):
+            self._keep(family, self._cached, now.monotonic_ns)
+        else:
+            self._page_out(family, now)
+        return len(family)
+
+    def _must_stay(self, family: list[Task], now: Now) -> bool:
+        """Return whether a family is about to change anyway."""
+        is_soon = due_wall(family) < now.wall_ns + self._parameters.page_out_ns
+        return is_soon or (len(family) > 1 and bool(self._custodian.stopping.queue))
+
+    def _is_abandoned(self, family: list[Task], now: Now) -> bool:
+        return now.wall_ns < given_up_wall(family) + self._parameters.settled_age_ns
+
+    def _page_out(self, family: list[Task], now: Now, lane: bytes = b"") -> None:
+        head, number, custodian = family[0], family[0].partition, self._custodian
+        partition = self._partitions.change(number)
+        entries: list[bytes] = []
+        if lane:
+            order = (NUMBER_LIMIT - head.weight_us, head.accepted_wall, partition.rank_of(head.id))
+            entries.append(entry_key(lane, head.id, *order))
+        if all(task.state in SETTLED for task in family):
+            entry, expires = self._expiry.entry_of(family)
+            entries.append(entry)
+            if self._leaders.is_short_of_space(number):
+                expires = now.wall_ns
+            self._expiries[number] = min(expires, self._expiries.get(number, NEVER))
+            self._wall_due = min(self._wall_due, expires)
+        elif (due := due_wall(family)) < NEVER:
+            entries.append(entry_key(DUE, head.id, due))
+            self._timers[number] = min(due, self._timers.get(number, NEVER))
+            self._wall_due = min(self._wall_due, due)
+        for task in family:
+            paged_out, mine = describe(task, family, partition, self._store, custodian.questions)
+            mine |= dict.fromkeys(entries if task is head else (), b"")
+            partition.index.add(task.id, paged_out, mine)
+        custodian.leave(family)
+        for task in family:
+            custodian.gate.forget(task)
+            self._outbox.changed.pop(task.id, None)
+        self._just_left.append((self._outbox.ticket(), number, [task.id for task in family]))

@@ -1,0 +1,41 @@
+"""Says in words what a task is waiting for."""
+
+from protocols.tasks.messages import ASK, BEGIN, CALL, RECEIVE, SLEEP, UNDO
+from protocols.tasks.records import KeptStep
+from protocols.tasks.state.steps import is_undo
+from protocols.tasks.state.task import UNDECIDED, Task
+
+AWAITED = {
+    CALL: "the call of",
+    BEGIN: "the step",
+    SLEEP: "the end of a",
+    ASK: "an answer to:",
+    RECEIVE: "a message",
+}
+"""The words that come before its label when an awaited step is described."""
+
+
+def awaits(task: Task) -> str:
+    """Describe the steps that an undecided task waits for, or return "" if there are none."""
+    if task.envelope.stands_for and task.state in UNDECIDED:
+        return f"the task {task.envelope.stands_for}, which has its key"
+    awaited = awaited_steps(task)
+    if not awaited:
+        return "its undo steps" if task.ending is not None and task.state in UNDECIDED else ""
+    first = awaited[0]
+    more = f", and {len(awaited) - 1} more" if len(awaited) > 1 else ""
+    words = AWAITED.get(first.kind, first.kind)
+    if first.kind == SLEEP and first.label.startswith("retry of "):
+        words = "the next"
+    elif first.kind == BEGIN and is_undo(first.place):
+        words = "the undo step"
+    return f"{words} {first.label}".rstrip() + more
+
+
+def awaited_steps(task: Task) -> list[KeptStep]:
+    """Return the open steps that an undecided task waits for."""
+    steps = task.steps
+    if steps is None or task.state not in UNDECIDED:
+        return []
+    places = [place for place in steps.awaited if place in steps.open] or list(steps.open)
+    return [steps.by_place[place] for place in places if place != UNDO]

@@ -1,0 +1,100 @@
+"""Reads paged-out tasks and questions without loading them, so that looking changes nothing."""
+
+import heapq
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, NamedTuple, cast
+
+import msgspec
+
+from protocols.tasks.messages import QuestionView
+from protocols.tasks.replication import index, tables
+from protocols.tasks.replication.index import PagedOut, entry_key, parsed
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.replication.partition import Partition
+from protocols.tasks.replication.snapshots import stored_steps
+from protocols.tasks.state.task import SETTLED, Task, restore_history, restore_outcome
+
+if TYPE_CHECKING:
+    from protocols.tasks.placement.scheduler import Pool
+
+_question = msgspec.msgpack.Decoder(QuestionView)
+NO_POOL = cast("Pool", None)
+
+
+class Peeked(NamedTuple):
+    """A copy of a paged-out task that is only for reading, and is in no store or pool."""
+
+    task: Task
+    paged_out: PagedOut
+    size: int
+    """How many bytes were read for it."""
+
+
+def peek(partition: Partition, task_id: str, is_whole: bool = False) -> Peeked | None:
+    """Return a paged-out task. Unless `is_whole`, it lacks its steps and a large input."""
+    paged_out = partition.index.paged_out(task_id)
+    if paged_out is None:
+        return None
+    prefix = tables.prefix_of(task_id)
+    if is_whole:
+        rows = dict(partition.rows_of(task_id, paged_out))
+    else:
+        rows = dict(partition.rows.pieces(prefix + tables.HEAD))
+    values = {key.removeprefix(prefix): value for key, value in tables.joined(rows)[0].items()}
+    try:
+        kept = tables.read_task(prefix, values).whole
+    except tables.UNREADABLE:
+        return None
+    accepted = kept.accepted
+    task = Task(
+        task_id, kept.envelope, NO_POOL, accepted.input, accepted.key, accepted.weight_us,
+        kept.fingerprint, kept.accepted_wall_ns, kept.accepted_by,
+    )  # fmt: skip
+    restore_history(task, kept)
+    if kept.end is not None and kept.end.state in SETTLED:
+        restore_outcome(task, kept.end, kept.settled_wall_ns)
+    task.partition, task.state, task.progress = (
+        partition.number,
+        paged_out.state,
+        paged_out.progress,
+    )
+    task.steps, task.account = stored_steps(kept), kept.account or task.account
+    task.attempts_before, task.refusals = kept.attempts_before, kept.refusals
+    task.redriven_wall, task.due_wall = kept.redriven_wall_ns, kept.due_wall_ns
+    return Peeked(task, paged_out, sum(map(len, values.values())))
+
+
+def peek_anywhere(partitions: LedPartitions, task: str, is_whole: bool = False) -> Peeked | None:
+    """Return a task that is paged out in any partition that is led here."""
+    found = (peek(each, task, is_whole) for each in partitions.by_number.values())
+    return next(filter(None, found), None)
+
+
+class StoredQuestions:
+    """The questions of the paged-out tasks of one custodian."""
+
+    def __init__(self, partitions: LedPartitions) -> None:
+        self._partitions = partitions
+
+    def find(self, question: str) -> tuple[int, QuestionView] | None:
+        """Return the partition of an open or closed question, and the question as lists show it."""
+        for number, led in self._partitions.by_number.items():
+            key = entry_key(index.QUESTIONS, question)
+            if led.index.exists and (value := led.rows.get(key)) is not None:
+                try:
+                    return number, _question.decode(value)
+                except tables.UNREADABLE:
+                    continue
+        return None
+
+    def oldest(self, table: bytes, most: int) -> Iterator[str]:
+        """Yield the ids of the oldest questions in `index.OPEN_QUESTIONS` or `index.UNTOLD`."""
+        led = self._partitions.by_number.values()
+        keys = heapq.nsmallest(most, [key for each in led for key in each.index.first(table, most)])
+        return (parsed(key)[1] for key in keys)
+
+    @property
+    def open(self) -> int:
+        """How many of them are open."""
+        led = self._partitions.by_number.values()
+        return sum([each.index.counts.get(index.OPEN_QUESTIONS, 0) for each in led])

@@ -1,0 +1,38 @@
+"""The rows by which a partition finds its paged-out tasks stay the same in every release."""
+
+from protocols.machine import SECOND_NS
+from protocols.tasks.replication import index
+from protocols.tasks.replication.index import PagedOut, entry_key, listed_key
+from protocols.tasks.stored.facets import Kind, children_range, facet
+from protocols.wire import encode
+from tests.protocols.tasks.mesh import hanging, skill, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
+from tests.protocols.tasks.paged import little_memory
+
+
+def test_the_row_of_a_paged_out_task_is_frozen():
+    paged_out = PagedOut(
+        state="done", entries=(b"e",), rows=b"hi", head="h", others=("o",), waits_for="w",
+        is_held=True, progress="p", step_count=1, step_bytes=2, has_undo_left=True,
+    )  # fmt: skip
+    assert encode(paged_out).hex() == "9ba4646f6e6591c40165c4026869a16891a16fa177c3a1700102c3"
+
+
+def test_the_keys_are_frozen():
+    assert entry_key(index.DUE, "ab", 255) == b"d/\x0000000000000000ffab"
+    assert entry_key(children_range("p"), "ab", 1, 2) == b"c/p\0" + b"%016x%016xab" % (1, 2)
+    listed = listed_key(Kind("done", True, False, "echo").range(), 1, "ab")
+    assert listed == b"l/sdone 10echo\0fffffffffffffffe>="
+    assert [facet("key", "k"), facet("tag", "a", "b"), facet("principal", "p")] == [
+        b"l/kfebaf2734fb5a8ec",
+        b"l/tf2bba463ff8cfaf1",
+        b"l/p61ba62ce2cff81b8",
+    ]
+
+
+def test_the_names_of_lanes_and_policies_are_frozen():
+    made = founded(hanging, hosted=((skill(), 1),), parameters=little_memory())
+    made.submit("a", *[spec(submitter="me")] * 5, spec(key="k", deadline_ms=1))
+    made.run(2 * SECOND_NS)
+    counts = [key for key in made.rows() if key.startswith((b"n/e", b"n/q"))]
+    assert counts == [b"n/e/default+key", b"n/q/e2444196548028e5"]

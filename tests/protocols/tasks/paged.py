@@ -1,0 +1,35 @@
+"""Meshes whose leaders keep so little in memory that a few tasks are enough to be paged out."""
+
+from typing import Any
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.messages import AWAY, Step
+from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.replication import tables
+from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.mesh import spec
+from tests.protocols.tasks.mesh_with_partitions import MeshWithPartitions
+
+LITTLE = {"resident_tasks": 1, "resident_ns": SECOND_NS, "page_out_ns": 10 * MILLISECOND_NS}
+
+
+def little_memory(**fields: Any) -> TaskParameters:
+    return TaskParameters(**LITTLE | fields)
+
+
+def is_paged_out(made: MeshWithPartitions, task: str) -> bool:
+    key = tables.prefix_of(task) + tables.PAGED_OUT
+    return any(key in made.rows(partition) for partition in range(made.count))
+
+
+def in_memory(made: MeshWithPartitions) -> int:
+    """Return how many tasks all peers have in memory."""
+    return sum(len(peer.tasks._store.tasks) for peer in made.up())  # noqa: SLF001
+
+
+def suspended(made: MeshWithPartitions, step: Step, **fields: Any) -> str:
+    """Return a workflow that is suspended until a step ends. Its handler has to be `hanging`."""
+    flow = Attempt(made, *made.submit("w", spec("flow", **fields)))
+    flow.begin(step)
+    flow.end(AWAY, [step.place])
+    return flow.task

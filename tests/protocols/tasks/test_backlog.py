@@ -1,0 +1,76 @@
+"""A queue that is longer than memory is served in the order in which a short one would be."""
+
+import pytest
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.parameters import TaskParameters
+from tests.protocols.tasks.mesh import echo, skill, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
+from tests.protocols.tasks.paged import in_memory, is_paged_out, little_memory
+
+ONE_SLOT = ((skill(), 1),)
+
+
+def mesh(parameters=None, **fields):
+    parameters = parameters or little_memory(resident_tasks=4)
+    return founded(echo(100 * MILLISECOND_NS), hosted=ONE_SLOT, parameters=parameters, **fields)
+
+
+def order_of_starts(made, tasks):
+    made.run_until(lambda: all(map(made.starts, tasks)), 60 * SECOND_NS)
+    return [tasks.index(job.task) for job in made["w"].started]
+
+
+def test_tasks_of_several_partitions_start_in_the_order_of_their_submission():
+    made = mesh(partitions=3)
+    tasks = [made.submit("a", spec(key=f"k{number}"))[0] for number in range(20)]
+    assert is_paged_out(made, tasks[-1])
+    made.view(tasks[-1])
+    assert is_paged_out(made, tasks[-1]), "a look at a task does not let it jump the queue"
+    assert order_of_starts(made, tasks) == list(range(20))
+
+
+def test_priorities_and_fairness_are_the_same_as_in_memory():
+    orders = []
+    for parameters in (TaskParameters(), little_memory(resident_tasks=4)):
+        made = mesh(parameters)
+        tasks = made.submit(
+            "a",
+            *[spec(submitter="bulk")] * 14,
+            *[spec(submitter="other")] * 7,
+            *[spec(submitter="bulk", priority=5)] * 18,
+        )
+        orders.append((sum(is_paged_out(made, t) for t in tasks), order_of_starts(made, tasks)))
+    assert (orders[0][0], orders[1][0] >= 24) == (0, True)
+    assert orders[0][1] == orders[1][1]
+
+
+@pytest.mark.parametrize("fault", ["crash", "handover"])
+def test_a_new_leader_loads_only_the_head_of_the_queue_and_runs_everything_once(fault):
+    made = mesh()
+    tasks = made.submit("w", *[spec(value=number) for number in range(24)])
+    made.run(500 * MILLISECOND_NS)
+    if fault == "crash":
+        made.crash("a")
+        made.elect()
+    else:
+        made.lead("b")
+    assert in_memory(made) < 14
+    assert order_of_starts(made, tasks) == list(range(24))
+
+
+def test_a_task_expires_deep_in_the_queue():
+    made = mesh()
+    tasks = made.submit("a", *[spec()] * 20, spec(deadline_ms=500))
+    assert is_paged_out(made, tasks[-1])
+    made.run(600 * MILLISECOND_NS)
+    assert (made["a"].view(tasks[-1]).state, made["a"].view(tasks[-2]).state) == (
+        "expired", "accepted",
+    )  # fmt: skip
+
+
+def test_large_inputs_shrink_the_window():
+    made = mesh(little_memory(resident_tasks=100, resident_bytes=10_000))
+    tasks = made.submit("a", *[spec(value="x" * 5000)] * 12)
+    assert sum(is_paged_out(made, task) for task in tasks) >= 6
+    assert order_of_starts(made, tasks) == list(range(12))
