@@ -254,6 +254,10 @@ class Tasks:
         """Return the hint for the keys of one batch: of each reachable partition in turn."""
         return self._leaders.batch_hint(number, self._stepped_at)
 
+    def partition_of(self, task: str) -> int:
+        """Return the partition that an id belongs to."""
+        return self._leaders.partition_of(task)
+
     def local_hint(self) -> str:
         """The hint for keys whose tasks are to be accepted in the local store."""
         return self._leaders.local_hint()

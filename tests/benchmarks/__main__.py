@@ -31,6 +31,7 @@ BENCHMARKS = (
     "decisions",
     "workflows",
     "replication",
+    "backlog",
     "growth",
     "page",
     "rivals",
@@ -42,7 +43,8 @@ OPTIONS = (
     ("rivals", Path, "rivals: the folder of the harness that measures other systems"),
     ("takeovers", int, "replication: how often a leader is killed, and how often one is stopped"),
     ("peers", int, "page: how many peers, else 20"),
-    ("tasks", int, "page: how many tasks they keep, else 100,000"),
+    ("tasks", int, "page, backlog: how many tasks they keep, else 100,000"),
+    ("workflows", int, "backlog: how many suspended workflows there are, else none"),
 )
 """Of single benchmarks, whose `run` takes them by name."""
 

@@ -23,6 +23,7 @@ from mesh.runtime.local_server.tasks import TaskService
 from protocols.errors import Refused as RefusedCommand
 from protocols.identity import text_id
 from protocols.tasks import commands, events
+from protocols.tasks.ids import partition_of
 from protocols.tasks.messages import NIL, StepTold
 
 BOSS = b"a" * 32
@@ -47,6 +48,9 @@ class Service:
 
     def batch_hint(self, n: int) -> str:
         return f"batch{n}"
+
+    def partition_of(self, task: str) -> int:
+        return partition_of(task, 2)
 
     def local_hint(self) -> str:
         return "local"

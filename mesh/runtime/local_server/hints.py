@@ -25,6 +25,9 @@ class Hints(Protocol):
     def batch_hint(self, n: int, /) -> str:
         """A hint for each partition that it reaches in turn, whichever peer leads it."""
 
+    def partition_of(self, task: str, /) -> int:
+        """The partition that a task's id belongs to."""
+
     def local_hint(self) -> str:
         """The hint for work that is to be accepted in its local store."""
 

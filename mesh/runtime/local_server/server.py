@@ -288,6 +288,7 @@ class LocalServer:
                             break
                 except ProtocolError as error:
                     self._expel(connection, "Malformed", str(error))
+                self._tasks.submit_merged()
                 self._driver.flush()
 
         try:
@@ -313,11 +314,13 @@ class LocalServer:
         if not connection.role and not isinstance(message, Hello):
             self._expel(connection, "Malformed", "the first message must be `hello`")
             return
+        if type(message) is Submit:
+            self._tasks.submit(connection, message, may_merge=True)
+            return
+        self._tasks.submit_merged()
         match message:
             case Refused():
                 connection.send(message)
-            case Submit():
-                self._tasks.submit(connection, message)
             case Ping():
                 connection.send(Pong(request=message.request))
             case Cancel():

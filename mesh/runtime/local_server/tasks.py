@@ -14,7 +14,7 @@ import base64
 import binascii
 import os
 from collections.abc import Callable
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any
 
 import msgspec
 
@@ -40,6 +40,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.connection import Link, LocalConnection
 from mesh.runtime.local_server.hints import ConnectionHints, Hints
+from mesh.runtime.local_server.merging import Merger, Submission
 from mesh.runtime.local_server.refusals import UNAVAILABLE, unavailable, unknown_task
 from protocols.errors import Refused
 from protocols.identity import PEER_ID_BYTES, text_id
@@ -63,6 +64,7 @@ from protocols.tasks.commands import (
 )
 from protocols.tasks.messages import PartsWanted, Selection, Step, StepTold, TaskId
 from protocols.tasks.options import converter
+from protocols.tasks.requests.submissions import UNCONFIRMED
 from protocols.trace_context import carried, continued
 from protocols.wire import CountField
 
@@ -92,15 +94,6 @@ def new_traceparent() -> str:
     """
     trace = os.urandom(16).hex()
     return f"00-{trace}-{trace[:16]}-01"
-
-
-class _Submission(NamedTuple):
-    """A submission that has not been answered. `request` is the connection's number for it."""
-
-    connection: Link
-    request: int
-    is_awaited: bool
-    is_detached: bool
 
 
 class _TasksWanted(msgspec.Struct):
@@ -162,7 +155,9 @@ class TaskService:
         self._user_of = user_of
         self._hints = ConnectionHints(hints)
         self._number = 0
-        self._submissions: dict[int, _Submission] = {}
+        self._submissions: dict[int, list[Submission]] = {}
+        """The submissions that each command stands for."""
+        self._merger = Merger((lambda task: 0) if hints is None else hints.partition_of)
         self._questions: dict[int, Answered] = {}
         self._interested: dict[str, list[Link]] = {}
         """By `_named`: whom to tell how a task ends."""
@@ -176,32 +171,50 @@ class TaskService:
         """The hint for the welcome of a client, which is told from now on when it changes."""
         return self._hints.fresh(connection)
 
-    def submit(self, connection: Link, message: Submit) -> None:
-        """Turns a submission into a command; it is answered when the tasks are on disk."""
+    def submit(self, connection: Link, message: Submit, may_merge: bool = False) -> None:
+        """Turns a submission into a command; it is answered when the tasks are on disk.
+
+        With `may_merge`, the command may wait for others until `submit_merged` is called.
+        """
         if connection.unanswered >= UNANSWERED_LIMIT:
             text = (
                 f"this connection already has {UNANSWERED_LIMIT} requests waiting: try again later"
             )
             self._refuse(connection, message.request, "Busy", text, BUSY_RETRY_MS)
             return
-        number = self._next()
-        # Known before the command is given: its events may come while it is.
-        is_detached = message.detached and not (message.awaited or message.parent)
-        self._submissions[number] = _Submission(
-            connection, message.request, message.awaited, is_detached
-        )
-        connection.unanswered += 1
         try:
             specs = self._specs(message, connection.submitter)
             homes = tuple(map(self._peer_id, message.homes[:HOMES_LIMIT]))
-            command = SubmitTasks(
-                number, specs, message.again, homes, message.awaited, message.local,
-                message.wait_ms, is_detached,
-            )  # fmt: skip
-            self._driver.submit(command)
         except Refused as error:
-            self._end_submission(number)
             self._refuse_submission(connection, _refusal(message.request, error))
+            return
+        is_detached = message.detached and not (message.awaited or message.parent)
+        command = SubmitTasks(
+            0, specs, message.again, homes, message.awaited, message.local, message.wait_ms,
+            is_detached,
+        )  # fmt: skip
+        submission = Submission(connection, message.request, command)
+        connection.unanswered += 1
+        if not (may_merge and self._merger.takes(submission)):
+            self.submit_merged()
+            self._give([submission])
+        elif self._merger.is_full:
+            self.submit_merged()
+
+    def submit_merged(self) -> None:
+        """Give the core the submissions that have waited for others."""
+        for group in self._merger.take():
+            self._give(group)
+
+    def _give(self, group: list[Submission]) -> None:
+        number, command = self._next(), group[0].command
+        specs = command.tasks if len(group) == 1 else tuple([s.command.tasks[0] for s in group])
+        # Known before the command is given: its events may come while it is.
+        self._submissions[number] = group
+        try:
+            self._driver.submit(msgspec.structs.replace(command, request=number, tasks=specs))
+        except Refused as error:
+            self._group_refused(number, _refusal(0, error))
 
     def keep(self, connection: Link, message: Keep) -> None:
         """Has a step kept for a handler; it is answered when the step has ended."""
@@ -471,39 +484,53 @@ class TaskService:
                 pass
 
     def _accepted(self, event: events.TasksAccepted | events.ChildrenAccepted) -> None:
-        submission = self._end_submission(event.request)
-        if submission is None:
-            return
+        group = self._submissions.pop(event.request, [])
         custodian = event.custodian if isinstance(event, events.ChildrenAccepted) else b""
-        connection, request, is_awaited, is_detached = submission
-        tasks = list(event.tasks)
+        for at, submission in enumerate(group):
+            tasks = event.tasks if len(group) == 1 else event.tasks[at : at + 1]
+            self._tell_accepted(submission, list(tasks), custodian, event.copies)
+
+    def _tell_accepted(
+        self, submission: Submission, tasks: list[str], custodian: bytes, copies: int
+    ) -> None:
+        connection, request, command = submission
+        connection.unanswered -= 1
+        is_detached = command.is_detached
         if not (connection.closed or is_detached):
             for task in tasks:
                 self._interest(_named(task, custodian), connection)
         whose = text_id(custodian) if custodian else ""
         hint = self._hints.changed(connection)
         told = Accepted(
-            request=request, tasks=tasks, custodian=whose, copies=event.copies, hint=hint,
+            request=request, tasks=tasks, custodian=whose, copies=copies, hint=hint,
             detached=is_detached,
             batch_hint=self._hints.for_batch() if is_detached and len(tasks) > 1 else "",
         )  # fmt: skip
         if isinstance(connection, LocalConnection):
             # Who awaits a short task is woken once, for its acceptance and its end.
-            connection.send(told, may_linger=is_awaited)
+            connection.send(told, may_linger=command.is_awaited)
         else:
             connection.send(told)
 
     def _submission_refused(self, event: events.SubmissionRefused) -> None:
-        submission = self._end_submission(event.request)
-        if submission is not None:
-            refusal = RefusedMessage(
-                request=submission.request,
-                kind=event.kind,
-                message=event.message,
-                retry_after_ms=event.retry_after_ns // MILLISECOND_NS or -1,
-                index=event.index,
-            )
-            self._refuse_submission(submission.connection, refusal)
+        refusal = RefusedMessage(
+            request=0,
+            kind=event.kind,
+            message=event.message,
+            retry_after_ms=event.retry_after_ns // MILLISECOND_NS or -1,
+            index=event.index,
+        )
+        self._group_refused(event.request, refusal)
+
+    def _group_refused(self, number: int, refusal: RefusedMessage) -> None:
+        group = self._submissions.pop(number, [])
+        for submission in group:
+            if len(group) > 1 and refusal.kind not in (UNAVAILABLE, UNCONFIRMED):
+                self._give([submission])  # The refusal may concern only one of the others.
+                continue
+            submission.connection.unanswered -= 1
+            own = msgspec.structs.replace(refusal, request=submission.request)
+            self._refuse_submission(submission.connection, own)
 
     def _refuse_submission(self, connection: Link, refusal: RefusedMessage) -> None:
         if refusal.kind == "UnknownSkill" and not self._agents_are_up():
@@ -616,12 +643,6 @@ class TaskService:
             self._refused(connection, request, error)
             return False
         return True
-
-    def _end_submission(self, number: int) -> _Submission | None:
-        submission = self._submissions.pop(number, None)
-        if submission is not None:
-            submission.connection.unanswered -= 1
-        return submission
 
     def _interest(self, task: str, connection: Link) -> None:
         connections = self._interested.setdefault(task, [])

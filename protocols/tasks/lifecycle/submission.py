@@ -5,7 +5,8 @@ skill that the mesh has known but nobody hosts at the moment, the call is accept
 queue.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import groupby
 
 import msgspec
 
@@ -257,7 +258,8 @@ class Submissions:
             self._pools.touch(pool)
         if recorded:
             outbox.persist(TasksRecorded(now.wall_ns, tuple(recorded)))
-        outbox.emit(_accepted(command.request, ids, groups, self._leaders.copies(partition)))
+        for event in _accepted(command.request, ids, groups, self._leaders.copies(partition)):
+            outbox.emit(event)
         if is_local:
             outbox.local_since(mark)
         return ids
@@ -299,15 +301,22 @@ class Submissions:
         self._pools.touch(task.pool)
 
 
-def _accepted(request: int, ids: list[str], groups: list[Group], copies: int) -> TasksAccepted:
+def _accepted(
+    request: int, ids: list[str], groups: list[Group], copies: int
+) -> Iterator[TasksAccepted]:
+    """Yield the one event that answers a request. Without a request, each trace gets its own."""
     if not groups:
-        return TasksAccepted(request, (), "", "", sampled=is_sampled(""))
-    first = groups[0].envelope
-    trace = first.traceparent
-    return TasksAccepted(
-        request, tuple(ids), first.skill, trace[3:35], first.parent, trace[36:52],
-        is_sampled(trace), first.tracestate, copies,
-    )  # fmt: skip
+        yield TasksAccepted(request, (), "", "", sampled=is_sampled(""))
+    done = 0
+    for _, alike in groupby(groups, lambda group: request or group.envelope.traceparent[3:35]):
+        together = list(alike)
+        first, count = together[0].envelope, sum([len(group.tasks) for group in together])
+        trace = first.traceparent
+        yield TasksAccepted(
+            request, tuple(ids[done : done + count]), first.skill, trace[3:35], first.parent,
+            trace[36:52], is_sampled(trace), first.tracestate, copies,
+        )  # fmt: skip
+        done += count
 
 
 class Checks:
