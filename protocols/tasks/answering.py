@@ -21,6 +21,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.state.schedule import is_schedule
 from protocols.tasks.state.task import Task
+from protocols.tasks.stored.reading import peek
 
 Survey = messages.TasksTold | messages.RedriveTold | messages.QuestionsFound | messages.KeeperFound
 
@@ -41,6 +42,8 @@ class Answering:
         replaced may not know it yet.
         """
         partitions = self._custodian.partitions
+        if type(message) is messages.FindTask and self._show_paged_out(link, message, now):
+            return
         found = partitions.locate(message.task, message.partition, now)
         if not isinstance(found, Task):
             is_prompt = found in (NOT_HERE, PENDING)
@@ -56,6 +59,19 @@ class Answering:
         is_gift = isinstance(message, messages.MessageGiven | messages.AnswerGiven)
         if found.partition == LOCAL and not is_gift:
             self._outbox.local_since(mark)
+
+    def _show_paged_out(self, link: bytes, message: messages.FindTask, now: Now) -> bool:
+        """Answer a lookup without paging the task in, if it is paged out. Return whether it is."""
+        custodian = self._custodian
+        if message.task in custodian.store.tasks:
+            return False
+        found = custodian.partitions.paged_out(message.task, message.partition)
+        peeked = None if found is None else peek(found[0], message.task, is_whole=True)
+        if peeked is not None:
+            custodian.partitions.confirm(peeked.task.partition)
+            view = custodian.queries.shown(peeked.task, now, peeked.paged_out)
+            self._outbox.send(link, TaskFound(message.request, view))
+        return peeked is not None
 
     def _carry_out(self, link: bytes, message: AboutOne, task: Task, now: Now) -> None:
         custodian = self._custodian

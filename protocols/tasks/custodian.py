@@ -131,7 +131,7 @@ class Custodian:
             leaders, store, self.questions, outbox, self.loader.page_in
         )
         self.backlog = Backlog(parameters, partitions)
-        self.pager = Pager(parameters, catalogue, leaders, self)
+        self.pager = Pager(parameters, leaders, self)
         self.followers = Followers(store, partitions, outbox)
         self.timers = timers = Timers()
         self.breakers = breakers = Breakers()

@@ -143,6 +143,8 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     """The id of a task in another partition whose end it shares, instead of running."""
     tags: Tags = ()
     """Its own tags, and those that it has inherited."""
+    retention_ms: int = 0
+    """How long it is kept after its end, or 0 for the mesh's default."""
 
 
 def converter(source: type[msgspec.Struct], target: type[Target]) -> Callable[..., Target]:

@@ -144,7 +144,7 @@ class KeptStep(msgspec.Struct, frozen=True, array_like=True):
     attempts: int = 0
     """The number of attempts that a call's child had."""
     is_own: bool = False
-    """Its child's id belongs to another task by now, so a snapshot stores the value here."""
+    """Its child may be gone, or its id may belong to another task, so the value is stored here."""
     fingerprint: bytes = b""
     """Identifies its arguments. For a message, it is a digest of the name and value."""
     is_withdrawn: bool = False

@@ -34,6 +34,7 @@ from protocols.tasks.records import (
 )
 from protocols.tasks.replication.snapshots import kept_of, own, records_of_kept, stored_steps
 from protocols.tasks.state.steps import MAIL, Steps, call_of, ended_call, steps_of
+from protocols.tasks.state.store import keeps_child
 from protocols.tasks.state.task import (
     ACCEPTED,
     OWN_STATUSES,
@@ -338,7 +339,7 @@ class Recovery:
         before = steps.size
         gone: list[str] = []
         for step in tuple(steps.by_place.values()):
-            if not step.child or (step.state == OPEN and task.state in SETTLED):
+            if not keeps_child(task, step):
                 continue
             child = self._store.tasks.get(step.child)
             if child is None:

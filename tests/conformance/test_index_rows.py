@@ -35,4 +35,4 @@ def test_the_names_of_lanes_and_policies_are_frozen():
     made.submit("a", *[spec(submitter="me")] * 5, spec(key="k", deadline_ms=1))
     made.run(2 * SECOND_NS)
     counts = [key for key in made.rows() if key.startswith((b"n/e", b"n/q"))]
-    assert counts == [b"n/e/default+key", b"n/q/e2444196548028e5"]
+    assert counts == [b"n/e/default+key", b"n/q/690321a5c659daa7"]

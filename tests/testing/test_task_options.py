@@ -145,7 +145,7 @@ PER_TASK = {"input", "key", "weight_us", "place", "fingerprint", "id", "attempt"
         ),
         (
             Envelope,
-            "deadline_wall_ns bounds is_workflow is_version_open",
+            "deadline_wall_ns bounds is_workflow is_version_open retention_ms",
             "deadline_ms terms " + " ".join(sorted(PER_TASK)),
         ),
         (

@@ -107,18 +107,18 @@ class Queries:
         view = view_of(task, self._me, self._partitions)
         return msgspec.structs.replace(view, children=self._lists.children(task, CHILDREN_LIMIT))
 
-    def shown(self, task: Task, now: Now) -> bytes:
+    def shown(self, task: Task, now: Now, paged_out: PagedOut | None = None) -> bytes:
         """Return the encoded view of a task for another peer, shortened if it is too large."""
-        shown = self.whole(task, now)
+        shown = self._whole(task, now, paged_out)
         view = msgspec.msgpack.encode(shown)
         if len(view) > VIEW_LIMIT:
             short = msgspec.structs.replace(shown, history=(), steps=(), input=b"")
             view = msgspec.msgpack.encode(short)
         return view
 
-    def whole(self, task: Task, now: Now) -> TaskView:
+    def _whole(self, task: Task, now: Now, paged_out: PagedOut | None) -> TaskView:
         """Return the full view of a task, with its input and the details of its placement."""
-        view = self._view(task)
+        view = self._view(task, paged_out=paged_out)
         lots = dict.fromkeys(attempt.lot for attempt in view.history)
         has_input = task.input != NIL and len(task.input) <= INPUT_SHOWN_BYTES
         return msgspec.structs.replace(

@@ -99,14 +99,18 @@ class Redrives:
         if request.tasks or request.shared:
             return list(request.tasks), None
         page = self._listing.newest(partial(_is_redrivable, request), request.after, PAGED_IN_LIMIT)
-        for (_, task), partition in page:
-            self._partitions.page_in(task, partition, now)
+        searched_to = page[-1][0] if len(page) == PAGED_IN_LIMIT else None
+        for position, partition in page:
+            self._partitions.page_in(position[1], partition, now)
+            if self._partitions.has_loaded_enough:
+                searched_to = position
+                break
         tasks = self._store.redrivable(request.skill, request.with_failed)
         if request.after is not None:
             # A task that an earlier page has redriven may have failed again by now.
-            ids = {task for (_, task), _ in page}
-            tasks = [t for t in tasks if t.id in ids and t.redriven_wall < request.begun_ns]
-        return [task.id for task in tasks], page[-1][0] if len(page) == PAGED_IN_LIMIT else None
+            older = [task for task in tasks if (task.accepted_wall, task.id) < request.after]
+            tasks = [task for task in older if task.redriven_wall < request.begun_ns]
+        return [task.id for task in tasks], searched_to
 
     def _page_in(self, task_id: str, now: Now) -> None:
         """Load a task from any partition, with its ancestors and the children that may resume."""
@@ -189,5 +193,5 @@ class Redrives:
 
 def _is_redrivable(request: RedriveWanted, kind: Kind) -> bool:
     """Return whether a request that names no tasks is for paged-out tasks of this kind."""
-    is_failed = request.with_failed and kind.state == FAILED and kind.is_workflow and kind.is_root
+    is_failed = request.with_failed and kind.state == FAILED and kind.is_workflow
     return (kind.state == DEAD or is_failed) and request.skill in ("", kind.skill)

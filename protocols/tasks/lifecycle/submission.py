@@ -580,6 +580,7 @@ class Checks:
             submitter=spec.principal or spec.submitter,
             backoff=spec.backoff or known.backoff,
             is_workflow=known.is_workflow,
+            retention_ms=known.retention_ms,
             bounds=self._bounds(spec, known, now),
         )
 

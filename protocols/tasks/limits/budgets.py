@@ -298,6 +298,8 @@ class Budgets:
                 self._ask(task, key, text, now)
             if question is None or question.is_unasked or question.state in UNDECIDED:
                 task.waits_for = f"an answer to: {text}"
+                if not budget.principal:
+                    self._gate.backlog.set_aside(task)
                 return asking
             if question.value == YES:
                 return None

@@ -204,6 +204,8 @@ class Gatekeeper:
         if task.attempts or leader in self._store.lineage(task):
             return True
         task.waits_for = f"the result of an equal task{'' if leader is None else f', {leader.id}'}"
+        if leader is not None:
+            self._gate.backlog.set_aside(task)
         return False
 
     def _share(self, task: Task, now: Now) -> None:

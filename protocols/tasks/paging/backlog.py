@@ -3,7 +3,7 @@
 A *lane* holds the replicated tasks of one submitter, priority and pool. Only the first few, its
 *window*, are in memory, where they pass the gate and are queued as usual. So the queue in memory
 has the head of every lane, and its priorities and fairness apply to the whole backlog. Tasks that
-have run before share one lane for each priority and pool, so they do not wait behind new ones.
+resume or are retried have lanes of their own, so they do not wait behind new ones.
 
 A task that comes to a full window, or to a lane that has tasks on disk, is held at the gate, and
 paged out when the step ends.
@@ -29,6 +29,8 @@ FULL_WINDOWS = 8
 """This many lanes can have windows of the full size. With more lanes, the windows shrink."""
 WINDOW_LEAST = 4
 """A window has room for this many tasks, however large they are and however many lanes exist."""
+ASIDE = b""
+"""Stands for a lane in the window of the tasks that were set aside."""
 
 
 class Window:
@@ -69,7 +71,7 @@ class Backlog:
         """Return whether a task that is ready to be queued has to wait on disk instead."""
         if task.window is not None or task.partition == LOCAL or not _may_wait_on_disk(task):
             return False
-        lane = self.leaving.get(task) or _lane_of(task)
+        lane = _lane_of(task)
         if lane not in self._stored and self.room(lane) > 0:
             self.admit(task, lane)
             return False
@@ -87,6 +89,14 @@ class Backlog:
             window.tasks += 1
             window.bytes += task.size
             task.window = window
+
+    def set_aside(self, task: Task) -> None:
+        """Let others of its lane overtake a task that waits for something that only concerns it."""
+        aside = self._windows.get(ASIDE)
+        has_room = aside is None or aside.tasks < self._parameters.pending_tasks // 2
+        if task.window is not None and task.window is not aside and has_room:
+            task.leave_window()
+            self.admit(task, ASIDE)
 
     def room(self, lane: bytes, quarters: int = 4) -> int:
         """Return how many more tasks fit into a lane's window, or into this much of it."""
@@ -143,6 +153,7 @@ def _may_wait_on_disk(task: Task) -> bool:
 
 
 def _lane_of(task: Task) -> bytes:
-    submitter = None if task.attempts else task.envelope.submitter
-    said = encode((task.pool.key, task.envelope.priority, submitter))
+    said = encode(
+        (task.pool.key, task.envelope.priority, task.envelope.submitter, task.is_resuming)
+    )
     return QUEUED + blake2b(said, digest_size=8, person=b"mesh lane").hexdigest().encode()

@@ -16,12 +16,17 @@ from protocols.tasks.state.waiting import awaits
 from protocols.tasks.stored.facets import Kind, children_range, facet
 from protocols.wire import encode
 
+OTHERS_LIMIT = 1024
+"""How many members of its family one row names. The last of them names the next ones."""
+
 
 def describe(
-    task: Task, family: list[Task], partition: Partition, store: TaskStore, questions: Questions
+    family: list[Task], at: int, partition: Partition, store: TaskStore, questions: Questions
 ) -> tuple[PagedOut, dict[bytes, bytes]]:
-    """Return the `PagedOut` of a task without its entries, and its entries with their values."""
-    envelope, steps, is_head = task.envelope, task.steps, task is family[0]
+    """Return the `PagedOut` of a member without its entries, and its entries with their values."""
+    task = family[at]
+    envelope, steps = task.envelope, task.steps
+    others = () if at % OTHERS_LIMIT else family[at + 1 : at + 1 + OTHERS_LIMIT]
     ranges = [facet("tag", *tag) for tag in envelope.tags]
     is_workflow = envelope.is_workflow and envelope.skill != PEOPLE
     ranges.append(Kind(task.state, not envelope.parent, is_workflow, envelope.skill).range())
@@ -42,8 +47,8 @@ def describe(
         task.state,
         (),
         partition.let_go(task.id),
-        "" if is_head else family[0].id,
-        tuple([each.id for each in family[1:]]) if is_head else (),
+        family[0].id if at else "",
+        tuple([each.id for each in others]),
         held_by or awaits(task),
         bool(held_by),
         task.progress,

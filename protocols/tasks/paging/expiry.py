@@ -6,7 +6,6 @@ mesh's default instead of its value, so a new default also applies to what is al
 """
 
 from protocols.machine import MILLISECOND_NS
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.ids import drawn_hint
 from protocols.tasks.paging.loading import family_of
 from protocols.tasks.parameters import NEVER, TaskParameters
@@ -32,12 +31,10 @@ class Expiry:
     def __init__(
         self,
         parameters: TaskParameters,
-        catalogue: Catalogue,
         store: TaskStore,
         partitions: LedPartitions,
     ) -> None:
         self._parameters = parameters
-        self._catalogue = catalogue
         self._store = store
         self._partitions = partitions
 
@@ -52,9 +49,8 @@ class Expiry:
 
     def _policy_of(self, task: Task) -> bytes:
         envelope = task.envelope
-        known = task.pool.known or self._catalogue.remembered(envelope.skill, envelope.version)
-        if known is not None and known.retention_ms:
-            return b"%d" % known.retention_ms
+        if envelope.retention_ms:
+            return b"%d" % envelope.retention_ms
         is_call = task.is_awaited and not envelope.is_workflow and task.state != DEAD
         return CALL if is_call else DEFAULT
 

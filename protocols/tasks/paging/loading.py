@@ -29,17 +29,12 @@ DOUBTS_LIMIT = 1024
 
 
 class Loader:
-    """Loads the tasks of one custodian.
-
-    Attributes:
-        loaded_bytes: How much has been paged in, for those who limit their work in a step.
-    """
+    """Loads the tasks of one custodian."""
 
     def __init__(self, custodian: "Custodian") -> None:
         self._custodian = custodian
         self._doubts: dict[tuple[int, str], dict[int, int]] = {}
         """The commits that each paged-out family waits for, because others have some of its ids."""
-        self.loaded_bytes = 0
 
     def confirm_rivals(self, ids: Iterable[str], confirmed: Iterable[int]) -> dict[int, int]:
         """Make a commit in each further partition that has some of these ids, and return them."""
@@ -57,7 +52,7 @@ class Loader:
             return False
         self._custodian.partitions.change(partition.number)
         rows = [row for each, found in family.items() for row in partition.rows_of(each, found)]
-        self.loaded_bytes += sum([len(value) for _, value in rows])
+        self._custodian.partitions.loaded_bytes += sum([len(value) for _, value in rows])
         for each, found in family.items():
             partition.index.remove(each, found)
             partition.index.set_resident(each, True)
@@ -141,10 +136,12 @@ class Loader:
 def family_of(partition: Partition, task: str, paged_out: PagedOut) -> dict[str, PagedOut]:
     """Return the members of a paged-out task's family."""
     family = {task: paged_out}
-    head = partition.index.paged_out(paged_out.head) if paged_out.head else paged_out
-    if head is not None:
-        family[paged_out.head or task] = head
-        for other in head.others:
-            if other not in family and (found := partition.index.paged_out(other)) is not None:
-                family[other] = found
+    members = [paged_out.head or task]
+    seen: set[str] = set()
+    for member in members:
+        found = paged_out if member == task else partition.index.paged_out(member)
+        if found is not None and member not in seen:
+            seen.add(member)
+            family[member] = found
+            members += found.others
     return family

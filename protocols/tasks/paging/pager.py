@@ -12,8 +12,8 @@ from collections.abc import Container
 from typing import TYPE_CHECKING
 
 from protocols.machine import Now
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.messages import NIL
 from protocols.tasks.paging.entries import describe
 from protocols.tasks.paging.expiry import Expiry
 from protocols.tasks.paging.families import cached_until_wall, due_wall, given_up_wall, idle_family
@@ -32,10 +32,11 @@ if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
 
 TASKS_PER_STEP = 128
-BYTES_PER_STEP = 8 * 1024 * 1024
-"""How much one step pages in of its own accord, and how many idle tasks it pages out."""
+"""How many families one step pages in of its own accord, and how many idle tasks it pages out."""
 LINGERING_SHARE = 8
 """Tasks that linger for a reason may take this many times the memory of other idle tasks."""
+WAKING_LIMIT = 256
+"""A family with more members stays until it has ended, because each wake would load them all."""
 QUEUE_NUMBERS = 3
 """A lane is sorted by weight, time of acceptance and rank."""
 
@@ -90,7 +91,6 @@ class Pager:
     def __init__(
         self,
         parameters: TaskParameters,
-        catalogue: Catalogue,
         leaders: Leaders,
         custodian: "Custodian",
     ) -> None:
@@ -99,7 +99,7 @@ class Pager:
         self._custodian = custodian
         self._store, self._outbox = custodian.store, custodian.outbox
         self._partitions, self._backlog = custodian.partitions, custodian.backlog
-        self._expiry = Expiry(parameters, catalogue, self._store, self._partitions)
+        self._expiry = Expiry(parameters, self._store, self._partitions)
         tasks, size = parameters.resident_tasks, parameters.resident_bytes
         self._ended = _Idle(tasks, size, parameters.resident_ns)
         self._waiting = _Idle(tasks, size, NEVER)
@@ -170,7 +170,6 @@ class Pager:
 
     def page_in(self, now: Now) -> None:
         """Load a step's worth of the tasks whose turn or time has come, and delete old ones."""
-        self._custodian.loader.loaded_bytes = 0
         left, wall = TASKS_PER_STEP, now.wall_ns
         for lane in tuple(self._backlog.low):
             if left > 0 and self._may_fill():
@@ -241,7 +240,7 @@ class Pager:
     def _load(self, number: int, entry: bytes, head: str, now: Now) -> bool:
         """Load the family of an entry. Return False if that has to wait for a later step."""
         loader, partition = self._custodian.loader, self._partitions.by_number[number]
-        if loader.loaded_bytes >= BYTES_PER_STEP:
+        if self._partitions.has_loaded_enough:
             return False
         found = partition.index.paged_out(head)
         if found is not None and not loader.page_in(partition, head, found, now):
@@ -262,7 +261,7 @@ class Pager:
                 self._keep([task], self._ended, mono)
             elif task.state != WAITING:
                 self.forget(task)
-            elif task.attempts or not self._waiting.is_over(7):
+            elif task.attempts or task.envelope.parent or not self._waiting.is_over(7):
                 self._keep([task], self._waiting, mono)
             else:
                 self._page_out_idle(task, now)  # A delayed task is no more use than older ones.
@@ -316,7 +315,9 @@ class Pager:
         return len(family)
 
     def _must_stay(self, family: list[Task], now: Now) -> bool:
-        """Return whether a family is about to change anyway."""
+        """Return whether a family is about to change anyway, or is too large to wake often."""
+        if len(family) > WAKING_LIMIT and any(task.state not in SETTLED for task in family):
+            return True
         is_soon = due_wall(family) < now.wall_ns + self._parameters.page_out_ns
         return is_soon or (len(family) > 1 and bool(self._custodian.stopping.queue))
 
@@ -341,12 +342,13 @@ class Pager:
             entries.append(entry_key(DUE, head.id, due))
             self._timers[number] = min(due, self._timers.get(number, NEVER))
             self._wall_due = min(self._wall_due, due)
-        for task in family:
-            paged_out, mine = describe(task, family, partition, self._store, custodian.questions)
+        for at, task in enumerate(family):
+            paged_out, mine = describe(family, at, partition, self._store, custodian.questions)
             mine |= dict.fromkeys(entries if task is head else (), b"")
             partition.index.add(task.id, paged_out, mine)
         custodian.leave(family)
         for task in family:
             custodian.gate.forget(task)
             self._outbox.changed.pop(task.id, None)
+            task.input, task.value, task.steps = NIL, NIL, None  # Stale timers still refer to it.
         self._just_left.append((self._outbox.ticket(), number, [task.id for task in family]))

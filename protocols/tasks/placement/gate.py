@@ -78,7 +78,7 @@ class Gate:
         """Let a task through the gate."""
         self._let_go(task)
         task.waits_for = ""
-        self._exclusion.enter(task, task.attempts > 0)
+        self._exclusion.enter(task, task.is_resuming)
         self._dirty[task.pool] = None
 
     def put_off(self, task: Task) -> None:

@@ -61,6 +61,7 @@ class Versions:
             backoff=new.backoff if old.backoff == was.backoff else old.backoff,
             requires=tuple(sorted({*asked, *new.spec.requires})),
             is_workflow=new.is_workflow,
+            retention_ms=new.retention_ms,
             is_version_open=False,
         )
 

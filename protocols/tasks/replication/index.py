@@ -51,7 +51,7 @@ class PagedOut(msgspec.Struct, frozen=True, array_like=True, gc=False):
         entries: The keys of its entries in the index.
         rows: The last letters of its other rows' keys, or nothing if these have to be scanned.
         head: The task that stands for its family in the index, or "" if this one does.
-        others: In the row of that task, the other members of the family.
+        others: Further members of the family. Starting from its head, these name them all.
     """
 
     state: str

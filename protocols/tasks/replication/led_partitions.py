@@ -14,12 +14,16 @@ from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import Task
 
+LOADED_BYTES = 8 * 1024 * 1024
+"""A step that has paged in this much pages in only what a request names."""
+
 
 class LedPartitions:
     """The partitions of one custodian.
 
     Attributes:
         by_number: The partitions, for reading. `change` returns one that is to be changed.
+        loaded_bytes: How much has been paged in since the last commit.
     """
 
     def __init__(
@@ -37,6 +41,7 @@ class LedPartitions:
         self._questions = questions
         self._outbox = outbox
         self.by_number: dict[int, Partition] = {}
+        self.loaded_bytes = 0
         self._touched: dict[int, bool] = {}
         """The partitions that this step concerns, and whether it has to confirm a read."""
 
@@ -106,6 +111,11 @@ class LedPartitions:
         forward = self.by_number[partition].forward(task_id)
         return UNKNOWN if forward is None else forward.partition
 
+    @property
+    def has_loaded_enough(self) -> bool:
+        """Whether work that can wait for the next step should not page in more."""
+        return self.loaded_bytes >= LOADED_BYTES
+
     def page_in_ancestors(self, parent: str, partition: int, now: Now) -> None:
         """Load a task and its ancestors, because it is about to get an undecided child."""
         seen = {""}
@@ -158,6 +168,7 @@ class LedPartitions:
         for number, must_confirm in self._touched.items():
             self.by_number[number].commit(must_confirm)
         self._touched.clear()
+        self.loaded_bytes = 0
 
     @property
     def has_changes(self) -> bool:

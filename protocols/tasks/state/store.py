@@ -22,7 +22,7 @@ import msgspec
 
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.messages import CALL, DONE, OPEN
+from protocols.tasks.messages import CALL, DONE, NIL, OPEN
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
 from protocols.tasks.state.steps import Steps, ended_call, is_stray, is_undo
@@ -290,7 +290,21 @@ class TaskStore:
             # A child may have ended just now too, so that its step is still open.
             still_open = [steps.by_place[place] for place in steps.open]
             self.reshelve(self.release(task, still_open, goes_on=True), monotonic_ns)
+            # Changes to steps are not written while a task is local, or is being restored.
+            if task.state == DONE and task.envelope.is_workflow and steps.changed is not None:
+                self._unshare(task, steps)
         self._shelve(task, monotonic_ns)
+
+    def _unshare(self, task: Task, steps: Steps) -> None:
+        """Let a finished workflow copy the results of the children that other tasks refer to.
+
+        Otherwise a popular key would tie all its callers together, so that none could be paged out.
+        """
+        for step in tuple(steps.by_place.values()):
+            askers = self.askers.get(step.child, ()) if step.state == DONE else ()
+            if any(place and asker != task.id for asker, place in askers):
+                steps.change(msgspec.structs.replace(step, is_own=True))
+                self.unask(step.child, (task.id, step.place))
 
     def _shelve(self, ended: Task, now: int) -> None:
         """Shelve a task that has ended, unless a step still refers to it."""
@@ -590,12 +604,18 @@ class TaskStore:
         assert kept == sorted(task.id for task in loose), "tasks-add-up: ended, and on no shelf"
         for task in self.tasks.values():
             for step in task.steps.by_place.values() if task.steps is not None else ():
-                if not step.child or (step.state == OPEN and task.state in SETTLED):
+                if not keeps_child(task, step):
                     continue
                 askers = self.askers.get(step.child, {})
                 assert step.child in self.tasks, "kept-below: a child is forgotten"
                 named = (task.id, step.place) in askers
                 assert named, "kept-below: a child that does not know who asks for it"
+
+
+def keeps_child(task: Task, step: KeptStep) -> bool:
+    """Return whether a step refers to a child, which then has to be kept with its task."""
+    is_released = task.state == DONE and step.is_own
+    return bool(step.child) and not (is_released or (step.state == OPEN and task.state in SETTLED))
 
 
 def _is_void(step: KeptStep) -> bool:

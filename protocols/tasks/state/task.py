@@ -18,7 +18,7 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import UNBOUND, UNUSED, Amounts, Bounds
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.messages import NIL, SPENT, Outcome
+from protocols.tasks.messages import ANEW, NIL, SPENT, Outcome
 from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
 from protocols.tasks.records import End, Envelope, KeptTask
 
@@ -332,6 +332,12 @@ class Task:
     def ending(self) -> End | None:
         """How a workflow will end after its undo steps, or None if they are not due."""
         return None if self.steps is None else self.steps.status.ending
+
+    @property
+    def is_resuming(self) -> bool:
+        """Whether it has had an attempt since it was accepted, redriven or continued as new."""
+        last = self.history[-1] if self.history else None
+        return last is not None and last.status != ANEW and last.started_wall >= self.redriven_wall
 
     @property
     def tries(self) -> int:
