@@ -184,6 +184,7 @@ MESH = Group(
             "task": Verb("tasks:task"),
             "cancel": Verb("tasks:cancel"),
             "redrive": Verb("tasks:redrive"),
+            "erase": Verb("erase:erase"),
             "why": Verb("tasks:why"),
             "workflows": Verb("workflows:workflows"),
             "steps": Verb("steps:steps"),

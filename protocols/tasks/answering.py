@@ -82,6 +82,8 @@ class Answering:
             case messages.ForkWanted():
                 custodian.partitions.page_in_descendants(task, now)
                 custodian.run_requests.fork(link, message, task, now)
+            case messages.EraseWanted():
+                custodian.erasure.answer(link, message, task, now)
             case messages.AnswerGiven():
                 custodian.answers.answer(link, message, now)
             case messages.MessageGiven() if task.envelope.stands_for:

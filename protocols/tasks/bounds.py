@@ -208,6 +208,8 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         fired_wall_ns: A schedule has fired everything that was due until then, `fired` tasks in
             all.
         schedule: The rest of a schedule's state.
+        is_shared: Several runs have called it by its key, even if its askers do not show that.
+        redriven_by: Who redrove it last, in the format of `records.KeptStep.by`.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -222,6 +224,8 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     fired_wall_ns: CountField = 0
     fired: Amount = 0
     schedule: ScheduleState | None = None
+    is_shared: bool = False
+    redriven_by: str = ""
 
     @property
     def spent(self) -> Amounts:

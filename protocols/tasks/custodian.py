@@ -28,6 +28,7 @@ from protocols.tasks.ids import Ids, was_drawn_for_local_store
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.direct import DirectTasks
+from protocols.tasks.lifecycle.erasure import Erasure
 from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.lifecycle.lists import Lists
 from protocols.tasks.lifecycle.outcomes import Outcomes
@@ -205,6 +206,7 @@ class Custodian:
             self.gatekeeper,
             outbox,
         )
+        self.erasure = Erasure(parameters, catalogue, self)
         self.lists = Lists(store, partitions)
         self.queries = Queries(
             me, store, partitions, self.lists, breakers, catalogue, pools.decisions

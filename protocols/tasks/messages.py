@@ -747,6 +747,7 @@ class RedriveWanted(Message, frozen=True, array_like=True, tag="tasks.redrive"):
         resumed: Such children that go on now, or have a result.
         gone: Such children that have to be called anew.
         after: With `begun_ns`, asks for a further page; both are from the previous answer.
+        user: The name of the system user who asks, which rests on the sender's word.
     """
 
     request: CountField
@@ -759,6 +760,7 @@ class RedriveWanted(Message, frozen=True, array_like=True, tag="tasks.redrive"):
     gone: RedrivenField = ()
     after: tuple[CountField, NameField] | None = None
     begun_ns: CountField = 0
+    user: NameField = ""
 
 
 class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
@@ -857,6 +859,42 @@ class ForkTold(msgspec.Struct, frozen=True, array_like=True):
     has_undo_steps: bool = False
 
 
+class EraseWanted(Message, frozen=True, array_like=True, tag="tasks.erase"):
+    """Asks to erase an ended run, if it is still the one that was accepted at that time."""
+
+    request: CountField
+    task: TaskId
+    accepted_wall_ns: CountField = 0
+    is_dry_run: bool = False
+    partition: AskedField = LOCAL
+
+
+class EraseTold(msgspec.Struct, frozen=True, array_like=True):
+    """What an erasure does.
+
+    Attributes:
+        tasks: How many tasks it removes, including the run itself.
+        kept: The children that stay, because others share them.
+        key: The caller's idempotency key of the run itself.
+        keys: How many of the tasks have such a key.
+        wait_ms: How long it will still be refused.
+    """
+
+    accepted_wall_ns: CountField
+    tasks: CountField
+    kept: Annotated[tuple[TaskId, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+    key: KeyField
+    keys: CountField
+    wait_ms: CountField
+
+
+class TasksErased(Message, frozen=True, array_like=True, tag="tasks.erased-tasks"):
+    """Tells every member, once, to drop the results of these tasks, and these cached results."""
+
+    tasks: Annotated[tuple[TaskId, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+    cached: Annotated[tuple[DigestField, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+
+
 class StepDetail(msgspec.Struct, frozen=True, array_like=True):
     """A step with its times, who answered it (see `records.KeptStep`), and a call's input."""
 
@@ -933,6 +971,7 @@ class RunAnswer(Message, frozen=True, array_like=True, tag="tasks.run-answer"):
     page: HistoryPage | None = None
     details: DetailsPage | None = None
     fork: ForkTold | None = None
+    erased: EraseTold | None = None
 
 
 # Tasks on their way into a partition: submissions, imports, and claims on keys.
@@ -1105,7 +1144,7 @@ class PartsTold(Message, frozen=True, array_like=True, tag="tasks.parts-told"):
     is_replay: bool
 
 
-AboutRun = ExportWanted | DetailsWanted | MoveWanted | ForkWanted
+AboutRun = ExportWanted | DetailsWanted | MoveWanted | ForkWanted | EraseWanted
 """Requests that `RunAnswer` answers."""
 AboutOne = FindTask | CancelTask | AboutRun | MessageGiven | AnswerGiven
 """Requests about one task, which go to its partition."""
@@ -1123,5 +1162,5 @@ KINDS = (
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
-    ForkWanted,
+    ForkWanted, EraseWanted, TasksErased,
 )  # fmt: skip

@@ -291,9 +291,15 @@ class TasksCopiedRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tas
     is_certain: bool = False
 
 
+class TasksErasedRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.erased"):
+    """These ended tasks were erased on request."""
+
+    tasks: tuple[str, ...]
+
+
 RECORDS = (
     TasksRecorded, AttemptsRecorded, AttemptsEnded, EndsRecorded, SpecRecorded, TasksKept,
     LabelsRecorded,
     TasksRedrivenRecorded, StepsRecorded, QuestionsToldRecorded, TasksCopiedRecorded,
-    AccountsRecorded,
+    AccountsRecorded, TasksErasedRecorded,
 )  # fmt: skip

@@ -28,6 +28,7 @@ from protocols.tasks.records import (
     QuestionsToldRecorded,
     StepsRecorded,
     TasksCopiedRecorded,
+    TasksErasedRecorded,
     TasksKept,
     TasksRecorded,
     TasksRedrivenRecorded,
@@ -115,6 +116,9 @@ class Recovery:
                 self._custodian.questions.restore(record.questions)
             case TasksCopiedRecorded():
                 self._freeze(record)
+            case TasksErasedRecorded():
+                erased = filter(None, map(self._store.tasks.get, record.tasks))
+                self._store.erase([t for t in erased if t.state in SETTLED], self._now.monotonic_ns)
 
     def _undecided(self, task_id: str) -> Task | None:
         task = self._store.tasks.get(task_id)

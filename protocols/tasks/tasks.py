@@ -448,6 +448,11 @@ class Tasks:
         self._lookups.redirected(link, message, now.monotonic_ns)
         self._submissions.redirected(link, message, now)
 
+    def _on_erased(self, link: bytes, message: messages.TasksErased, now: Now) -> None:
+        self._worker.erased(link, message.tasks)
+        for key in message.cached:
+            self._cache.forget(key)
+
     # Partitions and their leaders.
 
     def _on_routed(self, command: PartitionRouted, now: Now) -> None:
@@ -656,6 +661,7 @@ class Tasks:
             lambda self, link, message, now: self._lookups.answered(link, message),
         ),
         messages.Redirect: _on_redirect,
+        messages.TasksErased: _on_erased,
         messages.SubmitAnswer: lambda self, link, message, now: self._submissions.answered(
             link, message, now
         ),

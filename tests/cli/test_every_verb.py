@@ -24,6 +24,7 @@ ASKING: dict[str, list[str]] = {
     "connect": ["127.0.0.1:7400"], "remove": ["peer-1"], "workflows": [],
     "send": ["abcdefghij", "name", "value"], "questions": [], "answer": ["abcdefghij", "yes"],
     "export": ["abcdefghij", "run.json"], "move": ["order", "2"], "steps": ["abcdefghij"],
+    "erase": ["abcdefghij"],
     "fork": ["abcdefghij", "--from", "1"],
     "budget": ["acme"], "schedule add": ["@daily", "echo"], "schedule ls": [],
     "schedule rm": ["echo"], "schedule pause": ["echo"], "schedule resume": ["echo"],

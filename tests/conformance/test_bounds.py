@@ -57,8 +57,8 @@ FROZEN = [
     ),
     (
         AccountsRecorded((("t", ACCOUNT),)),
-        "92ae7461736b732e6163636f756e74739192a1749c9192a17394010203049405060708019501940102030402"
-        "940506070881039401020304c3c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b0203c20405c0",
+        "92ae7461736b732e6163636f756e74739192a1749e9192a17394010203049405060708019501940102030402"
+        "940506070881039401020304c3c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b0203c20405c0c2a0",
     ),
     (
         ScheduleState(True, b"\x80", (QueuedRun(1, "t"),), 2, "l", ("r",)),
@@ -128,3 +128,9 @@ def test_the_key_of_a_rate_holds_times_and_amounts() -> None:
 def test_all_releases_give_a_call_the_same_digest() -> None:
     digest = call_digest("default", "s", "1", msgspec.Raw(encode({"b": 1, "a": 2})))
     assert digest.hex() == "b8f876578eda995c9a008d5996465801"
+
+
+def test_an_account_that_says_nothing_of_sharing_and_redriving_is_read() -> None:
+    account = Account(raised=1)
+    older = encode(msgspec.structs.astuple(account)[:12])
+    assert msgspec.msgpack.decode(older, type=Account) == account

@@ -8,6 +8,8 @@ from protocols.tasks.messages import (
     NIL,
     DetailsPage,
     DetailsWanted,
+    EraseTold,
+    EraseWanted,
     ExportWanted,
     ForkTold,
     ForkWanted,
@@ -18,6 +20,7 @@ from protocols.tasks.messages import (
     RunSummary,
     StepDetail,
     StepTold,
+    TasksErased,
 )
 from protocols.wire import encode
 
@@ -31,14 +34,14 @@ FROZEN = [
     (MoveWanted(1, "t", "2", "r", True, 3), "97aa7461736b732e6d6f766501a174a132a172c303"),
     (
         RunAnswer(1, page=PAGE),
-        "97b07461736b732e72756e2d616e7377657201a0a0949da174a56f72646572a131a172a777616974696e67a0"
-        "a0c202c2a0c00091c40180919ba131a46e6f7465a36e6f77a4646f6e65c0a0a0a000c400c203c0c0",
+        "98b07461736b732e72756e2d616e7377657201a0a0949da174a56f72646572a131a172a777616974696e67a0"
+        "a0c202c2a0c00091c40180919ba131a46e6f7465a36e6f77a4646f6e65c0a0a0a000c400c203c0c0c0",
     ),
     (DetailsWanted(1, "t", "p", (2, "q"), 3), "96ad7461736b732e64657461696c7301a174a1709202a17103"),
     (
         RunAnswer(1, details=DETAILS),
-        "97b07461736b732e72756e2d616e7377657201a0a0c094a17491979ba131a46e6f7465a36e6f77a4646f6e65"
-        "c0a0a0a000c400c2010203a26279c0c2049192c4027b7dc0c0",
+        "98b07461736b732e72756e2d616e7377657201a0a0c094a17491979ba131a46e6f7465a36e6f77a4646f6e65"
+        "c0a0a0a000c400c2010203a26279c0c2049192c4027b7dc0c0c0",
     ),
     (
         ForkWanted(1, "t", "p", "k", "2", True, False, 3),
@@ -46,7 +49,16 @@ FROZEN = [
     ),
     (
         RunAnswer(1, fork=ForkTold("f", "2", 1, 2, 3, 4, ("u",), True, False)),
-        "97b07461736b732e72756e2d616e7377657201a0a0c0c099a166a1320102030491a175c3c2",
+        "98b07461736b732e72756e2d616e7377657201a0a0c0c099a166a1320102030491a175c3c2c0",
+    ),
+    (EraseWanted(1, "t", 2, True, 3), "96ab7461736b732e657261736501a17402c303"),
+    (
+        RunAnswer(1, erased=EraseTold(2, 3, ("c",), "k", 4, 5)),
+        "98b07461736b732e72756e2d616e7377657201a0a0c0c0c096020391a163a16b0405",
+    ),
+    (
+        TasksErased(("t",), (b"0123456789abcdef",)),
+        "93b27461736b732e6572617365642d7461736b7391a17491c41030313233343536373839616263646566",
     ),
 ]
 FILE = """{"format": "mesh-history", "format_version": 1, "run": {
@@ -59,7 +71,7 @@ FILE = """{"format": "mesh-history", "format_version": 1, "run": {
 @pytest.mark.parametrize(
     ("message", "frozen"),
     FROZEN,
-    ids=["export", "move", "answer", "details", "shown", "fork", "forked"],
+    ids=["export", "move", "answer", "details", "shown", "fork", "forked", "erase", "plan", "gone"],
 )
 def test_a_message_has_its_frozen_bytes(message, frozen):
     assert encode(message).hex() == frozen

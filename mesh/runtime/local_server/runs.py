@@ -1,4 +1,4 @@
-"""The verbs ``steps``, ``export``, ``fork`` and ``move``, which the leader of a run answers."""
+"""The verbs ``steps``, ``export``, ``fork``, ``move`` and ``erase``, for a run's leader."""
 
 from collections.abc import Callable
 from typing import Annotated, Any
@@ -7,6 +7,7 @@ import msgspec
 
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.erasure import ErasureService
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import unavailable, unknown_task
 from mesh.runtime.local_server.step_rows import step_rows
@@ -17,6 +18,7 @@ from protocols.tasks.events import RunAnswered
 from protocols.tasks.messages import (
     AboutRun,
     DetailsWanted,
+    EraseWanted,
     ExportWanted,
     ForkWanted,
     MoveWanted,
@@ -26,6 +28,13 @@ from protocols.tasks.messages import (
     VersionField,
 )
 from protocols.wire import CountField, NameField
+
+CHANGES = {
+    MoveWanted: ("moved", "moving"),
+    ForkWanted: ("forked", "forking"),
+    EraseWanted: ("erased", "erasing"),
+}
+"""The words for the requests that change something."""
 
 
 class _Steps(msgspec.Struct, forbid_unknown_fields=True):
@@ -73,15 +82,24 @@ class RunService:
         """Takes the way to the core, a function that names peers, and how to wait."""
         self._name_of = name_of
         self._requests = PendingRequests[RunAnswered](driver, waits)
+        self._erasure = ErasureService(driver, self._ask, name_of, waits)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """What it answers, by verb."""
-        return {"steps": self.steps, "export": self.export, "fork": self.fork, "move": self.move}
+        return {
+            "steps": self.steps,
+            "export": self.export,
+            "fork": self.fork,
+            "move": self.move,
+            "erase": self._erasure.erase,
+        }
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""
         if isinstance(event, RunAnswered):
             self._requests.answer(event.request, event)
+        else:
+            self._erasure.notify(event)
 
     async def steps(self, arguments: Any) -> dict[str, Any]:
         """Returns one step of a task, or one page of its steps."""
@@ -129,9 +147,8 @@ class RunService:
         event = await self._requests.ask(lambda number: AskAboutRun(number, wanted))
         answer = event.answer
         if answer is None and event.unavailable:
-            if isinstance(wanted, MoveWanted | ForkWanted) and not wanted.is_dry_run:
-                is_move = isinstance(wanted, MoveWanted)
-                done, doing = ("moved", "moving") if is_move else ("forked", "forking")
+            if isinstance(wanted, MoveWanted | ForkWanted | EraseWanted) and not wanted.is_dry_run:
+                done, doing = CHANGES[type(wanted)]
                 text = (
                     f"task {wanted.task} may or may not have been {done}, because "
                     f"{event.unavailable}"

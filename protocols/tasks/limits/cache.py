@@ -89,11 +89,11 @@ class Cache:
 
     def put(self, key: bytes, cached: Cached, now: int) -> None:
         """Store a result, and pass it to the tasks and peers that are waiting for it."""
-        self._forget(key)
+        self.forget(key)
         self._results[key] = cached
         self._bytes += len(cached.value) + ENTRY_BYTES
         while self._bytes > CACHE_BYTES:
-            self._forget(next(iter(self._results)))
+            self.forget(next(iter(self._results)))
         if key in self._flights:
             self._land(key, now)
 
@@ -205,7 +205,8 @@ class Cache:
             gate.touch(task)
             self.has_touched = True
 
-    def _forget(self, key: bytes) -> None:
+    def forget(self, key: bytes) -> None:
+        """Drop the result for a key, if there is one."""
         if key in self._results:
             self._bytes -= len(self._results.pop(key).value) + ENTRY_BYTES
 

@@ -305,6 +305,8 @@ class TaskStore:
             if any(place and asker != task.id for asker, place in askers):
                 steps.change(msgspec.structs.replace(step, is_own=True))
                 self.unask(step.child, (task.id, step.place))
+                if (child := self.tasks.get(step.child)) is not None:
+                    child.account = msgspec.structs.replace(child.account, is_shared=True)
 
     def _shelve(self, ended: Task, now: int) -> None:
         """Shelve a task that has ended, unless a step still refers to it."""
@@ -516,6 +518,19 @@ class TaskStore:
         self._drop(task)
         task.leave_window()
         task.state = LEFT
+
+    def erase(self, tasks: list[Task], now: int) -> None:
+        """Remove ended tasks for good, and release the children of theirs that stay."""
+        released: list[Task] = []
+        for task in tasks:
+            if task.steps is not None:
+                released += self.let_go(task)
+            for child in tuple(self.children.get(task.id, ())):
+                self.unask(child, (task.id, ""))
+        for task in tasks:
+            self.leave(task)
+            task.input, task.value, task.steps = NIL, NIL, None  # Stale timers still refer to it.
+        self.reshelve([task for task in released if task.state != LEFT], now)
 
     def _forget(self, shelf: Shelf) -> None:
         """Evict the oldest task of a shelf, with the descendants that nothing else refers to."""

@@ -151,6 +151,11 @@ class Delivery:
         for key in [key for key in self._recent if key[0] == custodian]:
             del self._recent[key]
 
+    def forget_tasks(self, custodian: bytes, tasks: Container[str]) -> None:
+        """Drop the outcomes of these tasks that a leader has acknowledged."""
+        for key in [key for key in self._recent if key[0] == custodian and key[1] in tasks]:
+            del self._recent[key]
+
     def take_back(self, custodian: bytes, attempts: Container[tuple[str, int]]) -> list[Outcome]:
         """Remove and return the results of these attempts, which a new leader has adopted."""
         taken: list[Outcome] = []

@@ -310,6 +310,10 @@ class Worker:
         for why, keys in refused.items():
             self._outbox.send(link, Rejected(message.lot, tuple(keys), why))
 
+    def erased(self, link: bytes, tasks: tuple[str, ...]) -> None:
+        """Drop the recent results of tasks that a leader has erased."""
+        self._delivery.forget_tasks(link, frozenset(tasks))
+
     def adopt(self, link: bytes, message: Adopt, now: Now) -> None:
         """Report these attempts to a new leader from now on, and tell it which are not held."""
         moved: dict[bytes, dict[tuple[str, int], HeldJob]] = {}

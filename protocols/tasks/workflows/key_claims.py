@@ -39,6 +39,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.options import Call
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.records import AccountsRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.tables import Forward
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -232,6 +233,9 @@ class KeyClaims:
             fingerprint(task.envelope.skill, task.input),
         ):
             return CONFLICT
+        if not task.account.is_shared:
+            task.account = msgspec.structs.replace(task.account, is_shared=True)
+            self._outbox.record(task, AccountsRecorded(((task.id, task.account),)))
         self._shared.asked_for(task, claim.stand_in, now)
         return SHARED
 

@@ -1,0 +1,202 @@
+"""Erases an ended run on request: the task and its descendants, in one commit or journal record.
+
+A child that another run refers to stays, with its own descendants. Descendants that live in
+another partition or local store are not seen here, and the asking peer erases them separately.
+
+A dry run names the time at which the run was accepted, and the request itself has to repeat it.
+So a request that arrives twice never erases a later task with the same idempotency key.
+
+Workers recognise an attempt by its task's id and its number, and remember results for a while. A
+run with a caller's key is therefore not erased before the shortest retention has passed, or the
+next task with that key could be given the erased result.
+"""
+
+from typing import TYPE_CHECKING
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.ids import LOCAL, drawn_hint
+from protocols.tasks.messages import (
+    BATCH_LIMIT,
+    PENDING,
+    EraseTold,
+    EraseWanted,
+    Redirect,
+    RunAnswer,
+    TasksErased,
+)
+from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.records import TasksErasedRecorded
+from protocols.tasks.replication.index import parsed
+from protocols.tasks.state.steps import steps_of
+from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.stored.facets import children_range
+
+if TYPE_CHECKING:
+    from protocols.tasks.custodian import Custodian
+
+FAMILIES_LIMIT = 2000
+"""How many paged-out families one request loads, besides that of the run itself."""
+
+
+class Erasure:
+    """Erases the runs of one custodian."""
+
+    def __init__(
+        self, parameters: TaskParameters, catalogue: Catalogue, custodian: "Custodian"
+    ) -> None:
+        self._parameters = parameters
+        self._catalogue = catalogue
+        self._custodian = custodian
+        self._store, self._outbox = custodian.store, custodian.outbox
+        self._partitions = custodian.partitions
+
+    def answer(self, link: bytes, wanted: EraseWanted, top: Task, now: Now) -> None:
+        """Answer a member's request to erase a task."""
+        try:
+            told = self._erase(wanted, top, now)
+        except Refused as error:
+            self._outbox.send(link, RunAnswer(wanted.request, error.kind, error.message))
+            return
+        if told is None:
+            self._outbox.send(link, Redirect(wanted.request, PENDING), prompt=True)
+        else:
+            self._outbox.send(link, RunAnswer(wanted.request, erased=told))
+
+    def _erase(self, wanted: EraseWanted, top: Task, now: Now) -> EraseTold | None:
+        """Return what is erased, or None if the request has to be sent again shortly."""
+        if not wanted.is_dry_run and wanted.accepted_wall_ns != top.accepted_wall:
+            raise Refused("UnknownTask", "it is gone, and its id belongs to a later task by now")
+        if top.state in UNDECIDED:
+            raise _not_ended("it", top)
+        children = self._descendants(top, now)
+        if children is None:
+            return None
+        erased = self._unshared(top, children)
+        self._check(top, erased)
+        keyed = [task for task in erased.values() if _has_callers_key(task)]
+        ended = max([task.settled_wall for task in keyed if task.attempts], default=0)
+        wait_ns = max(0, ended + self._parameters.least_age_ns - now.wall_ns) if ended else 0
+        kept = [task.envelope.stands_for for task in erased.values() if task.envelope.stands_for]
+        kept += [child for task in erased.values() for child in self._called(task, children[task])]
+        told = EraseTold(
+            top.accepted_wall,
+            len(erased),
+            tuple([task for task in dict.fromkeys(kept) if task not in erased][:BATCH_LIMIT]),
+            top.key if top in keyed else "",
+            len(keyed),
+            -(-wait_ns // MILLISECOND_NS),
+        )
+        if wanted.is_dry_run:
+            return told
+        if wait_ns:
+            raise Refused(
+                "Busy",
+                "it has an idempotency key, and workers may still remember its result: try again "
+                f"in {-(-wait_ns // SECOND_NS)} s",
+            )
+        self._remove(list(erased.values()), now)
+        return told
+
+    # What is erased.
+
+    def _descendants(self, top: Task, now: Now) -> dict[Task, list[Task]] | None:
+        """Load a run, and return the children of each member. None if that has to wait."""
+        store, led = self._store, self._partitions.by_number.get(top.partition)
+        children: dict[Task, list[Task]] = {top: []}
+        members, families = [top], 0
+        for task in members:
+            entries = led.rows.all_before_step(children_range(task.id) + b"\0") if led else ()
+            for child in [parsed(key, 2)[1] for key, _ in entries]:
+                families += child not in store.tasks
+                if families > FAMILIES_LIMIT:
+                    raise Refused(
+                        "TooLarge",
+                        f"more than {FAMILIES_LIMIT} of its descendants are stored apart from it: "
+                        "erase some of its children first",
+                    )
+                if not self._partitions.page_in(child, top.partition, now):
+                    return None
+            for found in map(store.tasks.get, store.children.get(task.id, ())):
+                if found is not None and found.partition == top.partition:
+                    children[task].append(found)
+                    if found not in children:
+                        children[found] = []
+                        members.append(found)
+        return children
+
+    def _unshared(self, top: Task, children: dict[Task, list[Task]]) -> dict[str, Task]:
+        """Return the members of a run that no other run has a part in."""
+        erased = {task.id: task for task in children}
+        doubtful = list(children)
+        while doubtful:
+            task = doubtful.pop()
+            if task is not top and task.id in erased and self._is_shared(task, erased):
+                del erased[task.id]
+                doubtful += children[task]
+        return erased
+
+    def _called(self, task: Task, children: list[Task]) -> list[str]:
+        """Return a task's children, and the shared ones of which it has only copied the results."""
+        copied = [step.child for step in steps_of(task).by_place.values() if step.is_own]
+        stored = [child for child in copied if self._partitions.has(child, task.partition)]
+        return [child.id for child in children] + stored
+
+    def _is_shared(self, task: Task, erased: dict[str, Task]) -> bool:
+        parent = task.envelope.parent
+        if task.account.is_shared or self._other_caller(task, erased):
+            return True
+        if parent in erased:
+            return False
+        # A client or another run has started it, and this run has only joined it by its key.
+        return not parent or task.state in UNDECIDED or self._partitions.has(parent, task.partition)
+
+    def _other_caller(self, task: Task, erased: dict[str, Task]) -> str:
+        """Return a task that stays and whose step refers to this one, or an empty string."""
+        askers = self._store.askers.get(task.id, ())
+        return next((asker for asker, place in askers if place and asker not in erased), "")
+
+    def _check(self, top: Task, erased: dict[str, Task]) -> None:
+        if caller := self._other_caller(top, erased):
+            raise Refused(
+                "PartOfRun", f"it is a step of the task {caller}: erase that task instead"
+            )
+        for task in erased.values():
+            if task.state in UNDECIDED:
+                raise _not_ended(f"its descendant {task.id}", task)
+            if task.account.tab is not None:
+                raise Refused("Busy", "its spending is still being charged: try again shortly")
+
+    # Erasing.
+
+    def _remove(self, tasks: list[Task], now: Now) -> None:
+        if tasks[0].partition == LOCAL:
+            self._outbox.persist(TasksErasedRecorded(tuple([t.id for t in tasks])), sync=True)
+        self._announce(tasks)
+        self._store.erase(tasks, now.monotonic_ns)
+        for task in tasks:
+            self._custodian.pager.forget(task)
+            self._custodian.gate.forget(task)
+
+    def _announce(self, tasks: list[Task]) -> None:
+        """Have all members drop their copies of the results, once the erasure is durable."""
+        members = dict.fromkeys((self._custodian.peer, *self._catalogue.members))
+        for at in range(0, len(tasks), BATCH_LIMIT):
+            batch = tasks[at : at + BATCH_LIMIT]
+            cached = [t.account.digest for t in batch if t.bounds.skill.cache_ms]
+            message = TasksErased(tuple([t.id for t in batch]), tuple(filter(None, cached)))
+            for member in members:
+                self._outbox.send(member, message)
+
+
+def _has_callers_key(task: Task) -> bool:
+    return bool(task.key) and not drawn_hint(task.key) and not task.envelope.stands_for
+
+
+def _not_ended(subject: str, task: Task) -> Refused:
+    return Refused(
+        "NotEnded",
+        f"{subject} is still {task.state}: wait for its end, or cancel it with "
+        f"`mesh cancel {task.id}`",
+    )

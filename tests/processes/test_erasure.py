@@ -1,0 +1,46 @@
+"""`mesh erase` on real peers."""
+
+import pytest
+
+from mesh.client import Refused
+from tests.processes.rig import local_mesh, until
+from tests.web import help_desk
+
+
+@pytest.fixture(scope="module")
+def mesh(tmp_path_factory):
+    with local_mesh(tmp_path_factory.mktemp("erase"), 3, [help_desk.__file__]) as made:
+        yield made
+
+
+def listed(mesh):
+    return {row["task"] for row in mesh.cli("tasks").rows}
+
+
+def test_a_run_is_erased_once_it_has_ended_and_stays_so_when_all_peers_are_killed(mesh):
+    with mesh.client() as client:
+        run = client.submit("ticket", text="private")
+        until(client.questions, "the question")
+        call = client.options(awaited=True).submit("classify", text="private")
+        other = client.submit("quote")
+        call.result(60), other.result(60)
+    assert f"`mesh cancel {run.id}`" in mesh.cli("erase", run.id, expect=1).err
+    mesh.cli("cancel", run.id)
+    planned = mesh.cli("erase", run.id, "--dry-run").row
+    assert (planned["erased"], planned["tasks"], len(listed(mesh))) == (False, 2, 4)
+    assert mesh.cli("erase", run.id).row == planned | {"erased": True}
+    assert mesh.cli("erase", call.id).row["tasks"] == 1
+    mesh.kill_all()
+    mesh.up()
+    assert listed(mesh) == {other.id}
+    assert "no peer knows a task" in mesh.cli("erase", run.id, expect=1).err
+
+
+def test_a_run_with_a_key_says_how_long_it_is_still_kept(mesh):
+    with mesh.client() as client:
+        run = client.options(key="order-7").submit("quote")
+        run.result(60)
+        with pytest.raises(Refused, match="idempotency key"):
+            client.ask("erase", {"task": run.id})
+    planned = mesh.cli("erase", run.id, "--dry-run").row
+    assert (planned["key"], planned["wait_s"] > 0) == ("order-7", True)

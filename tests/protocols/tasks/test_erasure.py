@@ -1,0 +1,223 @@
+"""An ended run is erased with its descendants, wherever it is kept, and nothing else is."""
+
+import json
+
+import pytest
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.lifecycle import erasure
+from protocols.tasks.messages import ANEW, EraseWanted, RunAnswer, TasksErased
+from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.replication import index
+from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.handlers import note
+from tests.protocols.tasks.mesh import hanging, raw, skill, spec
+from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.paged import is_paged_out, little_memory
+from tests.protocols.tasks.test_run_requests import answered, send, told
+
+BRIEFLY = {"least_age_ns": SECOND_NS}
+
+
+@pytest.fixture(params=[TaskParameters, little_memory], ids=["resident", "paged out"])
+def parameters(request):
+    return request.param(**BRIEFLY)
+
+
+def plan(made, task):
+    return answered(made, EraseWanted(0, task, is_dry_run=True), "w").answer
+
+
+def erase(made, task):
+    return answered(
+        made, EraseWanted(0, task, plan(made, task).erased.accepted_wall_ns), "w"
+    ).answer
+
+
+def known(made):
+    return {view.task for view in made.listed("w").views}
+
+
+def child_of(made, parent, place, value=1, **fields):
+    return Attempt(made, *made.answer("w", parent.call(place, value, **fields)).tasks)
+
+
+def ended_run(made):
+    """Return a run with a step, a grandchild, and a child that no step refers to any more."""
+    flow = Attempt(made, *made.submit("w", spec("flow", "private" * 200, tags=(("a", "b"),))))
+    child_of(made, flow, "1", "private").end(value="private")
+    flow.end(ANEW, "private")
+    flow = Attempt(made, flow.task)
+    flow.begin(note("1", "private"))
+    child = child_of(made, flow, "2", "private")
+    for attempt in (child_of(made, child, "1", "private"), child, flow):
+        attempt.end(value="private")
+    made.run(3 * SECOND_NS)
+    return flow.task
+
+
+def test_no_row_of_a_run_or_its_descendants_is_left(parameters):
+    made = founded(hanging, parameters=parameters)
+    task = ended_run(made)
+    assert is_paged_out(made, task) == (parameters.resident_tasks == 1)
+    assert plan(made, task).erased.tasks == len(known(made)) == 4
+    made.run(3 * SECOND_NS)
+    assert erase(made, task).erased.tasks == 4
+    assert set(made.rows()) <= {index.RESIDENT}
+    made.crash("a")
+    made.elect()
+    assert (known(made), made.look_up("w", task).view) == (set(), None)
+
+
+def test_an_erasure_is_acknowledged_only_once_it_is_committed():
+    made = founded(hanging)
+    task = ended_run(made)
+    wanted = EraseWanted(0, task, plan(made, task).erased.accepted_wall_ns)
+    made.stall_disks()
+    request = send(made, wanted, "w")
+    made.run(SECOND_NS)
+    assert not told(made, request, "w")
+    made.release_disks()
+    made.run_until(lambda: told(made, request, "w"))
+    assert told(made, request, "w")[0].answer.erased.tasks == 4
+
+
+def test_a_call_in_a_local_store_stays_erased_after_a_restart():
+    made = founded()
+    erased, other = made.submit("a", spec(), spec(), is_awaited=True)
+    made.run(SECOND_NS)
+    assert made.view(erased).partition == LOCAL
+    assert erase(made, erased).erased.tasks == 1
+    made.crash("a")
+    made.start("a")
+    made.elect()
+    assert known(made) == {other}
+
+
+def test_a_run_is_refused_while_it_or_a_descendant_has_not_ended():
+    made = founded(hanging)
+    flow = Attempt(made, *made.submit("w", spec("flow")))
+    child = child_of(made, flow, "1")
+    assert plan(made, flow.task).refusal == "NotEnded"
+    flow.end()
+    refused = plan(made, flow.task)
+    assert (refused.refusal, f"mesh cancel {child.task}" in refused.message) == ("NotEnded", True)
+    child.end()
+    assert erase(made, flow.task).erased.tasks == 2
+
+
+def test_a_step_of_a_run_is_not_erased_by_itself(parameters):
+    made = founded(hanging, parameters=parameters)
+    flow = Attempt(made, *made.submit("w", spec("flow")))
+    child = child_of(made, flow, "1")
+    child.end()
+    flow.end()
+    made.run(3 * SECOND_NS)
+    refused = plan(made, child.task)
+    assert (refused.refusal, flow.task in refused.message) == ("PartOfRun", True)
+
+
+def sharing(parameters, partitions):
+    """Return two ended runs in these partitions, and their shared child with its own child."""
+    made = founded(hanging, partitions=2, parameters=parameters)
+    made.lead("b", 1)
+    key = made.key_in(0)
+    first, second = (
+        Attempt(made, *made.submit("w", spec("flow", key=made.key_in(each)))) for each in partitions
+    )
+    shared = child_of(made, first, "1", key=key)
+    below = child_of(made, shared, "1")
+    below.end()
+    shared.end(value=9)
+    assert second.result(second.call("1", key=key)) == 9
+    first.end()
+    second.end()
+    made.run(3 * SECOND_NS)
+    return made, [first.task, second.task], {shared.task, below.task}, id_of(key)
+
+
+@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize("partitions", [(0, 0), (0, 1)])
+def test_a_shared_child_stays_until_it_is_erased_itself(parameters, partitions, order):
+    made, runs, children, shared = sharing(parameters, partitions)
+    for run in runs[::order]:
+        assert erase(made, run).erased.kept == (shared,)
+        made.run(3 * SECOND_NS)
+        made.lead("c", 0)
+    assert known(made) == children
+    assert erase(made, shared).erased.tasks == 2
+    assert known(made) == set()
+
+
+def test_a_run_that_has_not_ended_keeps_the_child_that_it_shares(parameters):
+    made = founded(hanging, parameters=parameters)
+    first, second = (Attempt(made, *made.submit("w", spec("flow"))) for _ in "12")
+    shared = child_of(made, first, "1", key="k")
+    shared.end(value=9)
+    second.call("1", key="k")
+    first.end("rejected")
+    assert erase(made, first.task).erased.kept == (shared.task,)
+    made.lead("b")
+    assert second.history()["1"].value == raw(9)
+
+
+def test_a_clients_task_that_a_run_has_joined_stays(parameters):
+    made = founded(hanging, parameters=parameters)
+    joined = Attempt(made, *made.submit("w", spec(key="k")))
+    joined.end(value=9)
+    flow = Attempt(made, *made.submit("w", spec("flow")))
+    assert flow.result(flow.call("1", key="k")) == 9
+    flow.end()
+    assert erase(made, flow.task).erased.kept == (joined.task,)
+    assert known(made) == {joined.task}
+
+
+def test_a_key_is_freed_only_when_no_worker_would_answer_with_the_erased_result():
+    made = founded()
+    (task,) = made.submit("w", spec(value="old", key="k"))
+    made.run(SECOND_NS)
+    waiting = plan(made, task).erased
+    assert (waiting.key, waiting.keys, erase(made, task).refusal) == ("k", 1, "Busy")
+    made.run(waiting.wait_ms * MILLISECOND_NS)
+    made.drop = lambda sender, to, message: isinstance(message, TasksErased)
+    assert erase(made, task).refusal == ""
+    made["w"].settled.clear()
+    assert made.submit("w", spec(value="new", key="k")) == [task]
+    made.run(SECOND_NS)
+    assert made.result(task) == ("done", "new")
+    late = answered(made, EraseWanted(0, task, waiting.accepted_wall_ns), "w").answer
+    assert (late.refusal, known(made)) == ("UnknownTask", {task})
+
+
+def test_a_request_whose_answer_was_lost_finds_the_run_gone():
+    made = founded(hanging)
+    task = ended_run(made)
+    wanted = EraseWanted(0, task, plan(made, task).erased.accepted_wall_ns)
+    made.drop = lambda sender, to, message: isinstance(message, RunAnswer)
+    event = answered(made, wanted, "w")
+    assert (event.answer, event.unavailable, known(made)) == (None, "", set())
+
+
+def test_no_peer_hands_out_an_erased_result_from_its_cache():
+    schema = json.dumps({"x-mesh": {"cache_ms": 10**6}}).encode()
+    made = founded(partitions=2, hosted=[(skill(input_schema=schema), 8)])
+    made.lead("b", 1)
+
+    def call(peer):
+        (task,) = made.submit(peer, spec(), is_awaited=True)
+        made.run(SECOND_NS)
+        return made.view(task)
+
+    first, second = call("a"), call("b")
+    assert (second.is_cached, second.custodian != first.custodian) == (True, True)
+    erase(made, first.task)
+    made.run(SECOND_NS)
+    assert not call("b").is_cached
+
+
+def test_one_request_loads_only_so_many_families(monkeypatch):
+    made = founded(hanging, parameters=little_memory())
+    task = ended_run(made)
+    monkeypatch.setattr(erasure, "FAMILIES_LIMIT", 0)
+    assert (plan(made, task).refusal, len(known(made))) == ("TooLarge", 4)
