@@ -61,6 +61,7 @@ def _heading(task: dict[str, Any]) -> str:
         task["state"],
         f"submitted at {task['accepted_by']}",
         task["principal"] and f"for {task['principal']}",
+        task["redriven_by"] and f"redriven by {task['redriven_by']}",
         task["cancelled_by"] and f"cancelled by {task['cancelled_by']}",
         "" if task["steps"] else "no steps are recorded",
     )

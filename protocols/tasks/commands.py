@@ -110,6 +110,8 @@ class RedriveTasks(msgspec.Struct, frozen=True):
     """If no tasks are named, also redrive the workflows that ended ``failed``."""
     raise_budget: bool = False
     """Raise each task's budget by its original amount."""
+    user: str = ""
+    """The name of the system user who asks."""
 
 
 class AttachTasks(msgspec.Struct, frozen=True):

@@ -393,6 +393,8 @@ class TaskView(msgspec.Struct, frozen=True):
     stands_for: str = ""
     """The task in another partition whose end this one takes, if it is a stand-in."""
     tags: Tags = ()
+    redriven_by: str = ""
+    """Who redrove it last, in the format of `cancelled_by`."""
 
 
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):

@@ -83,3 +83,16 @@ def test_a_fork_asks_before_it_repeats_a_payment_and_runs_at_the_next_leader(mes
         again = client.handle(forked).result(60)
     assert (again[0], again[1] != original[1]) == (original[0], True)
     assert [row["inherited"] for row in mesh.cli("steps", forked).rows] == [True, False]
+
+
+def test_who_redrove_a_run_is_shown(mesh):
+    with mesh.client("peer-2") as client:
+        run = client.options(retries=0).submit("leak")
+        run.outcome(60)
+        assert client.redrive(run.id)["redriven"] == [run.id]
+        by = client.task(run.id)["redriven_by"]
+    assert by.endswith("@peer-2")
+    for command in ("task", "why", "steps"):
+        with start_cli(command, run.id, "--dir", str(mesh.path)) as process:
+            ran = finish(process)
+        assert f"redriven by {by}" in ran.out + ran.err

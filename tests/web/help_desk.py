@@ -71,6 +71,11 @@ async def mint(ctx: Context) -> Annotated[str, Sensitive]:
     return await ctx.step(echo, "hush-result")
 
 
+@agent.workflow(strict=True)
+async def leak(ctx: Context) -> None:
+    raise NoRetry(f"nobody accepts {await ctx.call('unlock', phrase='hush-input')}")
+
+
 def pay() -> str:
     return secrets.token_hex()
 

@@ -384,6 +384,7 @@ class TaskService:
             wanted.skill,
             with_failed=wanted.failed,
             raise_budget=wanted.raise_budget,
+            user=self._user_of(connection),
         )
         self._command(connection, request, number, command)
 

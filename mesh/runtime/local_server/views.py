@@ -325,6 +325,7 @@ class Views:
             "accepted_ns": view.accepted_wall_ns,
             "settled": seconds(view.settled_wall_ns),
             "redriven": seconds(view.redriven_wall_ns),
+            "redriven_by": self.person(view.redriven_by),
             "reason": _reason(view) if view.state == "dead" else None,
             "exclusive": _exclusive(view),
             "waits_for": view.waits_for or None,
@@ -433,7 +434,7 @@ class Views:
         }
 
     def person(self, by: str) -> str | None:
-        """Who answered or cancelled something, as ``user@peer``; None where nobody did.
+        """Who answered, cancelled or redrove something, as ``user@peer``; None if nobody did.
 
         Of a peer that did not say for whom it asked it is that peer's name alone.
 

@@ -159,6 +159,7 @@ class TaskCard:
                 "Waits for": task["waits_for"],
                 "Ends as": task.get("ends_as") and f"{task['ends_as']}, after its undo steps",
                 "Holds the exclusive key": task["exclusive"] if task.get("holds_key") else None,
+                "Redriven by": task["redriven_by"],
                 "Cancelled by": task["cancelled_by"],
             }
         )

@@ -11,6 +11,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from protocols.errors import Refused
+from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.events import TasksResumed
@@ -84,7 +85,7 @@ class Redrives:
         for task in (*wanted, *message.shared):
             self._page_in(task, now)
         try:
-            told = self._redrive(wanted, message, now)
+            told = self._redrive(link, wanted, message, now)
         except Refused as error:
             here = [*wanted, *filter(self._store.tasks.__contains__, message.shared)]
             return RedriveTold(message.request, (), tuple([(task, error.message) for task in here]))
@@ -123,7 +124,9 @@ class Redrives:
         partitions.page_in_ancestors(top.envelope.parent, top.partition, now)
         partitions.page_in_descendants(top, now)
 
-    def _redrive(self, wanted: Iterable[str], request: RedriveWanted, now: Now) -> RedriveTold:
+    def _redrive(
+        self, link: bytes, wanted: Iterable[str], request: RedriveWanted, now: Now
+    ) -> RedriveTold:
         plan = Plan(self._store, self._catalogue, request, now.wall_ns)
         chosen: list[Task] = []
         resumed: list[Task] = []
@@ -153,12 +156,15 @@ class Redrives:
                 BUSY_RETRY_NS,
             )
         self._reopen(entries, now)
+        for task in entries:
+            self._gate.note(task, redriven_by=f"{text_id(link)} {request.user}")
         for task in resumed:
             if task.state in UNDECIDED:
                 # Its caller is not redriven yet, so the client keeps it from being stopped.
                 self._store.ask(task.id, CLIENT)
         for task in chosen if request.raise_budget else ():
             self._gate.note(task, raised=task.account.raised + 1)
+        self._gate.write()
         if children := tuple([task.id for task, entry in entries.items() if entry.is_child]):
             self._outbox.emit(TasksResumed(children))
         return RedriveTold(

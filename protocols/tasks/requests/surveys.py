@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks import messages
+from protocols.tasks.cancelling import USER_BYTES
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import AnswerQuestion, ListQuestions, ListTasks, RedriveTasks
 from protocols.tasks.events import (
@@ -424,8 +425,9 @@ def _message_for(command: Command) -> AboutAll:
                 raise Refused("TooLarge", f"at most {REDRIVEN_LIMIT} tasks can be redriven at once")
             tasks = tuple(filter(_is_id, command.tasks))
             return messages.RedriveWanted(
-                0, tasks, command.skill, command.with_failed, command.raise_budget
-            )
+                0, tasks, command.skill, command.with_failed, command.raise_budget,
+                user=command.user[:USER_BYTES],
+            )  # fmt: skip
         case ListQuestions():
             check_given(NIL, command.question)
             limit = max(1, min(command.limit, QUESTIONS_LIMIT))

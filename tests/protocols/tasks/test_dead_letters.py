@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.parameters import TaskParameters
@@ -27,6 +28,15 @@ def dead(made: Mesh, **fields: object) -> str:
 
 def redrive(made: Mesh, *tasks: str, skill: str = "") -> events.TasksRedriven:
     return made["a"].request(commands.RedriveTasks(9, tasks, skill))
+
+
+def test_who_redrove_a_task_is_known_after_a_restart() -> None:
+    made = mesh()
+    task = dead(made)
+    made["b"].request(commands.RedriveTasks(9, (task,), user="ann"))
+    made.crash("a")
+    made.start("a")
+    assert made["a"].view(task).redriven_by == f"{text_id(made['b'].id)} ann"
 
 
 def test_a_redriven_task_keeps_its_id_and_its_input_and_counts_its_attempts_anew() -> None:
