@@ -27,6 +27,7 @@ from tests.benchmarks.figures import Figure, local_mesh, mesh
 PEERS = 3
 PAYLOAD = "x" * 1024
 CHUNK = 10_000
+QUIET_S = 6
 DRAINED = 20_000
 """How many tasks at the head of the queue are timed."""
 AGENT = '''"""Work that waits for a file, and a workflow that waits for a message."""
@@ -69,10 +70,10 @@ def run(tasks: int = 100_000, workflows: int = 0) -> Iterator[Figure]:
                     yield _submitted(client, "waits", workflows)
                     _until(lambda: _count(client, "waiting") >= workflows, "workflows suspend")
                     yield Figure("longest pause while they start", longest(), "s", "< 0.1")
-                    yield Figure("memory over idle", _memory_mb(up) / idle, "", "< 2")
+                    yield from _memory(up, idle)
                 yield _submitted(client, "work", tasks)
                 yield Figure("longest pause while accepting", longest(), "s", "< 0.1")
-                yield Figure("memory over idle", _memory_mb(up) / idle, "", "< 2")
+                yield from _memory(up, idle)
                 store = next(Path(folder).glob("peers/*/partitions.db")).stat().st_size
                 yield Figure("disk of one replica", store / (tasks + workflows), "B a task")
                 yield from _searches(client, tasks)
@@ -81,7 +82,7 @@ def run(tasks: int = 100_000, workflows: int = 0) -> Iterator[Figure]:
             with Client(dir=folder) as client, _pinging(folder) as longest:
                 yield _drained(client, agent.with_name("open"), min(DRAINED, tasks))
                 yield Figure("longest pause while draining", longest(), "s", "< 0.1")
-                yield Figure("memory over idle", _memory_mb(up) / idle, "", "< 2")
+                yield from _memory(up, idle)
 
 
 def _submitted(client: Client, skill: str, count: int) -> Figure:
@@ -143,6 +144,12 @@ def _until(is_done: Callable[[], bool], what: str, patience_s: float = 3600) -> 
 
 def _since(began: float) -> float:
     return time.monotonic() - began
+
+
+def _memory(up: dict, idle_mb: float) -> Iterator[Figure]:
+    yield Figure("memory over idle, at once", _memory_mb(up) / idle_mb, "")
+    time.sleep(QUIET_S)
+    yield Figure(f"the same {QUIET_S} s later", _memory_mb(up) / idle_mb, "", "< 2")
 
 
 def _memory_mb(up: dict) -> float:

@@ -71,6 +71,7 @@ from mesh.runtime.membership.issuer import Issuer
 from mesh.runtime.membership.membership import Membership
 from mesh.runtime.membership.recovering import Recovering
 from mesh.runtime.membership.renewal import Renewal
+from mesh.runtime.memory import return_free_memory
 from mesh.runtime.partitions import Leaderships, PeerStore
 from mesh.runtime.process.launcher import LOOPBACK, PROBE, prepare_stores
 from mesh.runtime.process.serve_file import AS_UP, Serving
@@ -421,6 +422,7 @@ class PeerProcess:
                 nursery.start_soon(
                     keep_socket, socket, lambda: self._folder.socket_path(self._name), self._move
                 )
+                nursery.start_soon(return_free_memory)
                 nursery.start_soon(self._events.run)
                 nursery.start_soon(self._activity.run)
                 nursery.start_soon(self._renewal.run)

@@ -30,11 +30,15 @@ from protocols.partitions.store import KEY_LIMIT, ChangeRows, DeleteRows, DropSp
 
 STATEMENT_ROWS = 128
 """Rows that one statement sets or deletes."""
+SMALL_STATEMENT_ROWS = 16
+"""Up to this many rows always share one statement."""
+LARGE_BYTES = 32 * 1024
+"""A longer value is written by itself, so that only one statement keeps a copy of such a value."""
 CLEANUP_ROWS = 256
 """Rows of a dropped space that are deleted at a time."""
 CLEANUP_BYTES = 2 * 1024 * 1024
 """Fewer are deleted at a time if their values take more than this."""
-CACHE_KIB = 8 * 1024
+CACHE_KIB = 4 * 1024
 SYNCS_TIMED = 4
 
 Statement = tuple[str, Sequence[object]]
@@ -270,11 +274,26 @@ def _change_statements(changes: dict[int, dict[bytes, bytes | None]]) -> Iterato
             stored_key = prefix + key
             if value is None:
                 deleted.append(stored_key)
+            elif len(value) > LARGE_BYTES:
+                yield _UPSERT.format("(?,?,?)"), (stored_key, crc_of(stored_key, value), value)
             else:
                 columns += (stored_key, crc_of(stored_key, value), value)
-    for at in range(0, len(deleted), STATEMENT_ROWS):
-        keys = deleted[at : at + STATEMENT_ROWS]
-        yield _DELETE_KEYS.format(",".join("?" * len(keys))), keys
-    for at in range(0, len(columns), 3 * STATEMENT_ROWS):
-        part = columns[at : at + 3 * STATEMENT_ROWS]
-        yield _UPSERT.format(",".join(["(?,?,?)"] * (len(part) // 3))), part
+    for start, end in _portions(len(deleted)):
+        yield _DELETE_KEYS.format(",".join("?" * (end - start))), deleted[start:end]
+    for start, end in _portions(len(columns) // 3):
+        yield _UPSERT.format(",".join(["(?,?,?)"] * (end - start))), columns[3 * start : 3 * end]
+
+
+def _portions(count: int) -> Iterator[tuple[int, int]]:
+    """Divide rows among statements of a few sizes.
+
+    A connection keeps each compiled statement together with a copy of its last values, so every
+    further size would cost memory.
+    """
+    start = 0
+    while start < count:
+        size = count - start
+        if size > SMALL_STATEMENT_ROWS:
+            size = min(STATEMENT_ROWS, 1 << (size.bit_length() - 1))
+        yield start, start + size
+        start += size

@@ -11,7 +11,7 @@ from protocols.tasks.parameters import NEVER
 from protocols.tasks.state.task import RUNNING, UNDECIDED, WAITING, Task
 
 RETRY, DEADLINE, CLAIM = 0, 1, 2
-STALE_LIMIT = 4096
+STALE_LIMIT = 1024
 _LIVE = {RETRY: (WAITING,), DEADLINE: UNDECIDED, CLAIM: (RUNNING,)}
 Entry = tuple[int, int, int, Task, int]
 """The due time, a tie-breaker, the kind of timer, the task, and its `_occasion` at the time."""
