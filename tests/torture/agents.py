@@ -19,6 +19,8 @@ RETRIES = 1000
 PRICE_TOKENS = 100
 RATE_TURNS, RATE_WINDOW_S = 2, 6
 LAST_MESSAGE = "last"
+LARGE_EVERY, LARGE_BYTES = 10, 1_000_000
+"""Every tenth task of the backlog has a result of this size."""
 
 agent = Agent("torture")
 skill = agent.skill(slots=16, retries=RETRIES)
@@ -138,3 +140,14 @@ async def tick(ctx: Context, operation: str) -> None:
     run = Run(ctx, operation, due=ctx.scheduled_time)
     await run.step(repeatable=False)
     await run.step()
+
+
+def result_of_backlog(number: int) -> str:
+    return str(number).rjust(LARGE_BYTES if number % LARGE_EVERY == 0 else 0, "x")
+
+
+@agent.skill(slots=1, retries=RETRIES)
+async def backlog(number: int, padding: str) -> str:
+    """Is not in the ledger: its result shows which task it was."""
+    await asyncio.sleep(0.5)
+    return result_of_backlog(number)

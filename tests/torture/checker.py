@@ -51,6 +51,8 @@ SEEN_BY_OPERATOR = {
     "did not stop": "peer-failed",
     "stuck": "operator-stuck",
     "no service": "unavailable",
+    "backlog lost": "task-lost",
+    "backlog wrong": "wrong-result",
     "client crashed": "client-crashed",
 }
 """The events that are violations as they stand."""

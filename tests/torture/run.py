@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from tests.torture import agents
+from tests.torture.backlog import Backlog
 from tests.torture.cluster import Cluster, Stuck
 from tests.torture.history import Event, Record, Recorder
 from tests.torture.nemesis import Nemesis, plan_named
@@ -36,6 +37,7 @@ class Settings(msgspec.Struct, frozen=True):
     patience: float
     shares_keys: bool
     peer_settings: list[str]
+    backlog: int
 
 
 class Progress(Recorder):
@@ -70,14 +72,16 @@ def run(folder: Path) -> None:
     shares_keys = plan.shares_keys and settings.shares_keys
     workload = Workload(folder, cluster, progress, settings.seed, shares_keys)
     nemesis = Nemesis(cluster, workload, settings.seed)
+    backlog = Backlog(cluster, settings.backlog, settings.seed)
     threading.Thread(target=progress.keep_counting, args=(workload,), daemon=True).start()
 
     cluster.note("founding")
     cluster.found()
     # What made the operator give up is on record as a violation; the audit may find more.
     with contextlib.suppress(Stuck):
-        if not plan.openings:
+        if settings.backlog or not plan.openings:
             cluster.wait_for_copies()
+            backlog.fill()
         workload.start(settings.rate)
         nemesis.open_with(plan)
         workload.add_schedule()
@@ -89,6 +93,7 @@ def run(folder: Path) -> None:
     workload.settle()
     cluster.note("auditing")
     workload.audit()
+    backlog.audit()
     with contextlib.suppress(Stuck):
         cluster.restart_crashed()
     cluster.note("finished")

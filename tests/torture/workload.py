@@ -20,7 +20,7 @@ from tests.torture.operations import AT_SEVERAL_PEERS, KINDS, User
 OPEN_LIMIT = 300
 """Operations under way, each a thread. No more are started beyond it."""
 REMEMBERED_S = 1800
-"""The mesh may forget an ended task after an hour, so older ones than this are left alone."""
+"""Older operations are neither revisited nor audited, which bounds the work of a long run."""
 REVISIT_SHARE = 0.2
 SCHEDULE_EVERY_S = 3
 
