@@ -22,7 +22,7 @@ import msgspec
 
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.messages import CALL, DONE, OPEN
+from protocols.tasks.messages import CALL, DONE, NIL, OPEN
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
 from protocols.tasks.state.steps import Steps, ended_call, is_stray, is_undo
