@@ -207,7 +207,7 @@ class Custodian:
             outbox,
         )
         self.erasure = Erasure(parameters, catalogue, self)
-        self.lists = Lists(store, partitions)
+        self.lists = Lists(store, partitions, catalogue)
         self.queries = Queries(
             me, store, partitions, self.lists, breakers, catalogue, pools.decisions
         )

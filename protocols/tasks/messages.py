@@ -686,7 +686,7 @@ class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
     skill: NameField = ""
     principal: NameField = ""
     text: NameField = ""
-    """A case-insensitive substring of the id, key, skill, progress or error, but not of values."""
+    """A case-insensitive substring of the id, key, skill, progress, error, input or result."""
     since_ns: CountField = 0
     before: tuple[CountField, NameField] | None = None
     """The acceptance time and id of the last task on the previous page."""

@@ -3,10 +3,12 @@
 import heapq
 from collections.abc import Iterator
 from itertools import islice
+from operator import attrgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.messages import Selection, TasksWanted
 from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT, LISTED_LIMIT
 from protocols.tasks.replication.index import PagedOut
@@ -16,6 +18,7 @@ from protocols.tasks.state.schedule import is_schedule
 from protocols.tasks.state.selection import selected
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.text_search import TextSearch
 from protocols.tasks.stored.facets import Kind
 from protocols.tasks.stored.listing import CANDIDATES_LIMIT, Listing, Position
 from protocols.tasks.stored.reading import peek, peek_anywhere
@@ -35,7 +38,8 @@ class Page(NamedTuple):
 class Lists:
     """The lists of one custodian's tasks."""
 
-    def __init__(self, store: TaskStore, partitions: LedPartitions) -> None:
+    def __init__(self, store: TaskStore, partitions: LedPartitions, catalogue: Catalogue) -> None:
+        self._catalogue = catalogue
         self._store = store
         self._partitions = partitions
         self._listing = Listing(partitions)
@@ -51,15 +55,23 @@ class Lists:
             return self._run(only.run, min(wanted.skip, LISTED_EVERYWHERE_LIMIT), most)
         rest = only if wanted.after is None else replace(only, before=wanted.after)
         resident = _matching(list(self._store.tasks.values()), wanted, rest)
+        text, reached = None, None
+        if only.text:
+            resident, reached = _containing(resident, TextSearch(only.text, self._catalogue))
+            text = TextSearch(only.text, self._catalogue)
+            rest = rest if reached is None else replace(rest, since_ns=reached[0])
 
         def is_wanted(kind: Kind) -> bool:
             return _is_wanted(kind, wanted, only)
 
         found, searched_to = self._listing.search(
-            rest, is_wanted, lambda task: bool(_matching([task], wanted, rest)), most + 1
+            rest, is_wanted, lambda task: bool(_matching([task], wanted, rest)), most + 1, text
         )
+        searched_to = max(filter(None, (searched_to, reached)), default=None)
         listed: list[Listed] = [(each.task, each.paged_out) for each in found]
-        listed += [(t, None) for t in resident if searched_to is None or _position(t) > searched_to]
+        listed += [(task, None) for task in resident]
+        if searched_to is not None:
+            listed = [each for each in listed if _position(each[0]) >= searched_to]
         first = heapq.nlargest(most, listed, key=lambda each: _position(each[0]))
         left = len(resident) + len(found) - len(first)
         if len(listed) > len(first):
@@ -114,6 +126,18 @@ class Lists:
 
 def _position(task: Task) -> Position:
     return task.accepted_wall, task.id
+
+
+def _containing(tasks: list[Task], text: TextSearch) -> tuple[list[Task], Position | None]:
+    """Return the newest tasks that contain a text, and the last one looked at if there are more."""
+    found: list[Task] = []
+    tasks = sorted(tasks, key=attrgetter("accepted_wall", "id"), reverse=True)
+    for task in tasks:
+        if text.finds(task):
+            found.append(task)
+        if text.is_spent and task is not tasks[-1]:
+            return found, _position(task)
+    return found, None
 
 
 def _matching(tasks: list[Task], wanted: TasksWanted, only: Selection) -> list[Task]:

@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from protocols.errors import Refused
-from protocols.machine import SECOND_NS, Now
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks import messages
 from protocols.tasks.cancelling import USER_BYTES
 from protocols.tasks.catalogue import Catalogue
@@ -60,6 +60,8 @@ PAGES_NS = 10 * SECOND_NS
 """How much longer a list of many pages may take."""
 SEARCH_NS = 3 * SECOND_NS
 """How long a search for text goes on, before it says how far it got."""
+OWN_PAGE_NS = MILLISECOND_NS
+"""The pause between two pages that this peer asks of itself. Without it they would be one step."""
 QUESTIONS_BYTES = 16 * 1024 * 1024
 """Of the questions that all members together tell for one list."""
 
@@ -81,6 +83,7 @@ class _Survey:
         has_lost_member: A member went down without an answer, and may have done what was asked.
         left: How many more tasks or questions each member has than it has told.
         searched_to: How far each member has searched, if it has older tasks.
+        own_page: The next request to this peer itself, which is sent at `own_page_at`.
     """
 
     def __init__(self, command: Command, message: AboutAll, begun: int) -> None:
@@ -100,6 +103,7 @@ class _Survey:
         self.questions: dict[str, QuestionView] = {}
         self.left: dict[bytes, int] = {}
         self.searched_to: dict[bytes, tuple[int, str]] = {}
+        self.own_page, self.own_page_at = message, NEVER
         self.size = 0
         self.redrive = RedriveRounds(command.tasks if isinstance(command, RedriveTasks) else ())
 
@@ -150,6 +154,7 @@ class Surveys:
     def _renumber(self, survey: _Survey) -> None:
         self._surveys.pop(survey.message.request, None)
         survey.message = replace(survey.message, request=self._outbox.next_request())
+        survey.own_page_at = NEVER
         self._surveys[survey.message.request] = survey
 
     # Rounds.
@@ -187,8 +192,8 @@ class Surveys:
                 survey.waiting, survey.round_ends, survey.again_at = {}, NEVER, now + SOON_NS
             return
         survey.again_at = NEVER if is_redrive else now + AGAIN_NS
-        for peer, told in survey.waiting.items():
-            self._ask(peer, survey, told)
+        for peer in survey.waiting:
+            self._outbox.send(peer, _next_page(peer, survey))
 
     def _has_next_redrive(self, survey: _Survey) -> bool:
         """Move a redrive on to its next round, if it needs one and knows enough for that."""
@@ -210,11 +215,11 @@ class Surveys:
     def _missing(self, survey: _Survey) -> tuple[int, ...]:
         return tuple([each for each in range(self._leaders.count) if each not in survey.covered])
 
-    def _ask(self, peer: bytes, survey: _Survey, told: int) -> None:
-        message = survey.message
-        if isinstance(message, messages.TasksWanted):
-            message = replace(message, skip=told, after=survey.searched_to.get(peer))
-        self._outbox.send(peer, message)
+    def _ask_for_more(self, peer: bytes, survey: _Survey, page: AboutAll, now: int) -> None:
+        if peer == self._me:
+            survey.own_page, survey.own_page_at = page, now + OWN_PAGE_NS
+        else:
+            self._outbox.send(peer, page)
 
     # What members say.
 
@@ -260,7 +265,7 @@ class Surveys:
         if (reached is not None or (message.left and views)) and not is_enough:
             latest = survey.begun + ELECTION_NS + PAGES_NS
             survey.round_ends = min(now + self._parameters.lookup_ns, latest)
-            self._ask(link, survey, told)
+            self._ask_for_more(link, survey, _next_page(link, survey), now)
             return
         survey.left[link] = message.left
         self._answered(link, survey, message, now)
@@ -281,7 +286,7 @@ class Surveys:
             if now < survey.begun + PAGES_NS and survey.redrive.has_room:
                 survey.round_ends = now + self._parameters.lookup_ns
                 page = replace(survey.message, after=reached, begun_ns=message.begun_ns)
-                self._outbox.send(link, page)
+                self._ask_for_more(link, survey, page, now)
                 return
             survey.redrive.has_more = True
         self._answered(link, survey, message, now)
@@ -399,12 +404,17 @@ class Surveys:
         for survey in tuple(self._surveys.values()):
             if min(survey.again_at, survey.round_ends) <= now:
                 self._look_at(survey, now)
+            elif survey.own_page_at <= now:
+                survey.own_page_at = NEVER
+                self._outbox.send(self._me, survey.own_page)
 
     def deadline(self) -> int:
         """Return when `wake` is wanted."""
         if not self._surveys:
             return NEVER
-        return min(min(each.again_at, each.round_ends) for each in self._surveys.values())
+        return min(
+            min(each.again_at, each.round_ends, each.own_page_at) for each in self._surveys.values()
+        )
 
 
 def _message_for(command: Command) -> AboutAll:
@@ -439,6 +449,14 @@ def _message_for(command: Command) -> AboutAll:
             f"the user name and the key of an answer can each have at most {NAME_LIMIT} characters",
         )
     return messages.KeeperWanted(0, command.question)
+
+
+def _next_page(peer: bytes, survey: _Survey) -> AboutAll:
+    """Return the request for what a member has yet to tell."""
+    message = survey.message
+    if isinstance(message, messages.TasksWanted):
+        return replace(message, skip=survey.waiting[peer], after=survey.searched_to.get(peer))
+    return message
 
 
 def _newest(

@@ -1,4 +1,4 @@
-"""Which of a custodian's tasks fit a `Selection`."""
+"""Which of a custodian's tasks fit a `Selection`, but for its text (`text_search.py`)."""
 
 from protocols.tasks.messages import Selection
 from protocols.tasks.state.task import Task
@@ -24,13 +24,4 @@ def selected(tasks: list[Task], only: Selection) -> list[Task]:
         tasks = [task for task in tasks if tag in task.envelope.tags]
     if before := only.before:
         tasks = [task for task in tasks if (task.accepted_wall, task.id) < before]
-    if text := only.text.casefold():
-        tasks = [task for task in tasks if text in _words(task).casefold()]
     return tasks
-
-
-def _words(task: Task) -> str:
-    return (
-        f"{task.id}\n{task.key}\n{task.envelope.skill}\n{task.progress}\n"
-        f"{task.error_kind}: {task.error_message}"
-    )

@@ -16,6 +16,7 @@ from protocols.tasks.replication.index import listed_key, parsed, parsed_listed
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.state.task import Task
+from protocols.tasks.state.text_search import TextSearch
 from protocols.tasks.stored.facets import Kind, children_range, narrowest_facet
 from protocols.tasks.stored.reading import Peeked, peek
 
@@ -59,6 +60,7 @@ class Listing:
         is_wanted: Callable[[Kind], bool],
         matches: Callable[[Task], bool],
         most: int,
+        text: TextSearch | None,
     ) -> Found:
         """Return the newest paged-out tasks of a selection, at most `most`."""
         ranges = self._ranges(is_wanted)
@@ -71,12 +73,14 @@ class Listing:
         for count, (position, number) in enumerate(self._newest_first(ranges, before)):
             if position[0] < only.since_ns:
                 break
-            if len(found) >= most or count >= CANDIDATES_LIMIT or size >= READ_BYTES:
+            is_spent = count >= CANDIDATES_LIMIT or size >= READ_BYTES
+            if len(found) >= most or is_spent or (text is not None and text.is_spent):
                 return Found(found, last)
-            last, peeked = position, peek(self._partitions.by_number[number], position[1])
+            last, led = position, self._partitions.by_number[number]
+            peeked = peek(led, position[1], with_input=text is not None)
             if peeked is not None:
                 size += peeked.size
-                if matches(peeked.task):
+                if matches(peeked.task) and (text is None or text.finds(peeked.task)):
                     found.append(peeked)
         return Found(found, None)
 

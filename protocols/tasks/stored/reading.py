@@ -30,8 +30,10 @@ class Peeked(NamedTuple):
     """How many bytes were read for it."""
 
 
-def peek(partition: Partition, task_id: str, is_whole: bool = False) -> Peeked | None:
-    """Return a paged-out task. Unless `is_whole`, it lacks its steps and a large input."""
+def peek(
+    partition: Partition, task_id: str, is_whole: bool = False, with_input: bool = False
+) -> Peeked | None:
+    """Return a paged-out task. Unless they are asked for, it lacks its steps and a large input."""
     paged_out = partition.index.paged_out(task_id)
     if paged_out is None:
         return None
@@ -40,6 +42,8 @@ def peek(partition: Partition, task_id: str, is_whole: bool = False) -> Peeked |
         rows = dict(partition.rows_of(task_id, paged_out))
     else:
         rows = dict(partition.rows.pieces(prefix + tables.HEAD))
+        if with_input and paged_out.rows != tables.HEAD:
+            rows.update(partition.rows.pieces(prefix + tables.INPUT))
     values = {key.removeprefix(prefix): value for key, value in tables.joined(rows)[0].items()}
     try:
         kept = tables.read_task(prefix, values).whole

@@ -6,13 +6,13 @@ reader can tell that its pages belong together. Nothing is changed here.
 """
 
 import hashlib
-import re
 from itertools import islice
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.workflow_outcomes import RAISED
+from protocols.tasks.marks import SENSITIVE
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     CALL,
@@ -31,7 +31,6 @@ from protocols.wire import encode
 PAGE_BYTES = 4 * 1024 * 1024
 """The size at which a page ends. A larger item has a page of its own."""
 REVISION_BYTES = 12
-SENSITIVE = re.compile(rb'"sensitive"\s*:\s*true')
 
 
 def revision_of(task: Task) -> str:

@@ -13,6 +13,7 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.marks import ALL_MARKED, SENSITIVE, SENSITIVE_VALUE, marked_schemas
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     CALL,
@@ -28,16 +29,12 @@ from protocols.tasks.records import KeptStep
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.steps import steps_of, told_bytes, told_of
 from protocols.tasks.state.task import Task
-from protocols.tasks.workflows.exports import PAGE_BYTES, SENSITIVE
+from protocols.tasks.workflows.exports import PAGE_BYTES
 
 INPUT_SHOWN_BYTES = 4096
 """The largest input of a call that is sent with its step."""
 MARKED_BYTES = 256 * 1024
 """The size of the marked values and their schemas from which all values are withheld."""
-ALL_MARKED = b'{"sensitive":true}'
-"""The schema of a value whose own schema is not known here."""
-SENSITIVE_VALUE = b"!"
-"""A worker starts a step's fingerprint with this if the type of its value has a sensitive part."""
 
 
 def details_of(
@@ -107,14 +104,10 @@ def _values(
     """Yield the values of a task, or None for a missing one, each after its schema if marked."""
 
     @cache
-    def marked_schemas(skill: str, version: str) -> list[bytes]:
-        spec = catalogue.spec(skill, version or catalogue.last_version(skill) or "")
-        if spec is None:
-            return [b"", b""] if skill == PEOPLE else [ALL_MARKED, ALL_MARKED]
-        schemas = (spec.input_schema, spec.output_schema)
-        return [schema if SENSITIVE.search(schema) else b"" for schema in schemas]
+    def schemas_of(skill: str, version: str) -> list[bytes]:
+        return [b"", b""] if skill == PEOPLE else marked_schemas(catalogue, skill, version)
 
-    of_input, of_result = marked_schemas(task.envelope.skill, task.envelope.version)
+    of_input, of_result = schemas_of(task.envelope.skill, task.envelope.version)
     if task.envelope.skill == PEOPLE and SENSITIVE.search(task.input):
         of_result = ALL_MARKED
     yield of_input, _input_of(task)
@@ -125,7 +118,7 @@ def _values(
         if step.kind == CALL and (step.child or step.source):
             child = _child_of(step, tasks)
             version = "" if child is None else child.envelope.version
-            of_input, of_result = marked_schemas(step.label, version)
+            of_input, of_result = schemas_of(step.label, version)
             yield of_input, _input_of(child)
         if of_result and step.state == DONE:
             yield of_result, step.value

@@ -1,0 +1,23 @@
+"""Which skills mark a part of their inputs or results as sensitive.
+
+A leader does not work out which part that is. It treats the whole value as sensitive.
+"""
+
+import re
+
+from protocols.tasks.catalogue import Catalogue
+
+SENSITIVE = re.compile(rb'"sensitive"\s*:\s*true')
+ALL_MARKED = b'{"sensitive":true}'
+"""The schema of a value whose own schema is not known here."""
+SENSITIVE_VALUE = b"!"
+"""A worker starts a step's fingerprint with this if the type of its value has a sensitive part."""
+
+
+def marked_schemas(catalogue: Catalogue, skill: str, version: str) -> list[bytes]:
+    """Return the schemas of a skill's input and result, or b"" for one that marks nothing."""
+    spec = catalogue.spec(skill, version or catalogue.last_version(skill) or "")
+    if spec is None:
+        return [ALL_MARKED, ALL_MARKED]
+    schemas = (spec.input_schema, spec.output_schema)
+    return [schema if SENSITIVE.search(schema) else b"" for schema in schemas]
