@@ -85,6 +85,16 @@ def test_a_fork_asks_before_it_repeats_a_payment_and_runs_at_the_next_leader(mes
     assert [row["inherited"] for row in mesh.cli("steps", forked).rows] == [True, False]
 
 
+def test_the_sensitive_result_of_a_call_by_name_is_not_in_its_callers_error(mesh):
+    with mesh.client() as client:
+        run = client.submit("leak")
+        run.outcome(60)
+    story = mesh.cli("why", run.id).row
+    assert story["error"]["message"].startswith("nobody accepts [sensitive]")
+    assert "hush-call" not in str(story)
+    assert mesh.cli("tasks", "--text", "hush-call").rows == []
+
+
 def test_who_redrove_a_run_is_shown(mesh):
     with mesh.client("peer-2") as client:
         run = client.options(retries=0).submit("leak")

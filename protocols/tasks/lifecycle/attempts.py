@@ -7,6 +7,8 @@ attempt ran under a lease or the task's undo steps are due.
 
 from collections.abc import Iterable
 
+import msgspec
+
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import CompletionObserved
@@ -16,6 +18,7 @@ from protocols.tasks.events import AttemptsStarted, TaskProgressed
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.outcomes import LATE, Change, Outcomes, must_compensate
+from protocols.tasks.lifecycle.redaction import redacted
 from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
 from protocols.tasks.messages import (
     ANEW,
@@ -421,6 +424,9 @@ class Attempts:
     def _decide(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
         pool = task.pool
         self._dirty[pool] = None
+        if outcome.error_message and task.steps is not None:
+            message = redacted(outcome.error_message, task, self._store.tasks, self._catalogue)
+            outcome = msgspec.structs.replace(outcome, error_message=message)
         if task.envelope.is_workflow and self._workflows.decide(task, attempt, outcome, now):
             return
         if outcome.status == OK:

@@ -1,0 +1,71 @@
+"""Takes the sensitive results of a task's calls and steps out of its error message.
+
+A worker redacts sensitive inputs itself. It cannot do that for the result of a call by name,
+because it does not have that skill's schema. The leader has it, and redacts the message before it
+stores or reports it. What a handler derives from a value, such as a part of it, is not recognised.
+"""
+
+from collections.abc import Iterator, Mapping
+from functools import cache
+
+import msgspec
+
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.marks import SENSITIVE_VALUE, marked_schemas
+from protocols.tasks.messages import CALL, DONE
+from protocols.tasks.state.people import PEOPLE
+from protocols.tasks.state.steps import steps_of
+from protocols.tasks.state.task import Task
+from protocols.wire import TEXT_LIMIT
+
+MASK = "[sensitive]"
+SHORTEST = 6
+"""A shorter text cannot be told from ordinary words."""
+READ_BYTES = 64 * 1024
+"""How much of a task's sensitive results is read, newest first."""
+
+
+def redacted(message: str, task: Task, tasks: Mapping[str, Task], catalogue: Catalogue) -> str:
+    """Return an error message without the texts and numbers of the task's sensitive results."""
+    texts: dict[str, None] = {}
+    left = READ_BYTES
+    for value in _sensitive_results(task, tasks, catalogue):
+        if len(value) <= left:
+            left -= len(value)
+            texts |= dict.fromkeys(_texts_in(value))
+    for text in sorted(texts, key=len, reverse=True):
+        message = message.replace(text, MASK)
+    return message[:TEXT_LIMIT]
+
+
+def _sensitive_results(
+    task: Task, tasks: Mapping[str, Task], catalogue: Catalogue
+) -> Iterator[msgspec.Raw]:
+    @cache
+    def is_marked(skill: str, version: str) -> bool:
+        return skill != PEOPLE and bool(marked_schemas(catalogue, skill, version)[1])
+
+    for step in reversed(steps_of(task).by_place.values()):
+        if step.state != DONE:
+            continue
+        if step.fingerprint.startswith(SENSITIVE_VALUE):
+            yield step.value
+        elif step.kind == CALL and (step.child or step.source):
+            child = tasks.get(step.child or step.source)
+            if is_marked(step.label, "" if child is None else child.envelope.version):
+                yield step.value
+
+
+def _texts_in(value: msgspec.Raw) -> Iterator[str]:
+    """Yield the texts and numbers of a value, as they are, and as Python and JSON write them."""
+    try:
+        parts = [msgspec.msgpack.decode(value)]
+    except (msgspec.MsgspecError, TypeError, ValueError, RecursionError):
+        return
+    for part in parts:
+        if isinstance(part, dict | list):
+            parts += part.values() if isinstance(part, dict) else part
+        elif isinstance(part, str) and len(part) >= SHORTEST:
+            yield from (part, repr(part)[1:-1], msgspec.json.encode(part).decode()[1:-1])
+        elif isinstance(part, int | float) and len(str(part)) >= SHORTEST:
+            yield str(part)
