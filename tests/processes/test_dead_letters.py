@@ -35,6 +35,7 @@ def test_a_dead_letter_outlives_its_custodian_and_is_redriven_under_its_id(
     assert json.loads(ran.out) == {
         "redriven": [task],
         "refused": [],
+        "more": False,
     }
     with fragile.client("peer-1") as client:
         row = until_done(client, task)
