@@ -34,6 +34,8 @@ def describe(
         ranges.append(facet("key", task.key))
     if envelope.principal:
         ranges.append(facet("principal", envelope.principal))
+    if steps is not None and steps.status.warnings:
+        ranges.append(facet("warned"))
     listed = [listed_key(each, task.accepted_wall, task.id) for each in ranges]
     entries = dict.fromkeys(() if envelope.stands_for else listed, b"")
     for parent in (envelope.parent, *[asker for asker, _ in store.askers.get(task.id, ())]):

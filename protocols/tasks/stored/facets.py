@@ -30,7 +30,7 @@ class Kind(NamedTuple):
 
 
 def facet(*words: str) -> bytes:
-    """Return the range that lists the tasks with a key, a tag or a principal."""
+    """Return the range that lists the tasks with a key, a tag, a principal or warnings."""
     digest = blake2b(encode(words), digest_size=8, person=b"mesh facet").hexdigest()
     return index.LISTED + words[0][0].encode() + digest.encode()
 
@@ -41,6 +41,8 @@ def narrowest_facet(only: Selection) -> bytes:
         return facet("key", only.key)
     if only.tags:
         return facet("tag", *only.tags[0])
+    if only.warned:
+        return facet("warned")
     return facet("principal", only.principal) if only.principal else b""
 
 

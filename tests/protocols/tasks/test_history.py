@@ -7,7 +7,7 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import SpaceReported, SpaceUse
 from protocols.tasks.bounds import Terms
-from protocols.tasks.messages import Selection
+from protocols.tasks.messages import Selection, WorkflowReport
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.replication import index
 from tests.protocols.tasks.attempt import Attempt
@@ -158,3 +158,16 @@ def test_a_paged_out_run_is_listed_with_its_steps_and_descendants():
     assert [view.task for view in told.views] == [below.task, child.task, flow.task]
     assert [step.child for step in told.views[-1].steps] == [child.task]
     assert (told.left, in_memory(made)) == (0, 0)
+
+
+def test_a_workflow_with_warnings_is_found_without_reading_the_others(monkeypatch):
+    monkeypatch.setattr("protocols.tasks.stored.listing.CANDIDATES_LIMIT", 2)
+    monkeypatch.setattr("protocols.tasks.requests.surveys.PAGES_NS", 0)
+    made = founded(hanging, parameters=little_memory())
+    warned = Attempt(made, *made.submit("w", spec("flow")))
+    warned.end(workflow=WorkflowReport(warnings=("a step has changed",)))
+    for _ in range(4):
+        Attempt(made, *made.submit("w", spec("flow"))).end()
+    made.run(3 * SECOND_NS)
+    told = made.listed("w", only=Selection(warned=True))
+    assert ([view.task for view in told.views], told.unsearched_before) == ([warned.task], None)
