@@ -62,6 +62,13 @@ _SCHEDULE = _group(
         "rm": Verb("schedules:rm"),
     },
 )
+_HISTORY = _group(
+    "Archive ended runs as Parquet files, and query live and archived runs in SQL.",
+    {
+        "archive": Verb("history:archive"),
+        "sql": Verb("history:sql"),
+    },
+)
 _ISSUER = _group(
     "Manage the issuers, which sign credentials. A mesh can have several.",
     {
@@ -194,6 +201,7 @@ MESH = Group(
             "send": Verb("workflows:send", takes_numbers=True),
             "budget": Verb("budgets:budget"),
             "schedule": _SCHEDULE,
+            "history": _HISTORY,
         },
         "Human input and MCP": {
             "questions": Verb("questions:questions"),

@@ -46,6 +46,7 @@ from protocols.tasks.events import (
     CancelAnswered,
     ChildrenAccepted,
     ChildrenSettled,
+    EndsRead,
     GivenAnswered,
     PartsRead,
     QuestionsListed,
@@ -84,6 +85,7 @@ ANSWERS = frozenset(
         CancelAnswered, ChildrenAccepted, ChildrenSettled, GivenAnswered, PutInOrderDone,
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
         PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
+        EndsRead,
     }
 )  # fmt: skip
 """What only answers one client or handler: whoever looks shall not fill the log with it."""

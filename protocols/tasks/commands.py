@@ -6,6 +6,7 @@ from protocols.identity import PEER_ID_BYTES
 from protocols.tasks.messages import (
     QUESTIONS_LIMIT,
     AboutRun,
+    EndsWanted,
     Outcome,
     PartsWanted,
     Selection,
@@ -80,6 +81,12 @@ class AskAboutRun(msgspec.Struct, frozen=True):
 
     request: int
     wanted: AboutRun
+
+
+class ReadEnds(msgspec.Struct, frozen=True):
+    """Ask a partition's leader for ended runs. `EndsRead` answers, unless a message is lost."""
+
+    wanted: EndsWanted
 
 
 class ListTasks(msgspec.Struct, frozen=True):

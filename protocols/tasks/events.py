@@ -7,6 +7,7 @@ from protocols.tasks.bounds import Amounts
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
     NIL,
+    EndsTold,
     JobKey,
     PartsTold,
     QuestionView,
@@ -423,6 +424,49 @@ class TasksListed(msgspec.Struct, frozen=True, tag="tasks.listed"):
     """The partitions for which no leader has answered."""
     unsearched_before: tuple[int, str] | None = None
     """Set if the search ran out of time: the `Selection.before` with which it can be continued."""
+
+
+class EndedRun(msgspec.Struct, frozen=True, array_like=True):
+    """A task as it was at one of its ends.
+
+    Attributes:
+        number: The number of that end in its feed.
+        input: The encoded input, or nothing if it is no longer retained.
+        result: The encoded result, or nothing unless the task is done.
+        input_schema: The schema of the input if it marks anything as sensitive, or else nothing.
+        result_schema: The same for the result.
+    """
+
+    number: int
+    task: str
+    skill: str
+    version: str
+    state: str
+    is_workflow: bool
+    parent: str
+    key: str
+    principal: str
+    tags: Tags
+    traceparent: str
+    accepted_wall_ns: int
+    redriven_wall_ns: int
+    settled_wall_ns: int
+    attempts: int
+    spent: Amounts
+    accepted_by: bytes
+    cancelled_by: str
+    error_kind: str
+    error_message: str
+    input: bytes
+    result: bytes
+    input_schema: bytes
+    result_schema: bytes
+
+
+class EndsRead(msgspec.Struct, frozen=True, tag="tasks.ends-read"):
+    """The answer to `ReadEnds`."""
+
+    told: EndsTold
 
 
 class TasksAttached(msgspec.Struct, frozen=True, tag="tasks.attached"):

@@ -54,7 +54,7 @@ class Failover:
             rows = self._rows(number)
         except Refused:
             return  # The leadership has ended already.
-        partition = Partition(number, rows, custodian.outbox)
+        partition = Partition(number, rows, custodian.outbox, led.generation)
         tasks, unreadable = partition.load()
         ids = [each.whole.accepted.task for each in tasks]
         if commits := custodian.loader.confirm_rivals(ids, confirmed):

@@ -5,6 +5,8 @@ A leader does not work out which part that is. It treats the whole value as sens
 
 import re
 
+import msgspec
+
 from protocols.tasks.catalogue import Catalogue
 
 SENSITIVE = re.compile(rb'"sensitive"\s*:\s*true')
@@ -21,3 +23,8 @@ def marked_schemas(catalogue: Catalogue, skill: str, version: str) -> list[bytes
         return [ALL_MARKED, ALL_MARKED]
     schemas = (spec.input_schema, spec.output_schema)
     return [schema if SENSITIVE.search(schema) else b"" for schema in schemas]
+
+
+def question_schemas(question: msgspec.Raw) -> list[bytes]:
+    """Return the same for a task that asks people, whose input has the schema of its result."""
+    return [b"", ALL_MARKED if SENSITIVE.search(question) else b""]

@@ -1144,6 +1144,29 @@ class PartsTold(Message, frozen=True, array_like=True, tag="tasks.parts-told"):
     is_replay: bool
 
 
+# Between an archiver's peer and the leader of a partition: `ended_runs.py`.
+
+FeedField = Annotated[int, msgspec.Meta(ge=0, le=1)]
+
+
+class EndsWanted(Message, frozen=True, array_like=True, tag="tasks.ends-wanted"):
+    """Asks for the runs whose ends have the next numbers in one of a partition's feeds."""
+
+    request: CountField
+    partition: PartitionField
+    feed: FeedField
+    after: CountField
+
+
+class EndsTold(Message, frozen=True, array_like=True, tag="tasks.ends-told"):
+    """Each `events.EndedRun` with a number up to `reached`, of a feed that ends at `last`."""
+
+    wanted: EndsWanted
+    runs: Annotated[tuple[msgspec.Raw, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+    reached: CountField
+    last: CountField
+
+
 AboutRun = ExportWanted | DetailsWanted | MoveWanted | ForkWanted | EraseWanted
 """Requests that `RunAnswer` answers."""
 AboutOne = FindTask | CancelTask | AboutRun | MessageGiven | AnswerGiven
@@ -1159,6 +1182,7 @@ KINDS = (
     StepsWanted, HistoryWanted, StepsTold, FollowTasks, TasksEnded,
     QuestionsWanted, QuestionsFound, KeeperWanted, KeeperFound, AnswerGiven, MessageGiven,
     GivenTaken, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
+    EndsWanted, EndsTold,
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,

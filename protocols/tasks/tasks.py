@@ -38,6 +38,7 @@ from protocols.tasks import commands, messages
 from protocols.tasks.answering import Answering
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.custodian import Custodian
+from protocols.tasks.ended_runs import EndedRuns
 from protocols.tasks.events import BreakerView, Drained, TaskView
 from protocols.tasks.failover import Failover
 from protocols.tasks.following import CLIENTS, Following
@@ -112,6 +113,7 @@ class Tasks:
         )  # fmt: skip
         self._store = store = custodian.store
         self._answering = Answering(keyring, leaders, custodian)
+        self._ended_runs = EndedRuns(catalogue, leaders, custodian, outbox)
         self._failover = Failover(leaders, custodian, rows)
         self._imports = Imports(
             leaders, store, custodian.partitions, custodian.promotion, custodian.followers,
@@ -576,6 +578,7 @@ class Tasks:
         commands.HostSkills: _on_host_skills,
         commands.AttachTasks: _on_attach,
         commands.AwaitTasks: _on_await,
+        commands.ReadEnds: lambda self, command, now: self._ended_runs.read(command, now),
         **dict.fromkeys(
             (commands.LookUpTask, commands.CancelTasks, commands.AskAboutRun, commands.SendToTask),
             lambda self, command, now: self._lookups.want(command, now),
@@ -662,6 +665,8 @@ class Tasks:
         ),
         messages.Redirect: _on_redirect,
         messages.TasksErased: _on_erased,
+        messages.EndsWanted: lambda self, link, message, _: self._ended_runs.wanted(link, message),
+        messages.EndsTold: lambda self, link, told, now: self._ended_runs.told(link, told, now),
         messages.SubmitAnswer: lambda self, link, message, now: self._submissions.answered(
             link, message, now
         ),

@@ -26,6 +26,7 @@ ASKING: dict[str, list[str]] = {
     "export": ["abcdefghij", "run.json"], "move": ["order", "2"], "steps": ["abcdefghij"],
     "erase": ["abcdefghij"],
     "fork": ["abcdefghij", "--from", "1"],
+    "history archive": ["archive"], "history sql": ["FROM runs"],
     "budget": ["acme"], "schedule add": ["@daily", "echo"], "schedule ls": [],
     "schedule rm": ["echo"], "schedule pause": ["echo"], "schedule resume": ["echo"],
     "schedule trigger": ["echo"], "schedule edit": ["echo", "--cron", "@daily"],

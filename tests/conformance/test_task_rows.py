@@ -167,9 +167,9 @@ FROZEN = [
 ]
 ROWS = {
     b"t/t\x00h": (
-        "93dc0016dc0019a173a131a761756374696f6ec4000102030405a0a000a0a090a0c0a090c2c0c2a16f900097a1"
+        "94dc0016dc0019a173a131a761756374696f6ec4000102030405a0a000a0a090a0c0a090c2c0c2a16f900097a1"
         "7407a16b06a0c3c40008c40166010203919801a36c6f74c401700900a0a00000c090000090c0900090c0c090"
-        "c4000491a171"
+        "c4000491a171c0"
     ),
     b"t/t\x00v": ("92079107"),
     b"t/t\x00s1": ("9200dc0015a131a46e6f7465a16ea4646f6e6507a0a0a0c0000000a0c40000c2c400c2a0c0c2"),
@@ -190,6 +190,11 @@ def test_the_rows_of_a_task_are_frozen():
     ((prefix, rows),) = tables.grouped((key, bytes.fromhex(text)) for key, text in ROWS.items())
     stored = tables.read_task(prefix, rows)
     assert (stored.whole, stored.head.rank, stored.head.told) == (TASK, 4, ("q",))
+
+
+def test_a_head_without_the_numbers_of_its_ends_is_read():
+    earlier = b"\x93" + bytes.fromhex(ROWS[b"t/t\x00h"])[1:-1]
+    assert tables.read_task(b"t/t\0", {b"h": earlier}).head.ends is None
 
 
 def test_a_long_input_has_rows_of_its_own():

@@ -55,6 +55,7 @@ from mesh.runtime.installed import installed_version
 from mesh.runtime.local_server.ballots import BallotService
 from mesh.runtime.local_server.blobs import BlobService
 from mesh.runtime.local_server.board import BoardService
+from mesh.runtime.local_server.ended_runs import EndedRunService
 from mesh.runtime.local_server.hints import until_partitions_are_known
 from mesh.runtime.local_server.partitions import PartitionService
 from mesh.runtime.local_server.queries import QueryService
@@ -368,6 +369,7 @@ class PeerProcess:
             self._driver,
         )  # fmt: skip
         self._reports = PartitionService(self._core, self._driver, self._views)
+        self._ended_runs = EndedRunService(self._core, self._driver, self._views)
         self._questions = QuestionService(
             self._driver, self._views, lambda: self._membership.credential
         )
@@ -388,7 +390,7 @@ class PeerProcess:
             self._draining, self._membership, self._invitations, self._ballots, self._board,
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
             self._teller, self._leaderships, self._departures, self._recovering, self._reports,
-            self._activity,
+            self._activity, self._ended_runs,
         )  # fmt: skip
         self._driver.attach(self)
         self._driver.answer_in(self._server.flusher)
@@ -584,6 +586,7 @@ class PeerProcess:
                 **self._queries.verbs(),
                 **self._blobs.verbs(),
                 **self._reports.verbs(),
+                **self._ended_runs.verbs(),
                 "renew": lambda arguments: self._renewal.renew(arguments),
                 replication.VERB: lambda _: replication.describe_replication(
                     self._core.peer, self._core.partitions

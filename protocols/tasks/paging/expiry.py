@@ -91,6 +91,7 @@ class Expiry:
         found = partition.index.paged_out(head)
         if found is not None and entry in found.entries:
             for task, paged_out in family_of(partition, head, found).items():
+                partition.feeds.remove_paged_out(task)
                 prefix = tables.prefix_of(task)
                 rows = [(prefix + bytes((letter,)), b"") for letter in paged_out.rows]
                 for key, value in rows or partition.rows_of(task, paged_out):

@@ -12,10 +12,11 @@ import msgspec
 from protocols.tasks.messages import NIL
 from protocols.tasks.records import KeptTask
 from protocols.tasks.replication import tables
+from protocols.tasks.replication.feeds import Feeds, Mark, mark_of
 from protocols.tasks.replication.index import Index, PagedOut
 from protocols.tasks.replication.rows import PartitionRows, Rows
 from protocols.tasks.replication.snapshots import kept_step, kept_steps
-from protocols.tasks.replication.tables import Forward, Row, StoredTask
+from protocols.tasks.replication.tables import Ends, Forward, Row, StoredTask
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.steps import MAIL, Steps
 from protocols.tasks.state.task import Task
@@ -27,7 +28,10 @@ NO_VALUES = (NIL, ())
 class _Written:
     """What the rows of one task hold."""
 
-    __slots__ = ("digest", "has_input", "next_rank", "rank", "ranks", "steps", "ticket", "values")
+    __slots__ = (
+        "digest", "ends", "has_input", "mark", "next_rank", "rank", "ranks", "steps", "ticket",
+        "values",
+    )  # fmt: skip
 
     def __init__(self, rank: int, ticket: int = 0) -> None:
         self.rank = rank
@@ -35,6 +39,8 @@ class _Written:
         """Of the step that first wrote them, or 0 if an earlier leader did."""
         self.digest = b""
         """Of its head."""
+        self.ends: Ends | None = None
+        self.mark: Mark = (0, 0, False)
         self.has_input = False
         self.steps: Steps | None = None
         self.values: tuple[msgspec.Raw, tuple[msgspec.Raw, ...]] = NO_VALUES
@@ -50,11 +56,12 @@ class Partition:
         registers: The values of its registers, by name.
     """
 
-    def __init__(self, number: int, stored: Rows, outbox: CustodianOutbox) -> None:
+    def __init__(self, number: int, stored: Rows, outbox: CustodianOutbox, generation: int) -> None:
         self.number = number
         self._outbox = outbox
         self.rows = PartitionRows(number, stored, outbox)
         self.index = Index(self.rows)
+        self.feeds = Feeds(self.rows, generation)
         self.has_forwards = False
         self.registers: dict[str, bytes] = {}
         self._written: dict[str, _Written] = {}
@@ -68,7 +75,7 @@ class Partition:
     def load(self) -> tuple[list[StoredTask], list[bytes]]:
         """Read all but the paged-out tasks. Return them, and the keys of what cannot be read."""
         rows = self.rows
-        unreadable = rows.finish_staged() + self.index.load()
+        unreadable = rows.finish_staged() + self.index.load() + self.feeds.load()
         self.has_forwards = bool(rows.first(tables.FORWARDS, 1))
         registers, self._pieces = tables.joined(dict(rows.all_before_step(tables.REGISTERS)))
         for key, value in registers.items():
@@ -107,6 +114,8 @@ class Partition:
     def _note(self, stored: StoredTask, rows: dict[bytes, bytes]) -> None:
         written = self._written[stored.whole.accepted.task] = _Written(stored.head.rank)
         written.digest = _digest(rows[tables.HEAD])
+        if stored.head.ends is not None:
+            written.ends, written.mark = stored.head.ends, mark_of(stored.whole)
         written.has_input = tables.INPUT in rows
         if tables.VALUES in rows:
             written.values = (stored.whole.state, stored.whole.parts)
@@ -116,7 +125,10 @@ class Partition:
 
     def restored(self, task: Task) -> None:
         """Take note that a task has just been made from its rows."""
-        self._written[task.id].steps = task.steps
+        written = self._written[task.id]
+        written.steps = task.steps
+        if task.settled_wall and written.ends is None and not task.envelope.stands_for:
+            self._outbox.touch(task)  # It was migrated or imported, and its end has no number yet.
         if task.steps is not None:
             task.steps.changed = {}
 
@@ -152,7 +164,9 @@ class Partition:
             self._next_rank += 1
             self.index.set_resident(task.id, True)
         prefix = tables.prefix_of(task.id)
-        head = tables.head_value(kept, written.rank, told)
+        if (kept.end is not None or written.ends) and (mark := mark_of(kept)) != written.mark:
+            written.ends, written.mark = self.feeds.changed(kept, written.ends, written.mark), mark
+        head = tables.head_value(kept, written.rank, told, written.ends)
         if (digest := _digest(head)) != written.digest:
             written.digest = digest
             self._put(prefix + tables.HEAD, head)
@@ -200,6 +214,7 @@ class Partition:
             return
         prefix = tables.prefix_of(task)
         self.index.set_resident(task, False)
+        self.feeds.remove(written.ends)
         self._put(prefix + tables.HEAD, None)
         if written.has_input:
             self._put(prefix + tables.INPUT, None)
@@ -255,7 +270,7 @@ class Partition:
         """Assert that the rows of a task are current."""
         written = self._written.get(task.id)
         assert written is not None, f"rows-are-current: {task.id} has no rows"
-        digest = _digest(tables.head_value(kept, written.rank, told))
+        digest = _digest(tables.head_value(kept, written.rank, told, written.ends))
         assert digest == written.digest, f"rows-are-current: the head of {task.id} is old"
         steps = task.steps
         is_current = steps is written.steps and (steps is None or not steps.changed)
@@ -265,6 +280,8 @@ class Partition:
         """Assert that these are the tasks in memory, and that the index is right."""
         assert len(tasks) == len(self._written), "rows-are-current: rows of no task"
         self.index.check(tasks)
+        if self.index.exists:
+            self.feeds.check()
 
 
 def _digest(head: bytes) -> bytes:

@@ -12,7 +12,8 @@ that it concerns: a step of a workflow is one small row, however long the histor
     r/NAME        a register: a rate limit, a principal's budget or a schedule's name
     w/NUMBER      a `Staged` part of a change that is too large for one commit
 
-`index.py` has the other tables, which say where to find the tasks that are not in memory.
+`index.py` has the tables that say where to find the tasks that are not in memory, and `feeds.py`
+has those that number the ends of tasks.
 
 A value of over `PIECE_BYTES` goes on in further rows, whose keys add the byte 255 and a number.
 """
@@ -39,6 +40,19 @@ _PIECE = b"\xff"
 Row = tuple[bytes, bytes]
 
 
+class Ends(msgspec.Struct, frozen=True, array_like=True):
+    """The numbers that the ends of a task have in the feeds.
+
+    Attributes:
+        later: The number of its present end if it was redriven, and otherwise 0.
+        first_end: Once it has been redriven, the task as it was at its first end.
+    """
+
+    first: int
+    later: int = 0
+    first_end: KeptTask | None = None
+
+
 class Head(msgspec.Struct, frozen=True, array_like=True):
     """A task without its steps and large values.
 
@@ -50,6 +64,7 @@ class Head(msgspec.Struct, frozen=True, array_like=True):
     task: KeptTask
     rank: int = 0
     told: tuple[str, ...] = ()
+    ends: Ends | None = None
 
 
 class Forward(msgspec.Struct, frozen=True, array_like=True):
@@ -75,7 +90,7 @@ class StoredTask(msgspec.Struct):
     """The ranks of its steps and messages, by key."""
 
 
-_head = msgspec.msgpack.Decoder(Head)
+head_decoder = msgspec.msgpack.Decoder(Head)
 _step = msgspec.msgpack.Decoder(tuple[int, KeptStep])
 _values = msgspec.msgpack.Decoder(tuple[msgspec.Raw, tuple[msgspec.Raw, ...]])
 forward_decoder = msgspec.msgpack.Decoder(Forward)
@@ -99,13 +114,13 @@ def step_key(prefix: bytes, place: str, is_letter: bool) -> bytes:
     return prefix + (LETTER if is_letter else STEP) + place.encode()
 
 
-def head_value(kept: KeptTask, rank: int, told: tuple[str, ...]) -> bytes:
+def head_value(kept: KeptTask, rank: int, told: tuple[str, ...], ends: Ends | None = None) -> bytes:
     """Return the head row of a task."""
     if len(kept.accepted.input) > INLINE_BYTES:
         kept = replace(kept, accepted=replace(kept.accepted, input=NIL))
     if kept.steps or kept.parts or kept.state != NIL:
         kept = replace(kept, steps=(), state=NIL, parts=())
-    return encode(Head(kept, rank, told))
+    return encode(Head(kept, rank, told, ends))
 
 
 def rows_of(kept: KeptTask, told: tuple[str, ...] = (), rank: int = 0) -> list[Row]:
@@ -170,7 +185,7 @@ def read_task(prefix: bytes, rows: Mapping[bytes, bytes]) -> StoredTask:
     Raises:
         msgspec.MsgspecError: They are not the rows of that task; or another of `UNREADABLE`.
     """
-    head = _head.decode(rows.get(HEAD, b""))
+    head = head_decoder.decode(rows.get(HEAD, b""))
     whole = head.task
     if prefix_of(whole.accepted.task) != prefix:
         raise msgspec.ValidationError("its head is that of another task")

@@ -13,7 +13,7 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.marks import ALL_MARKED, SENSITIVE, SENSITIVE_VALUE, marked_schemas
+from protocols.tasks.marks import ALL_MARKED, SENSITIVE_VALUE, marked_schemas, question_schemas
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     CALL,
@@ -108,8 +108,8 @@ def _values(
         return [b"", b""] if skill == PEOPLE else marked_schemas(catalogue, skill, version)
 
     of_input, of_result = schemas_of(task.envelope.skill, task.envelope.version)
-    if task.envelope.skill == PEOPLE and SENSITIVE.search(task.input):
-        of_result = ALL_MARKED
+    if task.envelope.skill == PEOPLE:
+        of_input, of_result = question_schemas(task.input)
     yield of_input, _input_of(task)
     # The result is made from the values of the steps, and nobody knows from which.
     yield of_result, None

@@ -27,7 +27,7 @@ def test_everything_of_a_run_is_deleted_after_its_retention():
     made.lead("b")
     assert made.is_recorded(flow.task)
     made.run(3 * SECOND_NS)
-    assert list(made.rows()) == [index.RESIDENT]
+    assert list(made.rows()) == [index.RESIDENT, b"j/0"]
 
 
 def test_a_skills_retention_applies_but_a_key_is_kept_for_its_own_time():
