@@ -6,6 +6,9 @@ from collections.abc import Iterable
 from protocols.partitions.layout import PAGE_BYTES, PAGE_ROWS
 from protocols.partitions.store import Change, Row, Store
 
+BULK_SHARE = 16
+"""If more than one in this many keys come or go at once, one pass beats a search for each."""
+
 
 class LeaderRows:
     """Reads that see every commit of this leader, whether or not it has been applied yet.
@@ -58,15 +61,30 @@ class LeaderRows:
     def add(self, number: int, changes: Iterable[Change]) -> None:
         """Show the changes of a commit."""
         self.last_commit = number
+        pending, numbers = self._pending, self._numbers
+        new: list[bytes] = []
         for change in changes:
-            if change.key not in self._pending:
-                insort(self._keys, change.key)
-            self._pending[change.key] = change
-            self._numbers[change.key] = number
+            if change.key not in pending:
+                new.append(change.key)
+            pending[change.key] = change
+            numbers[change.key] = number
+        if len(new) * BULK_SHARE > len(self._keys):
+            self._keys += new
+            self._keys.sort()
+        else:
+            for key in new:
+                insort(self._keys, key)
 
     def release(self, number: int, changes: Iterable[Change]) -> None:
         """Let go of the changes of the commits up to a number, which the store has now."""
+        pending, numbers = self._pending, self._numbers
+        gone: list[bytes] = []
         for change in changes:
-            if self._numbers.get(change.key, number + 1) <= number:
-                del self._pending[change.key], self._numbers[change.key]
-                del self._keys[bisect_left(self._keys, change.key)]
+            if numbers.get(change.key, number + 1) <= number:
+                del pending[change.key], numbers[change.key]
+                gone.append(change.key)
+        if len(gone) * BULK_SHARE > len(self._keys):
+            self._keys = [key for key in self._keys if key in pending]
+        else:
+            for key in gone:
+                del self._keys[bisect_left(self._keys, key)]

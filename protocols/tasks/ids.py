@@ -27,6 +27,8 @@ from functools import lru_cache
 
 from mesh.limits import DRAWN_MARK
 
+KEYS_REMEMBERED, REMEMBERED_LENGTH = 1024, 512
+"""The id of a key is needed several times while its submission is on its way."""
 HINTS_REMEMBERED = 256
 """Each call needs the same few hints and tags several times."""
 LOCAL = -1
@@ -77,6 +79,12 @@ class Ids:
 
 def keyed_id(space: str, key: str) -> str:
     """Return the id of a task with an idempotency key, which is the same at every peer."""
+    is_short = len(space) + len(key) <= REMEMBERED_LENGTH
+    return _id_of(space, key) if is_short else _id_of.__wrapped__(space, key)
+
+
+@lru_cache(KEYS_REMEMBERED)
+def _id_of(space: str, key: str) -> str:
     state = _hash_of_space(space).copy()
     state.update(key.encode())
     return with_hint(state.digest().translate(_BASE32).decode(), drawn_hint(key))

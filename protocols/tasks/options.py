@@ -167,11 +167,12 @@ envelope_of = converter(TaskSpec, Envelope)
 
 
 def likeness_of(spec: TaskSpec) -> tuple[object, ...]:
-    """Return the fields that must be equal for two tasks to share an envelope."""
+    """Return the fields that must be equal for two tasks to share an envelope, trace first."""
     # This runs for every task, and is twice as fast as reading the fields by name.
     return (
+        spec.traceparent,
         spec.skill, spec.version, spec.strategy, spec.to, spec.timeout_ms, spec.deadline_ms,
-        spec.retries, spec.priority, spec.budget, spec.traceparent, spec.parent, spec.depth,
+        spec.retries, spec.priority, spec.budget, spec.parent, spec.depth,
         spec.space, spec.principal, spec.requires, spec.submitter, spec.exclusive, spec.tracestate,
         spec.backoff, spec.terms, spec.stands_for, spec.tags,
     )  # fmt: skip

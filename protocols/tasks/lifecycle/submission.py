@@ -33,7 +33,13 @@ from protocols.tasks.messages import (
     INPUT_LIMIT,
     Question,
 )
-from protocols.tasks.options import NUMBER_LIMIT, envelope_of, fault_of_options, likeness_of
+from protocols.tasks.options import (
+    NUMBER_LIMIT,
+    TRACE_LIMIT,
+    envelope_of,
+    fault_of_options,
+    likeness_of,
+)
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
@@ -368,10 +374,10 @@ class Checks:
                 continue
             like = likeness_of(spec)
             if like != likeness:
-                likeness = like
-                made = self._group(index, spec, now)
+                made = _in_own_trace(groups, spec, like, likeness) or self._group(index, spec, now)
                 if isinstance(made, bytes):
                     return made
+                likeness = like
                 groups.append(made)
             group = groups[-1]
             assert group.known is not None, "a task that is checked follows one that is not"
@@ -609,6 +615,21 @@ class Checks:
             above.run,
             _least(above.deepest, terms.depth and spec.depth + terms.depth),
         )
+
+
+def _in_own_trace(
+    groups: list[Group], spec: TaskSpec, like: tuple[object, ...], before: tuple[object, ...]
+) -> Group | None:
+    """Return the group of a task that differs from the one before it only in its trace, if it does.
+
+    Merged submissions are like that, and their options need to be checked only once.
+    """
+    if like[1:] != before[1:] or len(spec.traceparent) > TRACE_LIMIT:
+        return None
+    last = groups[-1]
+    return Group(
+        msgspec.structs.replace(last.envelope, traceparent=spec.traceparent), last.known, []
+    )
 
 
 def _least(one: int, other: int) -> int:
