@@ -13,8 +13,8 @@ from mesh.cli.output import fail, fail_refused, line_of, print_json, say
 from mesh.cli.tasks import TaskArgument
 
 REMAINS = (
-    "copies remain in the peers' logs and flight recordings until these are overwritten: "
-    "see docs/how-to/erase-a-run.md"
+    "copies remain in the peers' logs and flight recordings until these are overwritten; "
+    'the manual has the details under "Erase a run"'
 )
 
 

@@ -44,7 +44,9 @@ class LeaderRows:
         page_rows, page_bytes = max_rows, max_bytes
         while start < end:
             stored = self._store.scan(self._space, start, end, page_rows, page_bytes)
-            stop = stored[-1].key + b"\0" if stored else end
+            size = sum([len(row.key) + len(row.value) for row in stored])
+            is_cut = len(stored) >= page_rows or size >= page_bytes
+            stop = stored[-1].key + b"\0" if stored and is_cut else end
             values: dict[bytes, bytes | None] = {row.key: row.value for row in stored}
             for key in self._keys[bisect_left(self._keys, start) : bisect_left(self._keys, stop)]:
                 values[key] = self._pending[key].value

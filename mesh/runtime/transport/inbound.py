@@ -31,7 +31,8 @@ from protocols.wire import FRAME_LIMIT
 SOCKET_MESSAGE_LIMIT = FRAME_LIMIT + 64
 """What the socket lets pass: a frame and CURVE's envelope around it."""
 FRAMES_PER_TURN = 256
-TURN_S = 0.1
+TURN_S = 0.025
+"""After this long, other work has its turn even if more frames are waiting."""
 NOBLOCK = int(zmq.NOBLOCK)
 SRCFD = int(zmq.SRCFD)
 """A frame's property: ZeroMQ's descriptor of the connection it came by."""

@@ -23,7 +23,7 @@ COMMIT_BYTES = 2 * tables.PIECE_BYTES
 """Changes of more than this many bytes are staged."""
 ROW_BYTES = 16
 """What a change takes in a commit beside its key and value."""
-PAGE_ROWS = 4096
+PAGE_ROWS, PAGE_BYTES = 4096, 1024 * 1024
 
 Changes = dict[bytes, bytes | None]
 
@@ -48,8 +48,8 @@ class Rows(Protocol):
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a row, or None if there is no such row."""
 
-    def scan(self, start: bytes, end: bytes, max_rows: int) -> Sequence[RowRead]:
-        """Return the first rows with `start <= key < end`. There are none only at the end."""
+    def scan(self, start: bytes, end: bytes, max_rows: int, max_bytes: int) -> Sequence[RowRead]:
+        """Return the first rows with `start <= key < end`, until one of the limits is reached."""
 
 
 RowsOf = Callable[[int], Rows]
@@ -104,6 +104,8 @@ class PartitionRows:
         start, end = prefix, tables.end_of(prefix)
         while page := self._scan(start, end, PAGE_ROWS, self._unseen()):
             yield from page
+            if len(page) < PAGE_ROWS and sum([len(k) + len(v) for k, v in page]) < PAGE_BYTES:
+                return
             start = page[-1][0] + b"\0"
 
     def _unseen(self) -> list[Changes]:
@@ -113,10 +115,10 @@ class PartitionRows:
     def _scan(self, start: bytes, end: bytes, most: int, layers: Iterable[Changes]) -> list[Row]:
         own = {key: each[key] for each in layers for key in each if start <= key < end}
         if not own:
-            return [(row.key, row.value) for row in self._stored.scan(start, end, most)]
+            return [(row.key, row.value) for row in self._stored.scan(start, end, most, PAGE_BYTES)]
         found: list[Row] = []
         while start < end and len(found) < most:
-            stored = self._stored.scan(start, end, most + len(own))
+            stored = self._stored.scan(start, end, most + len(own), PAGE_BYTES)
             stop = stored[-1].key + b"\0" if stored else end
             values: Changes = {row.key: row.value for row in stored}
             values.update({key: own[key] for key in own if start <= key < stop})
