@@ -49,8 +49,8 @@ def task_lines(story: dict[str, Any]) -> list[str]:
         lines.append(f"  so far: {story['state']}{progress(story)}")
         if story.get("ends_as"):
             lines.append(f"  is running its undo steps, and will then end as {story['ends_as']}")
-        if story.get("waits_for"):
-            lines.append(f"  waits for {story['waits_for']}")
+        if story.get("waits_for") or story["state"] == "accepted":
+            lines.append(f"  waits for {story.get('waits_for') or 'a free slot'}")
         if story.get("holds_key"):
             lines.append(f"  is suspended, and keeps the exclusive key {story['exclusive']!r}")
     lines += [f"  warning: {warning}" for warning in story.get("warnings", ())]

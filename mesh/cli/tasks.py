@@ -334,8 +334,10 @@ def redrive(
         if task not in redriven and (task not in refused or refused[task]["reason"] == UNKNOWN):
             refused[task] = refusal
     has_more = any(answer.get("more") for answer in answers)
+    unavailable = sorted({each for answer in answers for each in answer.get("unavailable", ())})
     if as_json:
-        print_json({"redriven": redriven, "refused": list(refused.values()), "more": has_more})
+        told = {"redriven": redriven, "refused": list(refused.values()), "more": has_more}
+        print_json(told | {"unavailable": unavailable})
     else:
         for task in redriven:
             print(task)
@@ -348,6 +350,8 @@ def redrive(
         say("mesh: there are more tasks than one command redrives; run it again")
     if refused or has_more:
         raise SystemExit(FAILED)
+    if unavailable and not task_ids:
+        raise SystemExit(TIMED_OUT)
 
 
 UNKNOWN = "not known here"

@@ -45,8 +45,9 @@ from mesh.local.escalating import (
 )
 from mesh.local.messages import Ask, Cancel, LocalMessage, Ping, SettledTask
 from mesh.local.options import Backoff, Options, SkillLike, skill_named, typed
+from mesh.local.replication import unheard
 from mesh.local.schedules import LISTED, SCHEDULE, schedule_changes, schedule_input, schedule_row
-from mesh.local.searching import Moment, TaskPage, page_of, selection
+from mesh.local.searching import MeshList, Moment, TaskPage, page_of, selection
 from mesh.local.streams import PARTS, StreamReader
 from mesh.local.values import decode_value, encode_inputs
 
@@ -950,6 +951,7 @@ class AsyncCalls:
         Returns:
             A list with a dict for each task. Unless its `next` is None, more tasks may match, even
             if the list is empty: a search that runs out of time returns what it has found so far.
+            Its `unanswered` names the peers and partitions whose tasks are missing.
 
         Raises:
             TypeError, ValueError: A filter is not valid.
@@ -1085,18 +1087,20 @@ class AsyncCalls:
         told = await self.ask("tasks", {**wanted, "everywhere": True})
         return page_of(told, wanted.get("only", {}))
 
-    async def questions(self, id: str = "") -> list[dict[str, Any]]:
+    async def questions(self, id: str = "") -> MeshList:
         """Lists the open questions that tasks have asked people with ``ctx.ask``, oldest first.
 
-        The list covers the whole mesh, and has at most 1000 questions.
+        The list covers the whole mesh, and has at most 1000 questions. Its attribute `unanswered`
+        names the peers and partitions whose questions are missing.
 
         Args:
             id: Returns only this question, in full, even if it has already been answered.
 
         Raises:
-            Refused: ``UnknownQuestion``, or ``Unavailable`` if a partition did not answer.
+            Refused: With `id`: ``UnknownQuestion``, or ``Unavailable`` if a partition is silent.
         """
-        return list((await self.ask("questions", {"id": id}))["questions"])
+        told = await self.ask("questions", {"id": id})
+        return MeshList(told["questions"], unheard(told))
 
     async def answer(self, id: str, value: Any) -> dict[str, Any]:
         """Answers a question that a task has asked with ``ctx.ask``, given the question's id.

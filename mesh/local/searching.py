@@ -7,6 +7,7 @@ from typing import Any
 
 from mesh.local.errors import Refused
 from mesh.local.options import SkillLike, moment_of, skill_named, tags_of, typed
+from mesh.local.replication import unheard
 
 Moment = datetime | str | float
 """A datetime, ISO 8601 text, or seconds since 1970."""
@@ -15,7 +16,22 @@ FILTER_LIMITS = {"skill": 128, "principal": 128, "text": 128, "key": 256}
 _CURSOR = re.compile(r"([0-9]{1,19}):(\S{0,128})")
 
 
-class TaskPage(list[dict[str, Any]]):
+class MeshList(list[dict[str, Any]]):
+    """A list of what the whole mesh has, with a dict for each item.
+
+    Attributes:
+        unanswered: The peers and partitions that did not answer. Unless it is empty, their items
+            are missing.
+    """
+
+    def __init__(
+        self, items: Iterable[dict[str, Any]] = (), unanswered: Iterable[str] = ()
+    ) -> None:
+        super().__init__(items)
+        self.unanswered = list(unanswered)
+
+
+class TaskPage(MeshList):
     """One page of tasks, newest first. It is a list with a dict for each task.
 
     Attributes:
@@ -30,8 +46,9 @@ class TaskPage(list[dict[str, Any]]):
         next: str | None = None,
         *,
         is_cut_short: bool = False,
+        unanswered: Iterable[str] = (),
     ) -> None:
-        super().__init__(tasks)
+        super().__init__(tasks, unanswered)
         self.next = next
         self.is_cut_short = is_cut_short
 
@@ -92,7 +109,8 @@ def page_of(answer: Any, only: Mapping[str, Any]) -> TaskPage:
     """
     if isinstance(answer, dict) and "next" in answer:
         cursor = answer["next"] and cursor_of(*answer["next"])
-        return TaskPage(answer["tasks"], cursor, is_cut_short=bool(answer["unsearched_before"]))
+        is_cut = bool(answer["unsearched_before"])
+        return TaskPage(answer["tasks"], cursor, is_cut_short=is_cut, unanswered=unheard(answer))
     if only:
         text = "the peer runs an older release that cannot filter tasks: restart it"
         raise Refused("OlderPeer", text)

@@ -398,6 +398,8 @@ class Partitions:
     def _on_member_up(self, member: MemberUp, now: Instant) -> None:
         is_new = member.peer not in self._members.up
         has_restarted = self._members.note_up(member, now)
+        if member.peer == self._me:
+            self.space.named(member.peer)
         if member.peer == self._me or not (is_new or has_restarted):
             return
         self.space.greet(member.peer)

@@ -92,6 +92,11 @@ class Space:
         if self._lapses_at.pop(peer, None) is not None:
             self._note(peer, UNMEASURED)
 
+    def named(self, me: bytes) -> None:
+        """Report this peer's shortage again, in case it was found before the peer had a name."""
+        if self.own.level != "ok":
+            self._note(me, self.own)
+
     def greet(self, peer: bytes) -> None:
         """Report to a member that has come up. It may know a level from before a restart."""
         if self.own != UNMEASURED:

@@ -17,6 +17,7 @@ def no_space(full: SpaceReported) -> Refused:
     return Refused(
         NO_SPACE,
         f"the peer {full.name} is out of disk space, so no new tasks are accepted: it uses {used} "
-        f"of {found}. Running work goes on. Wait for it to end, cancel waiting tasks, or {remedy}; "
-        "`mesh doctor` shows the space of the peers",
+        f"of {found}. Running work goes on. Ended tasks are deleted early, but those with an "
+        "idempotency key only after 24 hours. Cancel waiting tasks, delete ended ones with `mesh "
+        f"erase`, or {remedy}; `mesh doctor` shows the space of the peers",
     )

@@ -10,6 +10,7 @@ from protocols.tasks.ids import LOCAL
 from protocols.tasks.imports import Imports
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import NOT_HERE, UNKNOWN
+from protocols.tasks.paging.pager import Pager
 from protocols.tasks.records import KeptTask
 from protocols.tasks.recovery import Recovery
 from protocols.tasks.replication.led_partitions import LedPartitions
@@ -62,6 +63,16 @@ REPLICATION_MUTANTS = (
     Mutant("a new leader forgets steps", lambda: _loads_without(steps=()), _FAILOVERS),
     Mutant("a new leader forgets ends", lambda: _loads_without(end=None), _FAILOVERS),
     Mutant("a new leader forgets attempts", lambda: _loads_without(history=()), _FAILOVERS),
+    Mutant(
+        "a leader forgets the tasks that it has paged out",
+        lambda: patch.object(LedPartitions, "paged_out", nothing),
+        ("single",),
+    ),
+    Mutant(
+        "a queue on disk is never fetched",
+        lambda: patch.object(Pager, "page_in", nothing),
+        ("single",),
+    ),
     Mutant("a peer that does not lead denies a task", _anybody_denies, _FAILOVERS),
     Mutant("a caller's key takes the fast path", _awaited_keys_stay_local, _FAILOVERS),
     Mutant(

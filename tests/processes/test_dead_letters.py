@@ -36,6 +36,7 @@ def test_a_dead_letter_outlives_its_custodian_and_is_redriven_under_its_id(
         "redriven": [task],
         "refused": [],
         "more": False,
+        "unavailable": [],
     }
     with fragile.client("peer-1") as client:
         row = until_done(client, task)

@@ -14,6 +14,8 @@ LOADS_THEN: dict[str, dict[str, Any]] = {
 }
 """What a scenario asked of its mesh when its seeds failed, where that is not what it asks now."""
 SEEDS: tuple[tuple[str, int], ...] = (
+    # A deposed leader sends an attempt that had waited behind another partition's commit.
+    ("custody", 35200030),
     # An evacuated peer restarts before gossip has noticed, and never gets replicas again.
     ("partitions-three", 6),
     # A lost replica and its successor at the same peer are counted as two copies.

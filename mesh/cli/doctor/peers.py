@@ -158,7 +158,7 @@ def _state(peer: Seen, others_run: bool) -> Finding:
     if peer.is_paused:
         return Finding(
             "peer", peer.name, "problem", f"paused (pid {peer.pid})",
-            "the other peers consider it dead, and continue without it",
+            "the other peers consider it dead; its partitions go on only if they have a majority",
             f"`mesh resume {peer.name}`",
         )  # fmt: skip
     return Finding(

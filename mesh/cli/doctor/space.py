@@ -27,7 +27,10 @@ def _finding(space: dict[str, Any]) -> Finding:
     else:
         found = f"its partitions use {used} of the {limit} that its disk has room for"
         remedy = "free some space on its disk, or enlarge the disk"
-    remedy += ", shorten --retention, or cancel waiting tasks that are no longer needed"
+    remedy += (
+        ", shorten --retention, or cancel waiting tasks that are no longer needed. Tasks with an "
+        "idempotency key are kept for 24 hours regardless, unless you delete them with `mesh erase`"
+    )
     if space["level"] == "ok":
         return Finding(CHECK, name, "ok", found)
     if space["level"] == "short":

@@ -17,5 +17,5 @@ def unknown_task(task: str, command: str = "tasks") -> Refused:
     return Refused(
         "UnknownTask",
         f"no peer knows a task {task!r}: `mesh {command}` shows whole ids. If the id is right, "
-        "the task may have ended long ago and expired",
+        "the task may have expired, or have been erased",
     )

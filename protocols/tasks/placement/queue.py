@@ -107,11 +107,13 @@ class Queue:
     def pop(self, only_children: bool = False) -> Task | None:
         """Remove and return the next task, or None."""
         while self.children if only_children else self._count:
+            passed = self._passed
             task = heapq.heappop(self._below)[2] if only_children else self._pop_any()
             if task.state == ACCEPTED:
                 self._leaves(task)
                 return task
             self._stale -= 1
+            self._passed = passed  # A task that has ended does not use up its priority's turn.
         return None
 
     def first(self) -> Task | None:

@@ -358,7 +358,7 @@ class Lookups:
             )
             event = events.GivenAnswered(request, "Unreachable", text)
         elif isinstance(command, commands.SendToTask):
-            text = f"no peer knows a task {task!r}: it may have ended long ago and expired"
+            text = f"no peer knows a task {task!r}: it may have expired, or have been erased"
             event = events.GivenAnswered(request, "UnknownTask", text)
         else:
             text = "the question is no longer open: its task has ended"

@@ -208,7 +208,9 @@ class CustodianOutbox(TaskOutbox):
     def lose(self, partition: int, remaining: Container[str], now: int) -> list[str]:
         """Abandon a partition's open commits, and drop the held effects for tasks that are gone.
 
-        Answers that name no task are dropped too, and their requesters will ask again.
+        Answers that name no task are dropped too, and their requesters will ask again. Of the steps
+        that were committed, but wait behind another partition, only the attempts are dropped: the
+        next leader may have ended their tasks by the time that they would leave.
 
         Returns:
             The tasks whose end reports were dropped.
@@ -217,14 +219,14 @@ class CustodianOutbox(TaskOutbox):
         is_affected = False
         for step in self._held:
             is_affected |= not self.is_committed(partition, step.commits.get(partition, 0))
-            if not is_affected:
-                continue
-            for effect in step.effects:
+            for effect in step.effects if is_affected else ():
                 if type(effect) is Emit and type(effect.event) is events.TasksSettled:
                     untold += [e.task for e in effect.event.settled if e.task not in remaining]
-            kept = [
-                part for each in step.effects if (part := _without(each, remaining)) is not None
+            parts = [
+                _without(each, remaining) if is_affected or _starts_attempts(each) else each
+                for each in step.effects
             ]
+            kept = [part for part in parts if part is not None]
             self._held_count -= len(step.effects) - len(kept)
             step.effects[:] = kept
         self._release(partition, self.last(partition), now)
@@ -255,6 +257,11 @@ def _waits(effect: Effect) -> bool:
         case Emit(event):
             return type(event) not in SIGNALS
     return False
+
+
+def _starts_attempts(effect: Effect) -> bool:
+    is_assignment = type(effect) is Send and type(effect.message) is messages.Assign
+    return is_assignment or (type(effect) is Emit and type(effect.event) is events.AttemptsStarted)
 
 
 def _aged(effect: Effect, held_ms: int) -> Effect:

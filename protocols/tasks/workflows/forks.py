@@ -24,6 +24,7 @@ from protocols.tasks.messages import (
     CALL,
     NIL,
     PENDING,
+    RECEIVE,
     UNDO,
     UNREPEATABLE_LIMIT,
     ForkTold,
@@ -184,6 +185,9 @@ def _history(original: Task, inherited: list[KeptStep], now: Now) -> Steps:
             is_repeatable=is_repeatable(step), is_inherited=True,
         )  # fmt: skip
         steps.put(copy)
+        # The message's key is remembered too, so that a sender's retry is not delivered again.
+        if step.kind == RECEIVE and (taken := steps_of(original).taken.get(step.source)):
+            steps.post(taken)
     return steps
 
 

@@ -1,5 +1,6 @@
 """Nothing about a replicated task is acknowledged, sent or shown before it is committed."""
 
+import msgspec
 import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
@@ -12,7 +13,7 @@ from protocols.tasks.replication.tables import STAGED
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
 from tests.protocols.tasks.handlers import ask, note
 from tests.protocols.tasks.mesh import hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import HOUR_NS, founded, id_of
+from tests.protocols.tasks.mesh_with_partitions import HOUR_NS, PARTITION_CODEC, founded, id_of
 
 MEBIBYTE = 1024 * 1024
 
@@ -223,3 +224,30 @@ def test_a_leader_that_holds_too_much_back_refuses_all_but_awaited_calls(monkeyp
     made.release_disks()
     made.run(100 * MILLISECOND_NS)
     made.submit("a", spec())
+
+
+def test_a_deposed_leader_sends_no_attempt_that_waited_behind_another_partition():
+    made = founded(hanging, partitions=2)
+    Attempt(made, *made.submit("w", spec(key=made.key_in(1)))).end()  # The slots are won.
+    deliver = made._deliver_to_partitions  # noqa: SLF001
+
+    def without_partition_0(sender, to, data):
+        message = PARTITION_CODEC.decode(data, 2**24)
+        if type(message) is RaftMessages:
+            message = RaftMessages(tuple(each for each in message.envelopes if each.partition))
+        deliver(sender, to, msgspec.msgpack.encode(message))
+
+    made._deliver_to_partitions = without_partition_0  # noqa: SLF001
+    made.offer("a", spec(key=made.key_in(0)))
+    key = made.key_in(1)
+    made.offer("a", spec(key=key))
+    made.run(50 * MILLISECOND_NS)
+    assert made["a"].view(id_of(key)).state == "running"
+    made.transfer(1, "b")
+    made.run_until(lambda: made.leader(1) is made["b"])
+    del made._deliver_to_partitions  # noqa: SLF001
+    made.run(2 * SECOND_NS)
+    started = [
+        each.task for event in made["a"].seen(events.AttemptsStarted) for each in event.attempts
+    ]
+    assert (id_of(key) in started, made.starts(id_of(key))) == (False, 1)

@@ -3,13 +3,14 @@
 import pytest
 
 from protocols.machine import SECOND_NS
+from protocols.tasks import commands, events
 from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import ForkWanted, RunAnswer
 from protocols.tasks.records import KeptStep
 from protocols.tasks.workflows import forks
 from protocols.tasks.workflows.fork_plan import is_repeatable
 from tests.protocols.tasks.attempt import Attempt
-from tests.protocols.tasks.handlers import note
+from tests.protocols.tasks.handlers import note, timed
 from tests.protocols.tasks.mesh import hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.test_run_requests import OLD, answered, send, told
@@ -56,6 +57,23 @@ def test_a_request_whose_answer_was_lost_with_its_leader_makes_one_fork():
     assert [view.task for view in made.listed("d").views] == [forked, task]
     assert made.starts(forked) == 1
     assert fork(made, task, key="another").fork.task != forked
+
+
+def test_a_message_that_a_fork_has_inherited_is_not_delivered_to_it_again():
+    made = founded(hanging, workers="d", hosted=[(OLD, 2)])
+    original = Attempt(made, *made.submit("a", spec("flow")))
+
+    def give(task):
+        request = made.send("a", commands.SendToTask, task, "key", "m", raw("first"))
+        assert made.answer("a", request, events.GivenAnswered).refusal == ""
+
+    give(original.task)
+    original.begin(timed("1", "receive", 0, "m"))
+    original.begin(note("2"))
+    original.end()
+    forked = Attempt(made, fork(made, original.task).fork.task)
+    give(forked.task)
+    assert not forked.has_ended(forked.begin(timed("2", "receive", 0, "m")))
 
 
 def test_a_dry_run_starts_nothing():

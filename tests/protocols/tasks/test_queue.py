@@ -189,3 +189,14 @@ def test_a_single_call_beside_a_long_map_is_served_at_once() -> None:
     made.run_until(lambda: single in made["a"].settled)
     assert made.now - begin < 100 * MILLISECOND_NS
     assert made["a"].view(single).state != RUNNING
+
+
+def test_tasks_that_have_ended_do_not_use_up_the_turns_of_a_low_priority() -> None:
+    queue = Queue()
+    gone = [task(f"gone-{number}") for number in range(5)]
+    for each in (*gone, task("low"), *[task("high", priority=1) for _ in range(2 * AGEING)]):
+        queue.push(each)
+    for each in gone:
+        queue.forget(each)
+        each.state = "expired"
+    assert [each.id for each in iter(queue.pop, None)].index("low") == AGEING - 1
