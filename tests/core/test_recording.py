@@ -60,16 +60,26 @@ def test_the_last_segments_are_enough(tmp_path: Path) -> None:
     assert replayed.state == state_digest(flight.inner)
 
 
+def fill_a_segment(flight: Flight, folder: Path) -> None:
+    """Record frames that leave no state behind, until the second segment has begun."""
+    for _ in range(1000):
+        flight.core.receive(b"s" * 32, bytes(10_000), flight.now)
+        flight.round()
+        if len(segments(folder)) > 1:
+            return
+    raise AssertionError("the first segment never ended")
+
+
 def test_questions_and_what_people_answer_are_replayed(tmp_path: Path) -> None:
-    flight = Flight(tmp_path, SMALL * 9 // 8)
+    flight = Flight(tmp_path, SMALL)
     asked = msgspec.Raw(encode({"text": "Ship it?", "options": ["yes", "no"]}))
     flight.core.submit(SubmitTasks(1 << 20, (TaskSpec("mesh.people", asked),)), flight.now)
-    flight.run(60)
+    fill_a_segment(flight, tmp_path)
     (question,) = flight.inner.tasks.untold()
     flight.core.submit(QuestionsTold((question,)), flight.now)
     answer = AnswerQuestion(1, question, msgspec.Raw(encode("yes")), "ana", flight.credential)
     flight.core.submit(answer, flight.now)
-    flight.run(70)
+    flight.run(5)
     flight.core.close(in_order=True)
     assert flight.told == []
     answered = flight.inner.tasks.question(question)
