@@ -146,7 +146,7 @@ class Custodian:
         self._direct = DirectTasks(parameters, catalogue, store, pools, outcomes)
         self.versions = Versions(catalogue, pools, outbox)
         self.attempts = Attempts(
-            parameters, store, pools, breakers, exclusion, gate, outcomes,
+            parameters, store, partitions, pools, breakers, exclusion, gate, outcomes,
             WorkflowOutcomes(store, outcomes, self.versions, outbox), catalogue, timers, leaders,
             promotion,
             outbox,

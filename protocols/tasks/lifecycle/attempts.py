@@ -56,6 +56,7 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool, Slots
 from protocols.tasks.records import AttemptsRecorded
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.skills import fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -90,6 +91,7 @@ class Attempts:
         self,
         parameters: TaskParameters,
         store: TaskStore,
+        partitions: LedPartitions,
         pools: Pools,
         breakers: Breakers,
         exclusion: Exclusion,
@@ -104,7 +106,7 @@ class Attempts:
     ) -> None:
         self._parameters = parameters
         self._timers = timers
-        self._store = store
+        self._store, self._partitions = store, partitions
         self._pools, self._dirty = pools, pools.dirty
         self._breakers = breakers
         self._exclusion = exclusion
@@ -528,6 +530,8 @@ class Attempts:
             for key in keys:
                 task = tasks.get(key.task)
                 if task is None:
+                    if self._partitions.is_paged_out_and_ended(key.task):
+                        unwanted.append(key)
                     continue
                 attempt = task.current
                 if attempt is None:

@@ -12,7 +12,7 @@ from protocols.tasks.replication.snapshots import kept_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import Task
+from protocols.tasks.state.task import SETTLED, Task
 
 LOADED_BYTES = 8 * 1024 * 1024
 """A step that has paged in this much pages in only what a request names."""
@@ -64,6 +64,11 @@ class LedPartitions:
         led = self.by_number.get(self.partition_of(task_id) if partition == LOCAL else partition)
         found = None if led is None else led.index.paged_out(task_id)
         return None if led is None or found is None else (led, found)
+
+    def is_paged_out_and_ended(self, task_id: str) -> bool:
+        """Return whether any of these partitions has paged a task out after it ended."""
+        found = (led.index.paged_out(task_id) for led in self.by_number.values())
+        return any(each is not None and each.state in SETTLED for each in found)
 
     def page_in(self, task_id: str, partition: int, now: Now) -> bool:
         """Load a task if that partition has paged it out. Return False if it has to wait."""

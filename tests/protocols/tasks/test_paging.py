@@ -248,6 +248,18 @@ def test_a_task_whose_attempt_was_abandoned_stays_until_its_worker_can_have_been
     made.run_until(lambda: not made["w"].running)
 
 
+def test_a_worker_is_told_to_stop_an_abandoned_attempt_whose_task_has_been_paged_out():
+    made = founded(hanging, parameters=little_memory(settled_age_ns=SECOND_NS))
+    (task,) = made.submit("a", spec())
+    made.running(task)
+    made.isolate("w", is_noticed=False)
+    made.cancel("a", task)
+    made.run_until(lambda: is_paged_out(made, task))
+    made.heal()
+    assert made["w"].running
+    made.run_until(lambda: not made["w"].running)
+
+
 def test_a_full_queue_in_memory_does_not_refuse_what_can_wait_on_disk():
     made = founded(parameters=little_memory(pending_tasks=4))
     for _ in range(5):
