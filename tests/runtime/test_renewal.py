@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 import pytest
+import trio
 from trio.lowlevel import checkpoint
 
 from mesh.runtime.membership.renewal import DOORS_LIMIT, Renewal
@@ -212,6 +213,25 @@ async def test_whose_credential_has_ended_is_told_that_this_is_why() -> None:
     assert isinstance(told, str)
     assert told.startswith("the credential of this peer has expired")
     assert "peer-1: expired: it expired 301 s ago" in told
+
+
+async def test_a_peer_that_has_just_started_waits_until_it_meets_another(autojump_clock) -> None:
+    core = Core(0)
+
+    async def meet() -> None:
+        await trio.sleep(1)
+        core.views.append(View(1))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(meet)
+        told, asked = await renewed(core, Signer(None), lambda n: Renewed(GOOD))
+    assert isinstance(told, dict)
+    assert asked == [1]
+
+
+async def test_a_peer_that_meets_nobody_gives_up(autojump_clock) -> None:
+    told, _ = await renewed(Core(0), Signer(None), nobody)
+    assert told.startswith("no live peer can sign credentials")
 
 
 async def test_a_named_issuer_is_asked_before_all_others() -> None:

@@ -39,6 +39,9 @@ PAUSE_S = 3600.0
 """How long a peer waits after a renewal that did not help, as by an issuer that ends soon too."""
 DOORS_LIMIT = 16
 """Peers that are asked in one attempt."""
+MEET_S = 5.0
+"""How long a renewal waits for a live peer, because a peer that has just started knows none."""
+MEET_LOOK_S = 0.05
 HAS_ENDED = (
     "the credential of this peer has expired, so the other peers ignore it: run `mesh doctor` on "
     "this host to see what to do"
@@ -150,6 +153,9 @@ class Renewal:
                 "roles: run `mesh invite` with --role or --no-replicas on an issuer's host, and "
                 "join as a new peer",
             )
+        with trio.move_on_after(MEET_S):
+            while not self._doors():  # noqa: ASYNC110 - gossip has no event to wait for
+                await trio.sleep(MEET_LOOK_S)
         for name, contact in self._doors():
             try:
                 answer = await self._ask(contact, encode_renew(self._membership.credential))
