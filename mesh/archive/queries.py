@@ -103,7 +103,7 @@ def opened(
         archive: The archive, whose files are downloaded if it is in a bucket.
         live: The runs of the mesh.
         with_unfinished: Whether to list the runs of the mesh that have not ended.
-        progress: Is told of each further number of ``"files"`` or ``"runs"`` that were read.
+        progress: Called with how many more ``"files"`` or ``"runs"`` have been read.
     """
     with ExitStack() as stack:
         scratch = Path(stack.enter_context(TemporaryDirectory(prefix="mesh-history-"))).resolve()

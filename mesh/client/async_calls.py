@@ -1241,7 +1241,7 @@ class AsyncCalls:
     def attach(self, entry: ClientTask) -> None:
         """Asks the peer to report a task's end, if it is detached. Used by `Handle`."""
         if entry.neighbours is not None:
-            with contextlib.suppress(ConnectionLost, NoPeer):  # Whoever waits is told.
+            with contextlib.suppress(ConnectionLost, NoPeer):  # The waiting calls raise it.
                 self._transport.do(partial(self._core.attach, entry))
 
     def give_up(self, entry: ClientTask) -> None:

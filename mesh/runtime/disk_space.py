@@ -26,7 +26,7 @@ RESERVE_SHARE = 10
 IDLE_S, BUSY_S = 1.0, 0.05
 """The time between two measurements, and that time while the store is being written."""
 STEPS = 200
-"""The core is told when the use or the limit has moved by one part in this many of the limit."""
+"""Disk use and its limit are reported to the core in steps of the limit divided by this."""
 
 
 def measure(

@@ -29,7 +29,7 @@ class Chart:
     """Zooming widens the lanes, so that panning is scrolling: by touch, wheel or arrow keys."""
 
     def __init__(self, select: Callable[[str, str], None]) -> None:
-        """Takes what is told the task that somebody picks, and the place of its step or ""."""
+        """Takes a callback for the task that the user selects, and its step's place or ""."""
         self._select = select
         self._root: Lane | None = None
         self._selected = ""
