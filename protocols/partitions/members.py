@@ -65,7 +65,7 @@ class Members:
             self._forget_evacuation(member.peer)
         known = self.up.get(member.peer)
         if known is not None and known.boot == member.boot:
-            known.site = site
+            known.name, known.site = member.name, site
             return False
         self.up[member.peer] = Member(member.name, site, member.boot, now)
         return known is not None
