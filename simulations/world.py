@@ -52,6 +52,7 @@ from simulations.network import Network, NetworkConditions
 from simulations.observations import OF_THE_WORLD, Asked, RequestRefused, Sent
 from simulations.peer import SimulatedPeer
 from simulations.promises import Promises
+from simulations.resumptions import UntoldResumptions
 from simulations.trace import FrameStrayed, Kind, TraceEntry, Tracer
 from simulations.workflows import Workflows
 
@@ -146,7 +147,8 @@ class World:
         self.layout = layout or Layout()
         self.workflows = Workflows()
         self.promises = Promises(self.layout.count)
-        every: tuple[Checker, ...] = (self.promises, self.workflows, *checkers)
+        observers = (self.promises, self.workflows, UntoldResumptions())
+        every: tuple[Checker, ...] = (*observers, *checkers)
         for checker in every:
             self.listen(checker)
         self.requests: dict[int, tuple[TaskSpec, ...]] = {}

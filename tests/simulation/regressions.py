@@ -16,6 +16,8 @@ LOADS_THEN: dict[str, dict[str, Any]] = {
 SEEDS: tuple[tuple[str, int], ...] = (
     # A deposed leader sends an attempt that had waited behind another partition's commit.
     ("custody", 35200030),
+    # A redrive resumes children, and its leader is deposed before it can say so.
+    ("custody", 35400024),
     # An evacuated peer restarts before gossip has noticed, and never gets replicas again.
     ("partitions-three", 6),
     # A lost replica and its successor at the same peer are counted as two copies.

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import nullcontext
+from functools import partial
 
 import msgspec
 import pytest
@@ -22,6 +23,7 @@ from protocols.tasks.events import (
     SubmissionRefused,
     TasksAccepted,
     TasksAttached,
+    TasksRedriven,
     TasksSettled,
 )
 from protocols.tasks.ids import keyed_id
@@ -44,11 +46,13 @@ from simulations.checkers.slots import OneWinnerPerSlot
 from simulations.clock import Clocks
 from simulations.observations import (
     Asked,
+    ChildTold,
     DiskForgot,
     JobFinished,
     JobHanded,
     PeerStarted,
     PeerStopped,
+    RedriveAsked,
     RequestRefused,
     Sent,
     WrongAnswer,
@@ -184,6 +188,34 @@ def test_work_after_its_result_was_acknowledged_is_caught() -> None:
     stage.world.run(SECOND_NS)
     with pytest.raises(Violation, match="acknowledged-counts"):
         stage.tell(again)
+
+
+@pytest.mark.parametrize(
+    ("redriven", "state", "is_unknown", "may_run"),
+    [
+        ("parent", "cancelled", True, True),
+        ("parent", "cancelled", False, False),
+        ("stranger", "cancelled", True, False),
+        ("parent", "done", True, False),
+    ],
+)
+def test_only_an_ancestors_redrive_of_unknown_outcome_explains_that_a_child_goes_on(
+    redriven, state, is_unknown, may_run
+) -> None:
+    stage = Stage(AcknowledgedResultsCount)
+    stage.world.listen(stage.checker)
+    tell = partial(stage.world.observe, stage.one)
+    tell(ChildTold(stage.one.peer, "parent", 1, 0, "1", "t", "work 7", False, ""))
+    tell(settled(state))
+    outcome = Outcome("t", 1, "ok", msgspec.Raw(encode(RIGHT)), 1)
+    stage.checker.event(stage.world, stage.two, Sent(stage.one.peer, Results(5, (outcome,))))
+    stage.checker.event(stage.world, stage.one, Sent(stage.two.peer, ResultsAck((5,))))
+    stage.world.run(SECOND_NS)
+    tell(RedriveAsked(redriven))
+    unknown = (redriven,) if is_unknown else ()
+    tell(TasksRedriven(1, (), ((redriven, "no"),), outcome_unknown=unknown))
+    with nullcontext() if may_run else pytest.raises(Violation, match="acknowledged-counts"):
+        tell(AttemptsStarted(stage.two.peer, "", "work", (JobKey("t", 2),)))
 
 
 @pytest.mark.parametrize("state", ["failed", "dead", "cancelled", "expired"])
