@@ -15,6 +15,8 @@ Invariant:
 import hashlib
 from collections.abc import Iterable, Mapping
 
+import msgspec
+
 from protocols.errors import Malformed
 
 HASH_BYTES = 32
@@ -107,16 +109,17 @@ def _climb(leaves: int, known: dict[Place, bytes]) -> bytes:
     return at_level[-1][0]
 
 
-class PrunedTree:
+class PrunedTree(msgspec.Struct, eq=False, gc=False):
     """The hashes that stand for leaves that are not held, by their places."""
 
-    __slots__ = ("_absent", "_sizes")
+    _sizes: tuple[int, ...]
+    _absent: dict[Place, bytes]
 
-    def __init__(self, leaves: int, held: Iterable[int], hashes: Iterable[bytes]) -> None:
-        """Takes leaves and hashes that `root_from` has accepted."""
-        self._sizes = widths(leaves)
+    @classmethod
+    def of(cls, leaves: int, held: Iterable[int], hashes: Iterable[bytes]) -> "PrunedTree":
+        """Return the tree of leaves and hashes that `root_from` has accepted."""
         places = pruned_places(leaves, held)
-        self._absent: dict[Place, bytes] = dict(zip(places, hashes, strict=True))
+        return cls(tuple(widths(leaves)), dict(zip(places, hashes, strict=True)))
 
     @property
     def size(self) -> int:

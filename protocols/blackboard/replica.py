@@ -147,8 +147,11 @@ class ApplyOutcome(msgspec.Struct):
 _ALONE = ApplyOutcome(True)
 
 
-class KeyState:
+class KeyState(msgspec.Struct, eq=False, gc=False):
     """The live ops of one key.
+
+    Nothing in it is tracked by Python's garbage collector, whose full collections would otherwise
+    pause a peer for longer with every key. That is why the ops of a cell are a tuple.
 
     Attributes:
         cells: those of each cell.
@@ -158,14 +161,11 @@ class KeyState:
         type: of its cells; empty where they are, or once were, of several.
     """
 
-    __slots__ = ("cells", "newest", "position", "puts", "type")
-
-    def __init__(self) -> None:
-        self.cells: dict[Cell, list[EncodedOp]] = {}
-        self.puts = 0
-        self.newest = 0
-        self.position = 0
-        self.type: str | None = None
+    cells: dict[Cell, tuple[EncodedOp, ...]] = {}
+    puts: int = 0
+    newest: int = 0
+    position: int = 0
+    type: str | None = None
 
     def live(self) -> Iterator[EncodedOp]:
         """The live ops of all cells."""
@@ -225,7 +225,7 @@ class Replica:
         rivals = state.cells.get(cell)
         if rivals is None:
             # Nothing stands beside it: by far the most common case.
-            state.cells[cell] = [(op, encoded)]
+            state.cells[cell] = ((op, encoded),)
             state.puts += op.action == PUT
             if state.type != op.type:
                 state.type = op.type if state.type is None else ""
@@ -241,12 +241,12 @@ class Replica:
         for each in gone:
             self._take_out(state, each)
         if is_live:
-            state.cells.setdefault(cell, []).append((op, encoded))
+            state.cells[cell] = (*state.cells.get(cell, ()), (op, encoded))
             state.puts += op.action == PUT
             state.type = op.type if state.type in (None, op.type) else ""
             self._count(op, len(encoded))
         set_aside: Sequence[EncodedOp] = ()
-        if is_live and len(rivals) > BESIDE_LIMIT:
+        if is_live and len(state.cells[cell]) > BESIDE_LIMIT:
             set_aside = self._set_aside(state, cell, op.writer)
         if is_live or gone:
             self._changed(op.key, state)
@@ -296,11 +296,14 @@ class Replica:
     def _take_out(self, state: KeyState, stored: EncodedOp) -> None:
         op, encoded = stored
         self._count(op, -len(encoded))
-        ops = state.cells[op.type, op.field]
+        cell = (op.type, op.field)
+        ops = list(state.cells[cell])
         ops.remove(stored)
         state.puts -= op.action == PUT
-        if not ops:
-            del state.cells[op.type, op.field]
+        if ops:
+            state.cells[cell] = tuple(ops)
+        else:
+            del state.cells[cell]
 
     def _count(self, op: Op, size: int) -> None:
         self.bytes += size

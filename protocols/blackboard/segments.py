@@ -109,7 +109,7 @@ def write_segment(
     body = encode(header)
     signed = SignedHeader(body, keyring.sign(SEGMENT_DOMAIN, body))
     held = dict(enumerate(ops))
-    return Segment(header, signed, held, PrunedTree(len(ops), held, ()))
+    return Segment(header, signed, held, PrunedTree.of(len(ops), held, ()))
 
 
 def read_part(part: SegmentPart) -> "Segment":
@@ -131,22 +131,17 @@ def read_part(part: SegmentPart) -> "Segment":
     leaves = {at: op_hash(op) for at, op in held.items()}
     if root_from(header.count, leaves, hashes) != header.root:
         raise Malformed("a segment whose ops are not those that were signed")
-    return Segment(header, part.header, held, PrunedTree(header.count, held, hashes))
+    return Segment(header, part.header, held, PrunedTree.of(header.count, held, hashes))
 
 
-class Segment:
+class Segment(msgspec.Struct, eq=False, gc=False):
     """A segment as it is kept: its ops that are live or held back, and hashes of the rest."""
 
-    __slots__ = ("_tree", "header", "ops", "signed")
-
-    def __init__(
-        self, header: Header, signed: SignedHeader, ops: dict[int, bytes], tree: PrunedTree
-    ) -> None:
-        self.header = header
-        self.signed = signed
-        self.ops = ops
-        """Encoded ops by their place in the segment."""
-        self._tree = tree
+    header: Header
+    signed: SignedHeader
+    ops: dict[int, bytes]
+    """Encoded ops by their place in the segment."""
+    _tree: PrunedTree
 
     @property
     def hashes(self) -> int:
@@ -194,7 +189,7 @@ class Segment:
 
     def copy(self) -> "Segment":
         """A copy that can be pruned on its own."""
-        tree = PrunedTree(self.header.count, self.ops, self._tree.hashes())
+        tree = PrunedTree.of(self.header.count, self.ops, self._tree.hashes())
         return Segment(self.header, self.signed, dict(self.ops), tree)
 
     def check(self) -> None:

@@ -15,7 +15,7 @@ def leaves_of(count: int) -> list[bytes]:
 
 def pruned(leaves: list[bytes], dropped: list[int]) -> tuple[PrunedTree, dict[int, bytes]]:
     held = dict(enumerate(leaves))
-    tree = PrunedTree(len(leaves), held, ())
+    tree = PrunedTree.of(len(leaves), held, ())
     for at in dropped:
         tree.drop(at, held.pop(at))
     return tree, held
