@@ -46,6 +46,8 @@ class Answering:
             return
         found = partitions.locate(message.task, message.partition, now)
         if not isinstance(found, Task):
+            if found == NOT_HERE and message.partition in partitions.loading:
+                found = PENDING
             is_prompt = found in (NOT_HERE, PENDING)
             leaders = self._leaders
             keepers = (*leaders.absent_keepers(message.task), *leaders.keepers(message.task))

@@ -320,6 +320,7 @@ class Custodian:
         self._direct.wake(now)
         self.breakers.wake(mono)
         self.pools.wake(mono)
+        self.pager.wake()
 
     def _run_task_timers(self, now: Now) -> None:
         mono = now.monotonic_ns

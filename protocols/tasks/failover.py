@@ -1,6 +1,8 @@
-"""Loads a partition's tasks when its leadership starts here, and lets go of them when it ends."""
+"""Loads a partition's tasks when its leadership starts here, and lets go of them when it ends.
 
-from typing import NamedTuple
+The rows are read in portions, one for each step, so that the peer goes on with its other work.
+Nothing changes them in the meantime, and requests for the partition are told to come again soon.
+"""
 
 from protocols.errors import Refused
 from protocols.machine import Now
@@ -8,61 +10,127 @@ from protocols.signals import PartitionLed
 from protocols.tasks.custodian import Custodian
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.replication.partition import Partition
-from protocols.tasks.replication.rows import RowsOf
+from protocols.tasks.replication.rows import Rows, RowsOf
+from protocols.tasks.replication.tables import Row, StoredTask
 from protocols.tasks.state.task import UNDECIDED
 
+PORTION_BYTES = 4 * 1024 * 1024
+"""A step that has read this much of a partition leaves the rest to the next."""
 
-class _Postponed(NamedTuple):
-    """A leadership that waits for a commit in each partition that has some of its ids."""
 
-    led: PartitionLed
-    commits: dict[int, int]
+class _Loading:
+    """A leadership whose tasks are being read.
+
+    Attributes:
+        prefixes: Those of the tasks that are still to be read.
+        commits: Once all are read, it waits for these commits in the partitions that have some of
+            its ids.
+    """
+
+    def __init__(self, led: PartitionLed, partition: Partition) -> None:
+        self.led = led
+        self.partition = partition
+        self.prefixes, self.unreadable = partition.open()
+        self.tasks: list[StoredTask] = []
+        self.commits: dict[int, int] = {}
+
+    def read(self, most: int) -> None:
+        """Read at most this many further tasks."""
+        rows: list[Row] = []
+        size = 0
+        while self.prefixes and most > 0 and size < PORTION_BYTES:
+            found = list(self.partition.rows.all_before_step(self.prefixes.pop()))
+            rows += found
+            most, size = most - 1, size + sum([len(value) for _, value in found])
+        tasks, unreadable = self.partition.read(rows)
+        self.tasks += tasks
+        self.unreadable += unreadable
 
 
 class Failover:
     """Loads and unloads the partitions of one custodian."""
 
-    def __init__(self, leaders: Leaders, custodian: Custodian, rows: RowsOf | None) -> None:
+    def __init__(
+        self,
+        parameters: TaskParameters,
+        leaders: Leaders,
+        custodian: Custodian,
+        rows: RowsOf | None,
+    ) -> None:
+        self._portion = max(1, parameters.resident_tasks // 8)
         self._leaders = leaders
         self._custodian = custodian
         self._rows = rows
-        self._postponed: dict[int, _Postponed] = {}
+        self._loading: dict[int, _Loading] = {}
 
     def leadership_started(self, led: PartitionLed, now: Now) -> None:
-        """Go on with the tasks of a partition from its rows."""
-        self._load(led, {}, now)
+        """Begin to read the tasks of a partition, and go on with them at once if they are few."""
+        rows = self._rows_of(led.partition)
+        if rows is not None:
+            partition = Partition(led.partition, rows, self._custodian.outbox, led.generation)
+            self._loading[led.partition] = _Loading(led, partition)
+            self._custodian.partitions.loading.add(led.partition)
+            self._advance(led.partition, now)
+
+    def deadline(self) -> int:
+        """Return when to call `read_on`."""
+        return 0 if self._loading and self._unread() else NEVER
+
+    def read_on(self, now: Now) -> list[int]:
+        """Read a further portion of one partition, and return it if it is led from now on."""
+        return [number for number in self._unread()[:1] if self._advance(number, now)]
 
     def load_postponed(self, now: Now) -> list[int]:
-        """Load the partitions that need not wait any longer, and return them."""
-        if not self._postponed:
+        """Go on with the partitions that need not wait for commits any longer, and return them."""
+        if not self._loading:
             return []
         is_committed = self._custodian.outbox.is_committed
         ready = [
             number
-            for number, postponed in self._postponed.items()
-            if all(is_committed(*commit) for commit in postponed.commits.items())
+            for number, loading in self._loading.items()
+            if loading.commits and all(is_committed(*commit) for commit in loading.commits.items())
         ]
-        for number in ready:
-            self._load(*self._postponed.pop(number), now)
-        return ready
+        return [number for number in ready if self._advance(number, now)]
 
-    def _load(self, led: PartitionLed, confirmed: dict[int, int], now: Now) -> None:
+    def _unread(self) -> list[int]:
+        return [number for number, loading in self._loading.items() if loading.prefixes]
+
+    def _rows_of(self, number: int) -> Rows | None:
+        """Return the rows of a partition, or None if its leadership has ended already."""
         assert self._rows is not None, "a custodian without partitions leads one"
-        custodian, number = self._custodian, led.partition
         try:
-            rows = self._rows(number)
+            return self._rows(number)
         except Refused:
-            return  # The leadership has ended already.
-        partition = Partition(number, rows, custodian.outbox, led.generation)
-        tasks, unreadable = partition.load()
-        ids = [each.whole.accepted.task for each in tasks]
-        if commits := custodian.loader.confirm_rivals(ids, confirmed):
-            self._postponed[number] = _Postponed(led, confirmed | commits)
-            return
-        self._leaders.started(led)
+            return None
+
+    def _advance(self, number: int, now: Now) -> bool:
+        """Take the next step towards leading a partition, and return whether it was the last."""
+        custodian, loading = self._custodian, self._loading[number]
+        if self._rows_of(number) is None:
+            loading.prefixes, loading.commits = [], {}  # It only waits for `leadership_ended`.
+            return False
+        loading.read(self._portion)
+        if loading.prefixes:
+            return False
+        ids = [each.whole.accepted.task for each in loading.tasks]
+        if commits := custodian.loader.confirm_rivals(ids, loading.commits):
+            loading.commits |= commits
+            return False
+        self._stop_loading(number)
+        self._lead(loading, now)
+        return True
+
+    def _stop_loading(self, number: int) -> None:
+        del self._loading[number]
+        self._custodian.partitions.loading.remove(number)
+
+    def _lead(self, loading: _Loading, now: Now) -> None:
+        custodian, partition, number = self._custodian, loading.partition, loading.led.partition
+        self._leaders.started(loading.led)
         custodian.partitions.by_number[number] = partition
-        custodian.loader.restore(partition, tasks, unreadable, now)
+        custodian.loader.restore(partition, loading.tasks, loading.unreadable, now)
         custodian.pager.leadership_started(partition)
         if partition.index.exists:
             self._drop_twins_of_paged_out(number, now)
@@ -79,7 +147,8 @@ class Failover:
     def leadership_ended(self, number: int, now: Now) -> list[str]:
         """Let go of a partition's tasks. Return those whose ends were about to be reported."""
         custodian, store = self._custodian, self._custodian.store
-        if self._postponed.pop(number, None) is not None:
+        if number in self._loading:
+            self._stop_loading(number)
             # Loading may have made commits.
             return custodian.outbox.lose(number, custodian.pager.remaining(), now.monotonic_ns)
         if custodian.partitions.by_number.pop(number, None) is None:

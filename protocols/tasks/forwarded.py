@@ -99,7 +99,8 @@ class Forwarded:
         """Return why tasks cannot be accepted here, or None if they can."""
         partition = message.partition
         if partition != LOCAL and partition not in self._partitions.by_number:
-            return Redirect(message.request, NOT_HERE)
+            is_loading = partition in self._partitions.loading
+            return Redirect(message.request, PENDING if is_loading else NOT_HERE)
         moved: list[tuple[int, int]] = []
         for index, task in enumerate(ids):
             found = self._partitions.locate(task, partition, now, must_confirm=False)

@@ -114,7 +114,7 @@ class Tasks:
         self._store = store = custodian.store
         self._answering = Answering(keyring, leaders, custodian)
         self._ended_runs = EndedRuns(catalogue, leaders, custodian, outbox)
-        self._failover = Failover(leaders, custodian, rows)
+        self._failover = Failover(parameters, leaders, custodian, rows)
         self._imports = Imports(
             leaders, store, custodian.partitions, custodian.promotion, custodian.followers,
             custodian.outbox, custodian.loader.imported,
@@ -172,6 +172,8 @@ class Tasks:
         """Run the timers that are due."""
         self._catalogue.wake(now.monotonic_ns)
         self._worker.wake(now)
+        for partition in self._failover.read_on(now):
+            self._leaders_changed(now, partition=partition)
         self._custodian.wake(now)
         self._board_claims.wake(now.monotonic_ns)
         self._following.wake(now.monotonic_ns)
@@ -189,6 +191,7 @@ class Tasks:
             self._board_claims.deadline(), self._following.deadline(), self._step_client.deadline(),
             self._lookups.deadline(), self._surveys.deadline(), self._submissions.deadline(),
             self._imports.deadline(), self._cache.deadline(), self._streams.due,
+            self._failover.deadline(),
         )  # fmt: skip
         return least if least < NEVER else None
 

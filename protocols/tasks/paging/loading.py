@@ -83,6 +83,7 @@ class Loader:
         for key in unreadable:
             text = f"partition {number} has a row that cannot be read, and is left as it is"
             custodian.outbox.blame(custodian.peer, f"{text}: {key[:80]!r}")
+        tasks.sort(key=lambda each: (each.whole.accepted_wall_ns, each.head.rank))
         dropped = self._drop_local([each.whole.accepted.task for each in tasks])
         recovery = Recovery(custodian, now)
         for each in tasks:

@@ -33,6 +33,9 @@ if TYPE_CHECKING:
 
 TASKS_PER_STEP = 128
 """How many families one step pages in of its own accord, and how many idle tasks it pages out."""
+AHEAD_PER_WAKE = 64
+"""How many queued tasks are paged in between two wakes while their lanes are far from empty. One
+input can cause many steps, so a limit for each step alone would not keep a peer responsive."""
 LINGERING_SHARE = 8
 """Tasks that linger for a reason may take this many times the memory of other idle tasks."""
 WAKING_LIMIT = 256
@@ -118,6 +121,7 @@ class Pager:
         """By partition: the wall-clock times of its first timer and of its first expiry."""
         self._wall_due = self._look_at = NEVER
         """The earliest of these times, and when to look at the wall clock next."""
+        self._ahead = AHEAD_PER_WAKE
         self._background = self._stalled = 0
         """The tickets of the last step that served timers, and of the last that had to wait."""
         self._just_left: deque[tuple[int, int, list[str]]] = deque()
@@ -168,12 +172,18 @@ class Pager:
 
     # Paging in.
 
+    def wake(self) -> None:
+        """Note that the peer has had time for its other work."""
+        self._ahead = AHEAD_PER_WAKE
+
     def page_in(self, now: Now) -> None:
         """Load a step's worth of the tasks whose turn or time has come, and delete old ones."""
         left, wall = TASKS_PER_STEP, now.wall_ns
         for lane in tuple(self._backlog.low):
-            if left > 0 and self._may_fill():
-                left -= self._fill(lane, left, now)
+            most = left if self._backlog.room(lane, 1) > 0 else min(left, self._ahead)
+            if most > 0 and self._may_fill():
+                count = self._fill(lane, most, now)
+                left, self._ahead = left - count, self._ahead - count
         if self._wall_due > wall or self._outbox.is_held(self._background):
             return
         left, led = TASKS_PER_STEP, self._partitions.by_number

@@ -23,6 +23,7 @@ class LedPartitions:
 
     Attributes:
         by_number: The partitions, for reading. `change` returns one that is to be changed.
+        loading: The partitions that this peer will lead once it has read their tasks.
         loaded_bytes: How much has been paged in since the last commit.
     """
 
@@ -41,6 +42,7 @@ class LedPartitions:
         self._questions = questions
         self._outbox = outbox
         self.by_number: dict[int, Partition] = {}
+        self.loading: set[int] = set()
         self.loaded_bytes = 0
         self._touched: dict[int, bool] = {}
         """The partitions that this step concerns, and whether it has to confirm a read."""

@@ -72,8 +72,12 @@ class Partition:
 
     # Reading.
 
-    def load(self) -> tuple[list[StoredTask], list[bytes]]:
-        """Read all but the paged-out tasks. Return them, and the keys of what cannot be read."""
+    def open(self) -> tuple[list[bytes], list[bytes]]:
+        """Read all but the tasks.
+
+        Returns:
+            The prefixes of the tasks that are not paged out, and the keys of what cannot be read.
+        """
         rows = self.rows
         unreadable = rows.finish_staged() + self.index.load() + self.feeds.load()
         self.has_forwards = bool(rows.first(tables.FORWARDS, 1))
@@ -83,9 +87,7 @@ class Partition:
                 self.registers[key.removeprefix(tables.REGISTERS).decode()] = value
             except tables.UNREADABLE:
                 unreadable.append(key)
-        prefixes = self.index.resident() if self.index.exists else [tables.TASKS]
-        tasks, bad = self.read(row for each in prefixes for row in rows.all_before_step(each))
-        return tasks, unreadable + bad
+        return self.index.resident() if self.index.exists else [tables.TASKS], unreadable
 
     def rows_of(self, task: str, paged_out: PagedOut) -> list[Row]:
         """Return the rows of a paged-out task."""
@@ -96,7 +98,7 @@ class Partition:
         return [(key, value) for key in keys if (value := self.rows.get(key)) is not None]
 
     def read(self, rows: Iterable[Row]) -> tuple[list[StoredTask], list[bytes]]:
-        """Return the tasks in these rows, oldest first, and the keys of what cannot be read."""
+        """Return the tasks in these rows, and the keys of what cannot be read."""
         values, pieces = tables.joined(dict(rows))
         self._pieces |= pieces
         tasks: list[StoredTask] = []
@@ -108,7 +110,6 @@ class Partition:
                 unreadable.append(prefix)
             else:
                 self._note(tasks[-1], mine)
-        tasks.sort(key=lambda task: (task.whole.accepted_wall_ns, task.head.rank))
         return tasks, unreadable
 
     def _note(self, stored: StoredTask, rows: dict[bytes, bytes]) -> None:
