@@ -1,48 +1,37 @@
-"""Copies the runs that have ended since an archive's last file into new files."""
+"""Copies the runs that have ended since an archive's last file into new files.
+
+`passes.py` decides what is read and written, and this module carries that out.
+"""
 
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import msgspec
-
-from mesh.archive.errors import StoreUnavailable
-from mesh.archive.files import FOLDERS, Archive, Position
+from mesh.archive.files import Archive
 from mesh.archive.live import UNAVAILABLE, LiveRuns
+from mesh.archive.passes import (
+    FILE_RUNS,
+    Archived,
+    BeginFile,
+    CreateFile,
+    Pass,
+    Passes,
+    ReadPage,
+    ReadPosition,
+)
+from mesh.archive.positions import Page
 from mesh.archive.rows import RowFile
 from mesh.client import Refused
-from protocols.tasks.replication.feeds import FIRST
-
-FILE_RUNS = 100_000
-FILE_BYTES = 64 * 1024 * 1024
-"""A file ends with the page that reaches one of these limits. The bytes are uncompressed."""
-
-
-class Archived(msgspec.Struct):
-    """What one pass has done.
-
-    Attributes:
-        runs: How many runs it has added.
-        redriven: How many later ends of redriven runs it has added.
-        missed: How many runs were deleted from the mesh before they could be archived.
-        unavailable: The partitions that have not answered, and are left for a later pass.
-    """
-
-    runs: int = 0
-    redriven: int = 0
-    files: int = 0
-    missed: int = 0
-    unavailable: list[int] = []
 
 
 class Archiver:
-    """Writes to one archive. All that it remembers between passes can be read from there again."""
+    """Writes to one archive."""
 
     def __init__(self, archive: Archive, file_runs: int = FILE_RUNS) -> None:
         self._archive = archive
-        self._file_runs = file_runs
+        self._passes = Passes(archive.target, file_runs)
         self._mesh = ""
-        self._positions: dict[int, Position] = {}
 
     def run_pass(self, live: LiveRuns, done: Archived, progress: Callable[[int], None]) -> None:
         """Archive the runs that had ended when this pass first asked their partition.
@@ -55,77 +44,50 @@ class Archiver:
         Raises:
             ArchiveError, StoreUnavailable, OSError: The archive or a scratch file has failed.
         """
-        for feed in FOLDERS:
-            goals: dict[int, int] = {}
-            has_more = True
-            while has_more:
-                with TemporaryDirectory(prefix="mesh-archive-") as folder:
-                    scratch = Path(folder)
-                    if self._mesh != live.mesh:
-                        self._archive.claim(live.mesh, scratch)
-                        self._mesh = live.mesh
-                    if feed not in self._positions:
-                        self._positions[feed] = self._archive.position(feed, scratch)
-                    with (scratch / "rows").open("wb") as file:
-                        rows = RowFile(file)
-                        end = self._read(live, feed, rows, goals, done, progress)
-                        has_more = self._is_full(rows)
-                        has_more |= not self._write(feed, rows, end, done, scratch)
+        requests = self._passes.begin(live.partitions, done)
+        with suppress(StopIteration):
+            next(requests)  # A pass starts with `BeginFile`.
+            while True:
+                with (
+                    TemporaryDirectory(prefix="mesh-archive-") as folder,
+                    (Path(folder) / "rows").open("wb") as file,
+                ):
+                    self._serve_file(requests, live, RowFile(file), Path(folder), progress)
 
-    def _is_full(self, rows: RowFile) -> bool:
-        return rows.count >= self._file_runs or rows.size >= FILE_BYTES
-
-    def _read(
+    def _serve_file(
         self,
+        requests: Pass,
         live: LiveRuns,
-        feed: int,
         rows: RowFile,
-        goals: dict[int, int],
-        done: Archived,
+        scratch: Path,
         progress: Callable[[int], None],
-    ) -> Position:
-        """Read the rows of the next file, and return its position."""
-        start = self._positions[feed]
-        reached, missed = dict(start.reached), start.missed
-        for partition in live.partitions:
-            while partition not in done.unavailable and not self._is_full(rows):
-                after = reached.get(partition, 0)
-                if partition in goals and after >= goals[partition]:
-                    break
-                try:
-                    page = live.page(partition, feed, after)
-                except Refused as error:
-                    if error.kind != UNAVAILABLE:
-                        raise
-                    done.unavailable.append(partition)
-                    break
-                for run in page.runs:
-                    rows.add(run)
-                goals.setdefault(partition, page.last)
-                reached[partition], missed = page.reached, missed + page.missed
-                progress(len(page.runs))
-        return Position(start.file + 1, reached, missed)
+    ) -> None:
+        """Carry out the requests from one `BeginFile` to the next."""
+        archive = self._archive
+        if self._mesh != live.mesh:
+            archive.claim(live.mesh, scratch)
+            self._mesh = live.mesh
+        answer: object = rows
+        while True:
+            match requests.send(answer):
+                case BeginFile():
+                    return
+                case ReadPosition(feed):
+                    answer = archive.position(feed, scratch)
+                case ReadPage() as wanted:
+                    answer = _page(live, wanted, progress)
+                case CreateFile(feed, position):
+                    # A folder may have been unmounted or a bucket emptied in the meantime.
+                    archive.check(self._mesh, scratch)
+                    answer = archive.append(feed, rows, position, scratch)
 
-    def _write(
-        self, feed: int, rows: RowFile, end: Position, done: Archived, scratch: Path
-    ) -> bool:
-        """Write a file if there is a reason to. Return False if another writer was faster."""
-        start = self._positions[feed]
-        # The first file is written even if it is empty, so that readers find the columns.
-        if start.file and not rows.count and end.missed == start.missed:
-            return True
-        # A folder may have been unmounted or a bucket emptied since the position was read.
-        self._archive.check(self._mesh, scratch)
-        is_mine = self._archive.append(feed, rows, end, scratch)
-        if is_mine:
-            done.files += 1
-            done.runs += rows.count if feed == FIRST else 0
-            done.redriven += 0 if feed == FIRST else rows.count
-        else:
-            end = self._archive.position(feed, scratch)
-            if end.file <= start.file:
-                text = f"another archiver has not finished its file in {self._archive.target}"
-                raise StoreUnavailable(f"{text}: try again")
-        done.missed += end.missed - start.missed
-        self._positions[feed] = end
-        return is_mine
+
+def _page(live: LiveRuns, wanted: ReadPage, progress: Callable[[int], None]) -> Page | None:
+    try:
+        page = live.page(*wanted)
+    except Refused as error:
+        if error.kind != UNAVAILABLE:
+            raise
+        return None
+    progress(len(page.runs))
+    return page

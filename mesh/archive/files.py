@@ -13,6 +13,7 @@ import msgspec
 
 from mesh.archive.database import connect, file_literal, literal
 from mesh.archive.errors import ArchiveError, StoreUnavailable
+from mesh.archive.positions import Position
 from mesh.archive.rows import RowFile
 from mesh.archive.stores import store_at
 from protocols.tasks.replication.feeds import FIRST, LATER
@@ -27,20 +28,6 @@ _NAME = re.compile(r"[0-9]{10}\.parquet")
 class _Label(msgspec.Struct):
     format: int
     mesh: str
-
-
-class Position(msgspec.Struct, frozen=True):
-    """How far the files of one feed reach.
-
-    Attributes:
-        file: The number of the last file, or 0 if there is none.
-        reached: By partition, the last number that has been dealt with.
-        missed: How many runs were deleted from the mesh before they could be archived.
-    """
-
-    file: int = 0
-    reached: dict[int, int] = {}
-    missed: int = 0
 
 
 class Archive:

@@ -2,32 +2,17 @@
 
 import time
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import Any
 
-from mesh.archive.errors import ArchiveError
+from mesh.archive.positions import Page, page_of
 from mesh.client import Client, Refused
 from mesh.local.replication import unheard
-from protocols.tasks.replication.feeds import FIRST, given_between
 from protocols.tasks.state.task import UNDECIDED
 
 ELECTION_S, AGAIN_S = 10.0, 0.25
 """How long a leader is waited for, and how often it is asked meanwhile."""
 LISTED_AT_ONCE = 200
 UNAVAILABLE = "Unavailable"
-
-
-class Page(NamedTuple):
-    """The runs of a feed up to the number `reached`.
-
-    Attributes:
-        last: Where the feed ends at present.
-        missed: How many further runs of this stretch the mesh has deleted.
-    """
-
-    runs: list[dict[str, Any]]
-    reached: int
-    last: int
-    missed: int
 
 
 class LiveRuns:
@@ -52,16 +37,7 @@ class LiveRuns:
             ArchiveError: The feed ends before `after`.
         """
         told = self._ask("history.ends", {"partition": partition, "feed": feed, "after": after})
-        if told["last"] < after:
-            raise ArchiveError(
-                f"the archive has more runs of partition {partition} than the mesh knows of, so "
-                "the mesh was put back to an older state without a recovery: start a new archive"
-            )
-        runs = [run | {"partition": partition} for run in told["runs"]]
-        numbers = [after, *[run["number"] for run in runs], told["reached"]]
-        missed = sum(map(given_between, numbers, numbers[1:])) - len(runs)
-        # A later end is also deleted when its run is redriven again, which loses no run.
-        return Page(runs, told["reached"], told["last"], missed if feed == FIRST else 0)
+        return page_of(partition, feed, after, told)
 
     def unfinished(self) -> Iterator[dict[str, Any]]:
         """Yield the runs that have not ended."""

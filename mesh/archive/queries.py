@@ -16,8 +16,9 @@ import duckdb
 
 from mesh.archive.database import connect, file_literal, literal
 from mesh.archive.errors import InvalidQuery
-from mesh.archive.files import FOLDERS, Archive, Position
+from mesh.archive.files import FOLDERS, Archive
 from mesh.archive.live import LiveRuns
+from mesh.archive.positions import Position
 from mesh.archive.rows import RowFile
 
 FETCHED_AT_ONCE = 1024

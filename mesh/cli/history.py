@@ -24,7 +24,8 @@ from mesh.cli.output import (
 )
 
 if TYPE_CHECKING:
-    from mesh.archive.archiver import Archived, Archiver
+    from mesh.archive.archiver import Archiver
+    from mesh.archive.passes import Archived
 
 AGAIN_S = 5.0
 """How soon `--follow` repeats a pass that has failed."""
@@ -74,8 +75,8 @@ def archive(
 def _archive_once(
     archiver: "Archiver", folder: Path | None, as_json: bool, *, is_quiet: bool
 ) -> None:
-    from mesh.archive.archiver import Archived
     from mesh.archive.live import UNAVAILABLE, LiveRuns
+    from mesh.archive.passes import Archived
     from mesh.client import Client, Refused
     from mesh.local.replication import named
 

@@ -7,8 +7,9 @@ from typing import Any
 import duckdb
 import msgspec
 
-from mesh.archive.archiver import Archived, Archiver
+from mesh.archive.archiver import Archiver
 from mesh.archive.live import LiveRuns
+from mesh.archive.passes import Archived
 from mesh.client import Refused
 
 PAGE = 2
