@@ -139,7 +139,9 @@ def following(mesh: LocalMesh, target: str) -> Iterator["subprocess.Popen[str]"]
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(MINIO is None, reason="it needs MinIO: put `minio` on PATH, or set MESH_MINIO")
+@pytest.mark.skipif(
+    MINIO is None, reason="S3 is not tested without MinIO: CONTRIBUTING.md says how to get it"
+)
 def test_a_bucket_has_each_run_once_although_everything_is_killed(
     tmp_path: Path, port: int
 ) -> None:
