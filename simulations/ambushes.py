@@ -19,7 +19,8 @@ from protocols.partitions.events import (
 )
 from protocols.partitions.messages import ChunkAnswered, RaftMessages, ReplicaOffered
 from protocols.raft.messages import Append, TimeoutNow, VoteResponse
-from simulations.observations import Sent
+from simulations.interruptions import purposes_of
+from simulations.observations import Sent, WriteBegan
 from simulations.peer import SimulatedPeer
 from simulations.world import World
 
@@ -48,17 +49,18 @@ class Ambushes:
 
     hears = (
         Committed, LeadershipStarted, LeadershipEnded, ReplicaRetired, RaftMessages, ChunkAnswered,
-        ReplicaOffered,
+        ReplicaOffered, WriteBegan,
     )  # fmt: skip
 
     def __init__(self) -> None:
         self._waiting: list[Ambush] = []
 
-    def add(self, world: World, strike: Strike, rng: random.Random) -> None:
-        """Have a fault wait for a moment that is drawn from `rng`."""
-        ambush = Ambush(rng.choice(MOMENTS), strike, rng)
+    def add(self, world: World, strike: Strike, rng: random.Random, moment: str | None) -> None:
+        """Have a fault wait for a given moment, or for a while for one that is drawn from `rng`."""
+        ambush = Ambush(moment or rng.choice(MOMENTS), strike, rng)
         self._waiting.append(ambush)
-        world.after(PATIENCE_NS, partial(self._give_up, ambush))
+        if moment is None:
+            world.after(PATIENCE_NS, partial(self._give_up, ambush))
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Let the faults strike whose moment this is."""
@@ -68,6 +70,7 @@ class Ambushes:
             world.coverage[f"a fault strikes during {ambush.moment}"] += 1
             involved = (peer, peer, world.by_id[event.to] if isinstance(event, Sent) else peer)
             delay_ns = ambush.rng.randint(0, ambush.rng.choice(DELAYS_NS))
+            delay_ns = 0 if isinstance(event, WriteBegan) else delay_ns
             world.after(delay_ns, partial(ambush.strike, ambush.rng.choice(involved)))
 
     def finish(self, world: World) -> None:
@@ -81,6 +84,8 @@ class Ambushes:
 
 def _moments_of(event: msgspec.Struct) -> list[str]:
     match event:
+        case WriteBegan():
+            return purposes_of(event.write)
         case Committed():
             return ["a commit"]
         case LeadershipStarted() | LeadershipEnded():

@@ -16,6 +16,7 @@ from protocols.gossip.commands import Leave as SayGoodbye
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from protocols.partitions.commands import TransferLeaderships
 from protocols.tasks.commands import Drain, EmptyLocalStore
+from simulations import quotas
 from simulations.ambushes import Ambushes
 from simulations.disk import DiskImage
 from simulations.evacuations import Evacuations
@@ -103,7 +104,7 @@ class Injector:
         """Plans all faults; now is their instant 0. Who has not begun yet is a spare."""
         self._spares = [peer for peer in world.peers if not peer.starts]
         world.listen(self.evacuations)
-        if self._ambushed:
+        if self._ambushed or any(map(_moment_of, self._faults)):
             world.listen(self._ambushes)
         for fault in self._faults:
             if isinstance(fault, Restore | Disaster):  # first: both may be due at one instant
@@ -121,8 +122,11 @@ class Injector:
         world.after(POSTPONED_NS, self._due(world, fault))
 
     def _strike(self, world: World, fault: Fault, rng: random.Random) -> None:
-        if self._ambushed and isinstance(fault, SUDDEN) and self._ambushed > rng.random():
-            self._ambushes.add(world, partial(self._strike_near, world, fault, rng), rng)
+        moment = _moment_of(fault)
+        if moment or (
+            self._ambushed and isinstance(fault, SUDDEN) and self._ambushed > rng.random()
+        ):
+            self._ambushes.add(world, partial(self._strike_near, world, fault, rng), rng, moment)
         else:
             self._strike_now(world, fault, rng)
 
@@ -434,6 +438,8 @@ class Injector:
             case "slow":
                 disk.slow_ns = to_ns(fault.slow_ms)
                 disk.slowest_ns = max(disk.slowest_ns, disk.slow_ns)
+            case "quota":
+                quotas.limit(world, peer, world.now + to_ns(fault.for_ms), rng)
             case "rot" | "rot-in-log":
                 # Rot keeps a peer from starting, which is the loss of its disk at an unknown time.
                 if not (self._may_go(world, peer) and self._may_lose(world, fault, peer)):
@@ -554,6 +560,10 @@ def note_strike(world: World, name: str, fault: Fault, what: str) -> None:
     """Count a fault as coverage, and put it into the trace."""
     world.coverage[what] += 1
     world.note(name, "fault", fault)
+
+
+def _moment_of(fault: Fault) -> str | None:
+    return fault.during if isinstance(fault, Crash) else None
 
 
 def _named(world: World, name: str) -> SimulatedPeer:

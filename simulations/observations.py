@@ -5,6 +5,7 @@ from typing import Any
 import msgspec
 
 from protocols.machine import Instant
+from protocols.partitions.store import Write
 
 
 class PeerStarted(msgspec.Struct, frozen=True):
@@ -36,6 +37,22 @@ class DiskForgot(msgspec.Struct, frozen=True):
 
     since: Instant
     is_synced: bool = True
+
+
+class WriteBegan(msgspec.Struct, frozen=True):
+    """A peer's store has begun a write."""
+
+    write: Write
+
+
+class WriteInterrupted(msgspec.Struct, frozen=True):
+    """A peer's process is about to die in the middle of a write to its store."""
+
+    write: Write
+
+
+class QuotaMeasured(msgspec.Struct, frozen=True):
+    """A peer is told how much of a small quota its store uses, or that the quota is lifted."""
 
 
 class TasksLost(msgspec.Struct, frozen=True):
@@ -197,6 +214,12 @@ class RedriveAsked(msgspec.Struct, frozen=True):
     task: str
 
 
+class EraseAsked(msgspec.Struct, frozen=True):
+    """A client is about to have a run erased."""
+
+    task: str
+
+
 class RequestRefused(msgspec.Struct, frozen=True):
     """A submission was refused at once."""
 
@@ -207,6 +230,6 @@ class RequestRefused(msgspec.Struct, frozen=True):
 OF_THE_WORLD = (
     PeerStarted, AgentsTold, PeerStopped, DiskForgot, JobHanded, JobFinished, Asked,
     CancelAsked, RedriveAsked, RequestRefused, AttemptBegan, StepRan, StepSeen, ChildTold,
-    UndoRegistered, UndoRan, MessageSent, HandlerRaised,
+    UndoRegistered, UndoRan, MessageSent, HandlerRaised, EraseAsked,
 )  # fmt: skip
 """What no effect of a core tells; `Sent` and events of cores are effects."""

@@ -33,7 +33,13 @@ from simulations.agents import Executor, HostedSkill
 from simulations.blob_files import BLOB_JOBS, BlobFiles
 from simulations.clock import SKEW_MOST_NS, Clocks
 from simulations.disk import Disk
-from simulations.observations import AgentsTold, DiskForgot, PeerStarted, PeerStopped
+from simulations.observations import (
+    AgentsTold,
+    DiskForgot,
+    PeerStarted,
+    PeerStopped,
+    WriteInterrupted,
+)
 from simulations.relaying import rewritten, unwrapped
 from simulations.store import SimulatedStore
 from simulations.store_driver import StoreDriver
@@ -195,6 +201,7 @@ class SimulatedPeer:
             world.coverage["crash with tasks undecided"] += 1
         if self.disk.store.under_way is not None:
             world.coverage["crash during a write to the store"] += 1
+            world.observe(self, WriteInterrupted(self.disk.store.under_way))
         self.disk.store.crash()
         self.core = None
         self.workers = None

@@ -88,8 +88,8 @@ class Promises:
         return bool(self._losable) and not self._losable.isdisjoint(self.lineage(task))
 
     def may_be_denied(self, world: "World", task: str) -> bool:
-        """Return whether a task may be lost, or is only in the local stores of revoked peers."""
-        if self.may_be_lost(task):
+        """Return whether a task may be lost or deleted, or only revoked peers have it."""
+        if self.may_be_lost(task) or world.deletions.may_be_gone(world, task):
             return True
         holders = self._alone.get(task, {})
         is_given_up = bool(holders) and all(each.peer in world.revoked for each in holders)

@@ -8,6 +8,7 @@ from protocols.partitions.layout import PEER_SPACE, REPLICA_PREFIX, ReplicaRecor
 from protocols.partitions.routes import peer_of
 from protocols.raft.configuration import Configuration
 from protocols.raft.storage import Entry
+from protocols.tasks.records import KeptTask
 from protocols.tasks.replication import tables
 from simulations.peer import SimulatedPeer
 from simulations.store import StoreImage
@@ -66,11 +67,16 @@ def committed_keys(peers: Iterable[SimulatedPeer]) -> bytes:
     )
 
 
-def has_committed_undo(peers: Iterable[SimulatedPeer], task: str) -> bool:
-    """Return whether a replica at these peers has applied that a workflow's undo steps are due."""
+def committed_heads(peers: Iterable[SimulatedPeer], task: str) -> list[KeptTask]:
+    """Return a task without its steps, as each replica at these peers has applied it."""
     key = tables.prefix_of(task) + tables.HEAD
     heads = (each.rows.get(key) for peer in peers for each in replicas_in(image_of(peer)))
-    tasks = (msgspec.msgpack.decode(head, type=tables.Head).task for head in heads if head)
+    return [tables.head_decoder.decode(head).task for head in heads if head]
+
+
+def has_committed_undo(peers: Iterable[SimulatedPeer], task: str) -> bool:
+    """Return whether a replica at these peers has applied that a workflow's undo steps are due."""
+    tasks = committed_heads(peers, task)
     return any(each.status is not None and each.status.ending is not None for each in tasks)
 
 

@@ -24,6 +24,7 @@ from simulations.checkers.accepted import AcceptedTasksEnd
 from simulations.checkers.acknowledged import AcknowledgedResultsCount
 from simulations.checkers.agents import AgentsAreHeeded
 from simulations.checkers.answers import RequestsAreAnswered
+from simulations.checkers.archive import RunsAreArchivedOnce
 from simulations.checkers.attempts import AttemptsRunOnce, ResultsAreEarned
 from simulations.checkers.blame import LiesAreNoticed, NobodyHonestIsBlamed
 from simulations.checkers.board import (
@@ -53,9 +54,11 @@ from simulations.checkers.slots import OneWinnerPerSlot
 from simulations.checkers.voting import voting_checkers
 from simulations.checkers.workflows import WorkflowsGoOn
 from simulations.clients.agents import AgentClients, AgentLoad
+from simulations.clients.archivers import Archivers
 from simulations.clients.blobs import BlobClients
 from simulations.clients.board import BoardClients
 from simulations.clients.callers import Callers
+from simulations.clients.erasers import Erasers
 from simulations.clients.homes import HomeClients
 from simulations.clients.people import People
 from simulations.clients.queries import Queries
@@ -64,6 +67,7 @@ from simulations.clients.tasks import Clients, skills_of
 from simulations.clients.voting import VotingClients
 from simulations.faults import Injector
 from simulations.handlers.hosting import Handlers
+from simulations.interruptions import Interruptions
 from simulations.keyrings import MakeKeyring, keyrings_of
 from simulations.models.certificates import Electorate
 from simulations.network import NetworkConditions
@@ -222,6 +226,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         MembershipConverges(),
         CopiesAreReal(),
         MembershipChanges(),
+        Interruptions(),
         PartitionsServeTasks(),
         NothingIsLeft(),
         AgentsAreHeeded(_is_poison_clear(plan)),
@@ -281,6 +286,12 @@ class Run:
         self.queries = Queries(
             scenario.queries, random.Random(f"{scenario.name} {plan.seed} queries")
         )
+        self.archivers = Archivers(
+            scenario.archive, random.Random(f"{scenario.name} {plan.seed} archive")
+        )
+        erasers = Erasers(
+            scenario.erasure, callers, random.Random(f"{scenario.name} {plan.seed} erasure")
+        )
         self.electorate = Electorate()
         self.voters = VotingClients(
             scenario.voting, random.Random(f"{scenario.name} {plan.seed} voting")
@@ -294,6 +305,9 @@ class Run:
             checkers=(
                 self.blobs,
                 self.queries,
+                erasers,
+                self.archivers,
+                RunsAreArchivedOnce(self.archivers),
                 *voting_checkers(plan, self.electorate, self.voters),
                 self.accepted,
                 callers,
@@ -343,6 +357,7 @@ class Run:
         self.people.begin(world, duration_ns)
         self.home_clients.begin(world, duration_ns)
         self.queries.begin(world, duration_ns)
+        self.archivers.begin(world, duration_ns)
         self.voters.begin(world, duration_ns)
         world.run(duration_ns)
         self.injector.make_peace(world)

@@ -11,8 +11,10 @@ from mesh.local.texts import parse_toml, read_at_most
 from protocols.partitions.parameters import PARTITIONS_LIMIT
 from simulations.agents import Behaviour
 from simulations.clients.agents import AgentLoad
+from simulations.clients.archivers import ArchiveLoad
 from simulations.clients.blobs import BlobLoad
 from simulations.clients.board import BoardLoad
+from simulations.clients.erasers import EraseLoad
 from simulations.clients.homes import HomeLoad
 from simulations.clients.partitions import PartitionLoad
 from simulations.clients.people import PeopleLoad
@@ -172,6 +174,8 @@ class Scenario(
     people: PeopleLoad = PeopleLoad()
     homes: HomeLoad = HomeLoad()
     queries: QueryLoad = QueryLoad()
+    archive: ArchiveLoad = ArchiveLoad()
+    erasure: EraseLoad = EraseLoad()
     board: BoardLoad = BoardLoad()
     blobs: BlobLoad = BlobLoad()
     voting: VotingLoad = VotingLoad()

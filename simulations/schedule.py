@@ -21,7 +21,8 @@ Share = Annotated[float, msgspec.Meta(ge=0, le=1)]
 """A probability, or a share of something."""
 Milliseconds = Annotated[float, msgspec.Meta(ge=0)]
 Shape = Literal["uniform", "lognormal", "pareto"]
-DiskKind = Literal["full", "failing", "hanging", "slow", "rot", "rot-in-log"]
+DiskKind = Literal["full", "failing", "hanging", "slow", "rot", "rot-in-log", "quota"]
+Moment = Literal["applying", "a snapshot", "installing"]
 DisasterKind = Literal["lost", "wiped", "restored", "all-restored"]
 
 
@@ -56,6 +57,8 @@ class Crash(_Fault, frozen=True, tag="crash"):
     """It comes back at another door."""
     power: bool = False
     """The power fails: what was written and not synced is lost as well."""
+    during: Moment | None = None
+    """It waits until a peer applies entries, moves a chunk of a snapshot, or installs one."""
 
 
 class Leave(_Fault, frozen=True, tag="leave"):
@@ -156,7 +159,8 @@ class DiskTrouble(_Fault, frozen=True, tag="disk"):
 
     `full` and `failing` refuse the next writes, `hanging` never answers one, `slow`
     takes `slow_ms` for each; `rot` damages something written long ago, `rot-in-log`
-    something written just now. Rot is met at the next start.
+    something written just now. Rot is met at the next start. `quota` holds the store to about
+    its present size.
     """
 
     peer: str = ANY

@@ -266,6 +266,11 @@ class SimulatedStore:
             for key, value in reversed(rows.items())
         )
 
+    def size(self) -> int:
+        """Return the bytes in the keys and values of all rows."""
+        spaces = self._rows.values()
+        return sum(len(key) + len(value) for rows in spaces for key, value in rows.items())
+
     def copy(self) -> StoreImage:
         """Return a copy with every write that has ended."""
         self._show(False)

@@ -11,6 +11,7 @@ import msgspec
 
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS
 from protocols.partitions.store import Write, Written
+from simulations.observations import WriteBegan
 from simulations.store import SimulatedStore
 
 if TYPE_CHECKING:
@@ -45,6 +46,7 @@ class StoreDriver:
         """Start a write."""
         world, disk, rng = self._world, self._peer.disk, self._rng
         self._store.begin(write)
+        world.observe(self._peer, WriteBegan(write))
         duration = rng.randint(*(SYNC_NS if write.sync else WRITE_NS)) + disk.slow_ns
         if rng.random() < STALLS:
             duration += rng.randint(*STALL_NS)

@@ -47,6 +47,7 @@ from protocols.wire import Message, seal, tag_of
 from simulations.adversary import Adversary
 from simulations.agents import MakeExecutor, Workers
 from simulations.clock import EPOCH_WALL_NS, SKEW_MOST_NS
+from simulations.deletions import Deletions
 from simulations.keyrings import MakeKeyring, simulated_keyrings
 from simulations.network import Network, NetworkConditions
 from simulations.observations import OF_THE_WORLD, Asked, RequestRefused, Sent
@@ -147,7 +148,8 @@ class World:
         self.layout = layout or Layout()
         self.workflows = Workflows()
         self.promises = Promises(self.layout.count)
-        observers = (self.promises, self.workflows, UntoldResumptions())
+        self.deletions = Deletions()
+        observers = (self.promises, self.workflows, self.deletions, UntoldResumptions())
         every: tuple[Checker, ...] = (*observers, *checkers)
         for checker in every:
             self.listen(checker)

@@ -60,7 +60,13 @@ class AcceptedTasksEnd:
     def open_tasks(self, world: World) -> list[str]:
         """Return the acknowledged tasks that must still exist, and whose end nobody was told."""
         untold = (task for task in self.accepted if task not in self.settled)
-        return [task for task in untold if not world.promises.may_be_lost(task)]
+        return [task for task in untold if not self._may_be_gone(world, task)]
+
+    def _may_be_gone(self, world: World, task: str) -> bool:
+        """A task that has ended counts as open again when it is asked to be redriven."""
+        if task in self._ends and world.deletions.may_be_gone(world, task):
+            return True
+        return world.promises.may_be_lost(task) or world.deletions.may_be_erased(world, task)
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Take note of acknowledgements and ends."""

@@ -90,6 +90,10 @@ class Callers:
         """Whether no client waits for anything."""
         return not self._open
 
+    def awaits(self, task: str) -> bool:
+        """Return whether a client still waits for a task, and so may submit it again."""
+        return any(each in self._open for each in self._by_task.get(task, ()))
+
     def submit(
         self,
         world: World,

@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator
 
 from simulations.mutants.board import BOARD_MUTANTS
+from simulations.mutants.history import HISTORY_MUTANTS
 from simulations.mutants.machines import MACHINE_MUTANTS
 from simulations.mutants.partitions import PARTITION_MUTANTS
 from simulations.mutants.patches import Mutant
@@ -33,6 +34,7 @@ MUTANTS = (
     *REPLAY_MUTANTS,
     *PARTITION_MUTANTS,
     *REPLICATION_MUTANTS,
+    *HISTORY_MUTANTS,
 )
 
 
