@@ -44,6 +44,7 @@ class Bounds(TypedDict, total=False):
     reserve: Mapping[str, float] | None
     repeats: int | None
     retention: float | str | timedelta | None
+    index_text: bool
 
 
 class Skill:
@@ -83,6 +84,7 @@ class Skill:
         reserve: Mapping[str, float] | None = None,
         repeats: int | None = None,
         retention: float | str | timedelta | None = None,
+        index_text: bool = False,
     ) -> None:
         try:
             name, version = typed("name", name, str), typed("version", version, str)
@@ -94,6 +96,8 @@ class Skill:
             self._terms = _terms_of(rate, cache, reserve, repeats)
             if retention is not None:
                 self._terms["retention_ms"] = retention_ms_of(retention)
+            if typed("index_text", index_text, bool):
+                self._terms["index_text"] = True
             if is_workflow and reserve:
                 raise ValueError(
                     "a workflow cannot use reserve=: reserve around its steps with "
@@ -265,7 +269,8 @@ class Agent:
                 result. ``reserve`` is the most that an attempt may cost, such as ``{"tokens":
                 2000}``. ``repeats`` is the maximum number of equal calls below the task. ``target``
                 is a latency target in seconds. ``retention`` is how long a task is kept after it
-                has ended: seconds, a `timedelta`, or a text such as ``"7d"``.
+                has ended: seconds, a `timedelta`, or a text such as ``"7d"``. ``index_text`` keeps
+                an index of the ended tasks' text, so that a search finds old ones quickly.
 
         Raises:
             ValueError: The agent already has this name and version, or a limit is invalid.

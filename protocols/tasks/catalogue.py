@@ -20,6 +20,7 @@ from protocols.tasks.parameters import MEMBERS_LIMIT, NEVER, SPECS_LIMIT, TaskPa
 from protocols.tasks.records import LabelsRecorded, SpecRecorded
 from protocols.tasks.skills import (
     ANYTHING,
+    INDEX_TEXT,
     SKILL_SPEC_LIMIT,
     Compile,
     KnownSkill,
@@ -79,6 +80,8 @@ class Catalogue:
         """The digests of the specs that are on disk."""
         self._latest: dict[tuple[str, str], bytes] = {}
         """The digest of the spec that was stored last, by skill and version."""
+        self.indexed: dict[str, None] = {}
+        """The skills of which some stored spec may ask for a text index."""
         self._known: dict[bytes, KnownSkill | str] = {}
         self._wanted: dict[bytes, _Wanted] = {}
 
@@ -310,6 +313,12 @@ class Catalogue:
         known = self.hosted_or_remembered(name, version)
         return known is not None and known.is_strict
 
+    def wants_index(self, name: str) -> bool | None:
+        """Return whether a skill's highest version asks for a text index, or None if not known."""
+        version = self.last_version(name)
+        known = None if version is None else self.hosted_or_remembered(name, version)
+        return None if known is None else known.wants_index
+
     def last_version(self, name: str) -> str | None:
         """Return the highest version of a skill for which a spec is stored."""
         versions = [version for each, version in self._latest if each == name]
@@ -390,11 +399,14 @@ class Catalogue:
         self._specs[digest] = spec
         self._kept[digest] = None
         self._latest[spec.name, spec.version] = digest
+        if INDEX_TEXT.encode() in spec.input_schema:
+            self.indexed[spec.name] = None
         if len(self._kept) > SPECS_LIMIT:
             used = {d for hosts in self._hosts.values() for d in hosts.values()}
             unused = [d for d in self._kept if d not in used] or list(self._kept)
             for old in unused[: max(1, len(unused) // 2)]:
                 self._drop(old)
+            self.indexed = {name: None for name, _ in self._latest if name in self.indexed}
 
     def _drop(self, digest: bytes) -> None:
         del self._kept[digest]

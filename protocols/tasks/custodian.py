@@ -53,6 +53,7 @@ from protocols.tasks.messages import (
 from protocols.tasks.paging.backlog import Backlog
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.pager import Pager
+from protocols.tasks.paging.text_indexer import Indexer
 from protocols.tasks.parameters import (
     MEMBERS_LIMIT,
     NEVER,
@@ -207,6 +208,7 @@ class Custodian:
             outbox,
         )
         self.erasure = Erasure(parameters, catalogue, self)
+        self.indexer = Indexer(catalogue, leaders, partitions, outbox)
         self.lists = Lists(store, partitions, catalogue)
         self.queries = Queries(
             me, store, partitions, self.lists, breakers, catalogue, pools.decisions
@@ -321,6 +323,7 @@ class Custodian:
         self.breakers.wake(mono)
         self.pools.wake(mono)
         self.pager.wake()
+        self.indexer.wake(mono)
 
     def _run_task_timers(self, now: Now) -> None:
         mono = now.monotonic_ns
@@ -448,7 +451,7 @@ class Custodian:
             self.promotion.deadline(), self.register_rows.due,
             0 if self.gate.touched or self.settlements.ready else self.gatekeeper.due,
         )  # fmt: skip
-        return min(least, self._direct.deadline(), self.pager.deadline())
+        return min(least, self._direct.deadline(), self.pager.deadline(), self.indexer.deadline())
 
     def check(self) -> None:
         """Check the invariants of all parts."""

@@ -132,6 +132,7 @@ class Failover:
         custodian.partitions.by_number[number] = partition
         custodian.loader.restore(partition, loading.tasks, loading.unreadable, now)
         custodian.pager.leadership_started(partition)
+        custodian.indexer.leadership_started(partition)
         if partition.index.exists:
             self._drop_twins_of_paged_out(number, now)
         custodian.claims.leadership_started(number, now.monotonic_ns)

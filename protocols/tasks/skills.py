@@ -81,6 +81,7 @@ class KnownSkill:
 
     Attributes:
         retention_ms: How long the skill's ended tasks are kept, or 0 for the mesh's default.
+        wants_index: Whether the text of its ended tasks is to be indexed.
     """
 
     __slots__ = (
@@ -93,6 +94,7 @@ class KnownSkill:
         "spec",
         "target_ms",
         "terms",
+        "wants_index",
     )
 
     def __init__(self, spec: SkillSpec, compile_schema: Compile) -> None:
@@ -109,11 +111,13 @@ class KnownSkill:
         parsed = json.loads(schema) if KIND in schema else None
         self.target_ms = target_of(parsed)
         self.retention_ms = _duration_of(parsed, "retention_ms")
-        self.is_strict = _is_strict(parsed)
+        self.is_strict = _is_set(parsed, "strict")
+        self.wants_index = _is_set(parsed, INDEX_TEXT)
 
 
 KIND = b'"x-mesh"'
 """The key under which an input schema holds the skill's kind and options."""
+INDEX_TEXT = "index_text"
 GROWTH_LIMIT = 1_000_000
 """The largest backoff coefficient, in thousandths: a delay grows at most a thousandfold."""
 
@@ -156,10 +160,10 @@ def _duration_of(schema: object, option: str) -> int:
     return 0
 
 
-def _is_strict(schema: object) -> bool:
+def _is_set(schema: object, option: str) -> bool:
     match schema:
-        case {"x-mesh": {"strict": True}}:
-            return True
+        case {"x-mesh": dict(options)}:
+            return options.get(option) is True
     return False
 
 

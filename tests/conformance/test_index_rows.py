@@ -3,7 +3,8 @@
 from protocols.machine import SECOND_NS
 from protocols.tasks.replication import index
 from protocols.tasks.replication.index import PagedOut, entry_key, listed_key
-from protocols.tasks.stored.facets import Kind, children_range, facet
+from protocols.tasks.replication.kinds import Kind
+from protocols.tasks.stored.facets import children_range, facet
 from protocols.wire import encode
 from tests.protocols.tasks.mesh import hanging, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import founded

@@ -173,6 +173,8 @@ class Erasure:
     def _remove(self, tasks: list[Task], now: Now) -> None:
         if tasks[0].partition == LOCAL:
             self._outbox.persist(TasksErasedRecorded(tuple([t.id for t in tasks])), sync=True)
+        else:
+            self._partitions.by_number[tasks[0].partition].text.clean_soon()
         self._announce(tasks)
         self._store.erase(tasks, now.monotonic_ns)
         for task in tasks:

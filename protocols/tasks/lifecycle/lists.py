@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.messages import Selection, TasksWanted
 from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT, LISTED_LIMIT
-from protocols.tasks.replication.index import PagedOut
+from protocols.tasks.replication.index import PagedOut, Position
+from protocols.tasks.replication.kinds import Kind
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.schedule import is_schedule
@@ -19,8 +20,7 @@ from protocols.tasks.state.selection import selected
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.tasks.state.text_search import TextSearch
-from protocols.tasks.stored.facets import Kind
-from protocols.tasks.stored.listing import CANDIDATES_LIMIT, Listing, Position
+from protocols.tasks.stored.listing import CANDIDATES_LIMIT, Listing
 from protocols.tasks.stored.reading import peek, peek_anywhere
 
 Listed = tuple[Task, PagedOut | None]

@@ -25,13 +25,14 @@ from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.records import Redriven, TasksRedrivenRecorded
+from protocols.tasks.replication.index import Position
+from protocols.tasks.replication.kinds import Kind
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import CLIENT, TaskStore
 from protocols.tasks.state.task import DEAD, FAILED, UNDECIDED, Task
-from protocols.tasks.stored.facets import Kind
-from protocols.tasks.stored.listing import Listing, Position
+from protocols.tasks.stored.listing import Listing
 
 BUSY_RETRY_NS = 100 * MILLISECOND_NS
 REMEMBERED_NS = 10 * SECOND_NS

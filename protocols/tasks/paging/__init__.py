@@ -8,4 +8,7 @@ See docs/protocols/paging.md. `stored/` reads such tasks without loading them.
     entries.py    what the index (`replication/index.py`) says of a task that is paged out
     loading.py    makes tasks in memory of rows
     expiry.py     deletes ended tasks
+
+    text_indexer.py      builds, cleans and deletes the text indexes (`replication/text_rows.py`)
+    segment_builder.py   collects the signatures of one segment of such an index
 """

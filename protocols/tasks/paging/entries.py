@@ -7,13 +7,13 @@ from protocols.tasks.lifecycle.redrive_plan import has_undo_left
 from protocols.tasks.messages import NIL, OPEN
 from protocols.tasks.replication import index
 from protocols.tasks.replication.index import PagedOut, entry_key, listed_key
+from protocols.tasks.replication.kinds import Kind
 from protocols.tasks.replication.partition import Partition
-from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.questions import ABOUT_LIMIT, Questions
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.tasks.state.waiting import awaits
-from protocols.tasks.stored.facets import Kind, children_range, facet
+from protocols.tasks.stored.facets import children_range, facet
 from protocols.wire import encode
 
 OTHERS_LIMIT = 1024
@@ -28,8 +28,7 @@ def describe(
     envelope, steps = task.envelope, task.steps
     others = () if at % OTHERS_LIMIT else family[at + 1 : at + 1 + OTHERS_LIMIT]
     ranges = [facet("tag", *tag) for tag in envelope.tags]
-    is_workflow = envelope.is_workflow and envelope.skill != PEOPLE
-    ranges.append(Kind(task.state, not envelope.parent, is_workflow, envelope.skill).range())
+    ranges.append(Kind.of_task(task).range())
     if task.key and not drawn_hint(task.key):
         ranges.append(facet("key", task.key))
     if envelope.principal:
@@ -38,6 +37,8 @@ def describe(
         ranges.append(facet("warned"))
     listed = [listed_key(each, task.accepted_wall, task.id) for each in ranges]
     entries = dict.fromkeys(() if envelope.stands_for else listed, b"")
+    if not envelope.stands_for:
+        partition.text.add(task)
     for parent in (envelope.parent, *[asker for asker, _ in store.askers.get(task.id, ())]):
         if parent:
             order = (task.accepted_wall, partition.rank_of(task.id))

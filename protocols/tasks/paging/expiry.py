@@ -97,6 +97,6 @@ class Expiry:
                 for key, value in rows or partition.rows_of(task, paged_out):
                     partition.rows.changes[key] = None
                     sizes.append(len(value))
-                partition.index.remove(task, paged_out)
+                partition.remove_entries(task, paged_out)
         partition.index.discard(entry)
         return sizes

@@ -54,7 +54,7 @@ class Loader:
         rows = [row for each, found in family.items() for row in partition.rows_of(each, found)]
         self._custodian.partitions.loaded_bytes += sum([len(value) for _, value in rows])
         for each, found in family.items():
-            partition.index.remove(each, found)
+            partition.remove_entries(each, found)
             partition.index.set_resident(each, True)
         self.restore(partition, *partition.read(rows), now)
         for each, found in family.items():

@@ -42,6 +42,9 @@ NUMBER_LIMIT = 2**64 - 1
 _REVERSED = bytes.maketrans(bytes(range(33, 127)), bytes(range(126, 32, -1)))
 """Reverses the order of the characters that ids consist of."""
 
+Position = tuple[int, str]
+"""A place in a list: a time of acceptance, and an id."""
+
 
 class PagedOut(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """What is known of a paged-out task without reading its other rows.
@@ -95,7 +98,7 @@ def listed_key(range_: bytes, accepted_wall: int, task: str) -> bytes:
     return entry_key(range_, "", NUMBER_LIMIT - accepted_wall) + task.encode().translate(_REVERSED)
 
 
-def parsed_listed(key: bytes) -> tuple[int, str]:
+def parsed_listed(key: bytes) -> Position:
     """Return the time and the id in a key that `listed_key` has made."""
     number, name = parsed(key)
     return NUMBER_LIMIT - number, name.encode().translate(_REVERSED).decode()

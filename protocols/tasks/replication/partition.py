@@ -17,6 +17,7 @@ from protocols.tasks.replication.index import Index, PagedOut
 from protocols.tasks.replication.rows import PartitionRows, Rows
 from protocols.tasks.replication.snapshots import kept_step, kept_steps
 from protocols.tasks.replication.tables import Ends, Forward, Row, StoredTask
+from protocols.tasks.replication.text_rows import TextRows
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.steps import MAIL, Steps
 from protocols.tasks.state.task import Task
@@ -62,6 +63,7 @@ class Partition:
         self.rows = PartitionRows(number, stored, outbox)
         self.index = Index(self.rows)
         self.feeds = Feeds(self.rows, generation)
+        self.text = TextRows(self.rows)
         self.has_forwards = False
         self.registers: dict[str, bytes] = {}
         self._written: dict[str, _Written] = {}
@@ -80,6 +82,8 @@ class Partition:
         """
         rows = self.rows
         unreadable = rows.finish_staged() + self.index.load() + self.feeds.load()
+        if self.index.exists:
+            self.text.load()
         self.has_forwards = bool(rows.first(tables.FORWARDS, 1))
         registers, self._pieces = tables.joined(dict(rows.all_before_step(tables.REGISTERS)))
         for key, value in registers.items():
@@ -234,6 +238,11 @@ class Partition:
             return b""
         return tables.HEAD + tables.INPUT if written.has_input else tables.HEAD
 
+    def remove_entries(self, task: str, paged_out: PagedOut) -> None:
+        """Take a paged-out task out of the indexes, because it is loaded or deleted."""
+        self.index.remove(task, paged_out)
+        self.text.remove(paged_out)
+
     def set_forward(self, task: str, forward: Forward | None) -> None:
         """Say which other partition has claimed an id, or that none has."""
         if forward is None:
@@ -283,6 +292,7 @@ class Partition:
         self.index.check(tasks)
         if self.index.exists:
             self.feeds.check()
+            self.text.check()
 
 
 def _digest(head: bytes) -> bytes:

@@ -21,11 +21,15 @@ TASK_BYTES = 256
 
 
 class TextSearch:
-    """One bounded scan for a text, ignoring case."""
+    """One bounded scan for a text, ignoring case.
+
+    Attributes:
+        forms: The text as it is, and as JSON writes it if that differs, with its case folded.
+    """
 
     def __init__(self, text: str, catalogue: Catalogue) -> None:
-        self._text = text.casefold()
-        self._escaped = msgspec.json.encode(text).decode()[1:-1].casefold()
+        escaped = msgspec.json.encode(text).decode()[1:-1]
+        self.forms = tuple(dict.fromkeys((text.casefold(), escaped.casefold())))
         self._catalogue = catalogue
         self._is_open: dict[tuple[str, str], bool] = {}
         self._left = SEARCHED_BYTES
@@ -37,27 +41,46 @@ class TextSearch:
 
     def finds(self, task: Task) -> bool:
         """Return whether a task contains the text."""
-        words = (
-            f"{task.id}\n{task.key}\n{task.envelope.skill}\n{task.progress}\n"
-            f"{task.error_kind}: {task.error_message}"
-        )
         self._left -= TASK_BYTES + len(task.progress) + len(task.error_message)
-        if self._text in words.casefold():
+        if self.forms[0] in _words_of(task):
             return True
-        return self._may_read(task) and (self._is_in(task.input) or self._is_in(task.value))
+        is_open = self.may_read(task.envelope.skill, task.envelope.version)
+        return is_open and (self._is_in(task.input) or self._is_in(task.value))
 
-    def _may_read(self, task: Task) -> bool:
-        skill = (task.envelope.skill, task.envelope.version)
-        if skill not in self._is_open:
-            self._is_open[skill] = not any(marked_schemas(self._catalogue, *skill))
-        return self._is_open[skill]
+    def may_read(self, skill: str, version: str) -> bool:
+        """Return whether the inputs and results of a skill are searched."""
+        if (skill, version) not in self._is_open:
+            self._is_open[skill, version] = has_open_values(self._catalogue, skill, version)
+        return self._is_open[skill, version]
 
     def _is_in(self, value: msgspec.Raw) -> bool:
-        if len(value) > VALUE_BYTES or value == NIL:
-            return False
-        self._left -= len(value)
-        try:
-            written = msgspec.json.encode(msgspec.msgpack.decode(value)).decode().casefold()
-        except (msgspec.MsgspecError, TypeError, ValueError, RecursionError):
-            return False
-        return self._escaped in written or self._text in written
+        written = _written(value)
+        self._left -= len(value) if len(value) <= VALUE_BYTES and value != NIL else 0
+        return self.forms[0] in written or self.forms[-1] in written
+
+
+def has_open_values(catalogue: Catalogue, skill: str, version: str) -> bool:
+    """Return whether a skill is known to mark nothing as sensitive."""
+    return not any(marked_schemas(catalogue, skill, version))
+
+
+def searched_text(task: Task, with_values: bool) -> str:
+    """Return everything in which a `TextSearch` looks for its `forms`."""
+    values = (task.input, task.value) if with_values else ()
+    return "\n".join((_words_of(task), *map(_written, values)))
+
+
+def _words_of(task: Task) -> str:
+    return (
+        f"{task.id}\n{task.key}\n{task.envelope.skill}\n{task.progress}\n"
+        f"{task.error_kind}: {task.error_message}"
+    ).casefold()
+
+
+def _written(value: msgspec.Raw) -> str:
+    if len(value) > VALUE_BYTES or value == NIL:
+        return ""
+    try:
+        return msgspec.json.encode(msgspec.msgpack.decode(value)).decode().casefold()
+    except (msgspec.MsgspecError, TypeError, ValueError, RecursionError):
+        return ""
