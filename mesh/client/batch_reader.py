@@ -3,12 +3,15 @@
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from mesh.client.core import CHUNK, CHUNK_BYTES, ClientCore, ClientTask, Submission
+from mesh.client.core import ClientCore, ClientTask, Submission
 from mesh.client.outcome import error_of
 from mesh.local.errors import BatchRefused, Refused
 from mesh.local.messages import NIL, SettledTask
 from mesh.local.options import typed
 
+BATCH, BATCH_BYTES = 128, 256 * 1024
+"""The tasks and bytes of inputs in one batch. Larger batches are not accepted any faster, and a
+peer needs more memory for them and answers others later."""
 FILL_S = 0.02
 """How long a batch waits for slow inputs before it is sent with those that it has."""
 
@@ -61,7 +64,7 @@ class BatchReader:
                 if entry.outcome is not None:
                     break
                 self.is_slow = self._core.clock() > until
-                if len(batch) == CHUNK or size >= CHUNK_BYTES or self.is_slow:
+                if len(batch) == BATCH or size >= BATCH_BYTES or self.is_slow:
                     return batch
         except Exception as error:  # noqa: BLE001  # It is raised once all batches are answered.
             self.error = error

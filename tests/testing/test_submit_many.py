@@ -28,7 +28,7 @@ async def letters(ctx: Context):
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch):
     monkeypatch.setattr(core, "CHUNK", CHUNK)
-    monkeypatch.setattr("mesh.client.batch_reader.CHUNK", CHUNK)
+    monkeypatch.setattr("mesh.client.batch_reader.BATCH", CHUNK)
     monkeypatch.setattr(core, "FOLLOWED_LIMIT", 3)
 
 
