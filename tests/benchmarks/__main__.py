@@ -37,6 +37,8 @@ BENCHMARKS = (
     "page",
     "rivals",
 )
+SOAKS = ("steady",)
+"""These take an hour, and run only when they are named."""
 
 OPTIONS = (
     ("beside", Path, "replication: another checkout with a .venv, measured in turns with this one"),
@@ -46,6 +48,7 @@ OPTIONS = (
     ("peers", int, "page: how many peers, else 20"),
     ("tasks", int, "page, backlog, text_search: how many tasks they keep, else 100,000"),
     ("workflows", int, "backlog: how many suspended workflows there are, else none"),
+    ("minutes", int, "steady: how long it runs, else 60"),
 )
 """Of single benchmarks, whose `run` takes them by name."""
 
@@ -53,14 +56,15 @@ OPTIONS = (
 def main() -> None:
     """See the module."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(BENCHMARKS))
+    known = (*BENCHMARKS, *SOAKS)
+    parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
     parser.add_argument("--json", action="store_true", help="one object per figure")
     for flag, kind, text in OPTIONS:
         parser.add_argument(f"--{flag}", type=kind, metavar=kind.__name__.upper(), help=text)
     options = parser.parse_args()
-    unknown = [name for name in options.names if name not in BENCHMARKS]
+    unknown = [name for name in options.names if name not in known]
     if unknown:
-        parser.error(f"no such benchmark: {', '.join(unknown)}; there are {', '.join(BENCHMARKS)}")
+        parser.error(f"no such benchmark: {', '.join(unknown)}; there are {', '.join(known)}")
     for name in options.names or BENCHMARKS:
         print(f"# {name}", file=sys.stderr, flush=True)
         run = importlib.import_module(f"tests.benchmarks.{name}").run

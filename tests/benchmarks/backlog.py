@@ -63,7 +63,7 @@ def run(tasks: int = 100_000, workflows: int = 0) -> Iterator[Figure]:
         agent.write_text(AGENT)
         with local_mesh(PEERS, [str(agent)]) as (folder, up):
             time.sleep(2)
-            idle = _memory_mb(up)
+            idle = memory_mb(up)
             yield Figure("memory of three idle peers", idle, "MB")
             with Client(dir=folder) as client, _pinging(folder) as longest:
                 if workflows:
@@ -147,12 +147,13 @@ def _since(began: float) -> float:
 
 
 def _memory(up: dict, idle_mb: float) -> Iterator[Figure]:
-    yield Figure("memory over idle, at once", _memory_mb(up) / idle_mb, "")
+    yield Figure("memory over idle, at once", memory_mb(up) / idle_mb, "")
     time.sleep(QUIET_S)
-    yield Figure(f"the same {QUIET_S} s later", _memory_mb(up) / idle_mb, "", "< 2")
+    yield Figure(f"the same {QUIET_S} s later", memory_mb(up) / idle_mb, "", "< 2")
 
 
-def _memory_mb(up: dict) -> float:
+def memory_mb(up: dict) -> float:
+    """Return the proportional set size of the peers that `mesh up` has printed."""
     return sum(psutil.Process(peer["pid"]).memory_full_info().pss for peer in up["peers"]) / 2**20
 
 
