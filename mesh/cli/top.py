@@ -20,6 +20,7 @@ MEDIAN_OVER_S = 10.0
 ASK_S = 0.5
 WARNINGS_KEPT = 50
 MIB = 1024 * 1024
+MILLION = 1_000_000
 WIDE = 1000
 NAME_COLUMNS = 8
 TABLE_COLUMNS = 78
@@ -27,7 +28,7 @@ TABLE_COLUMNS = 78
 Columns = tuple[tuple[str, str, int], ...]
 COLUMNS = (
     ("name", "PEER", NAME_COLUMNS), ("state", "STATE", 7), ("load_ms", "LOAD", 7),
-    ("busy", "SLOTS", 7), ("waiting", "QUEUE", 6), ("open", "OPEN", 6),
+    ("busy", "SLOTS", 7), ("queue", "QUEUE", 6), ("open", "OPEN", 6),
     ("done_per_s", "TASKS/S", 7), ("p50_ms", "P50", 8), ("cpu_percent", "CPU", 5),
     ("memory_mb", "MEMORY", 8),
 )  # fmt: skip
@@ -49,10 +50,11 @@ def top(
 ) -> None:
     """Watch the local peers live: state, slots, queue, throughput, latency, memory and CPU.
 
-    LOAD is the time that a peer needs to work off its queue. SLOTS is how many of its slots are
-    busy, and QUEUE is the number of jobs waiting there. OPEN is the number of unfinished tasks that
-    it leads. TASKS/S and P50 are the throughput and the median latency of the tasks that it leads,
-    from acceptance to end. CPU and MEMORY include the peer's workers.
+    LOAD is the time that a peer needs for the jobs that it has. SLOTS is how many of its slots are
+    busy. QUEUE counts the tasks that wait there: in the queues that it leads, also on disk, and for
+    its own slots. OPEN is the number of unfinished tasks that it leads. TASKS/S and P50 are the
+    throughput and the median latency of the tasks that it leads, from acceptance to end. CPU and
+    MEMORY include the peer's workers.
 
     A wide terminal also shows how many partitions the peer LEADS, how many REPLICAS it has, and
     their largest LAG in log entries.
@@ -164,7 +166,7 @@ class Watch:
 
 
 def _row_of(name: str, peer: str, state: str) -> dict[str, Any]:
-    keys = ("load_ms", "slots", "running", "waiting", "open", "done_per_s", "p50_ms")
+    keys = ("load_ms", "slots", "running", "waiting", "queued", "open", "done_per_s", "p50_ms")
     row: dict[str, Any] = {"name": name, "id": peer, "state": state, **dict.fromkeys(keys)}
     return {**row, "memory_mb": None, "cpu_percent": None}
 
@@ -211,6 +213,8 @@ def _cell(key: str, row: dict[str, Any]) -> str:
     if key == "busy":
         return f"{row['running']}/{row['slots']}" if row["slots"] is not None else ""
     value = row.get(key)
+    if key == "queue" and row["waiting"] is not None:
+        value = row["waiting"] + (row.get("queued") or 0)
     if value is None:
         return ""
     match key:
@@ -218,6 +222,8 @@ def _cell(key: str, row: dict[str, Any]) -> str:
             return _duration(float(value))
         case "done_per_s":
             return f"{value:.1f}" if value < 100 else f"{value:.0f}"
+        case "queue" | "open" if value >= MILLION:
+            return f"{value / MILLION:.1f}M"
         case "cpu_percent":
             return f"{value:.0f}%"
         case "memory_mb":

@@ -32,6 +32,11 @@ WORK = (
     ("running", "mesh_jobs_running", "Number of task attempts that are running at the peer."),
     ("waiting", "mesh_jobs_waiting", "Number of task attempts that wait for a slot at the peer."),
     (
+        "queued",
+        "mesh_tasks_queued",
+        "Number of tasks that the peer leads and that wait in a queue, in memory or on disk.",
+    ),
+    (
         "open",
         "mesh_tasks_open",
         "Number of unfinished tasks that the peer leads, including its unreplicated tasks.",

@@ -310,6 +310,11 @@ class Tasks:
         return self._store.open_tasks + self._custodian.lists.paged_out_undecided()
 
     @property
+    def queued(self) -> int:
+        """How many of those are due, and wait in a queue here, in memory or on disk."""
+        return self._custodian.lists.queued()
+
+    @property
     def importing(self) -> int:
         """How many tasks are on their way from the local store into their partitions."""
         promotion = self._custodian.promotion

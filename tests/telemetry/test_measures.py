@@ -76,6 +76,11 @@ def row(name: str, **fields: Any) -> dict[str, Any]:
     return {"name": name, "id": name, "state": "alive", **values, **more, **fields}
 
 
+def test_the_queue_of_a_peer_has_the_tasks_that_it_leads_and_its_own_jobs() -> None:
+    rows = [row("a", waiting=2, queued=700, open=705), row("b", waiting=0, queued=2_500_000)]
+    assert [line.split()[2:] for line in table(rows)[1:]] == [["702", "705"], ["2.5M"]]
+
+
 def test_a_screen_fits_whatever_the_numbers() -> None:
     rows = [
         row("peer-1"),

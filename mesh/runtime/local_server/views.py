@@ -205,6 +205,7 @@ class Views:
         busy = self._core.tasks.occupancy
         return {
             "open": self._core.tasks.kept_undecided,
+            "queued": self._core.tasks.queued,
             "slots": sum(each.slots for each in busy),
             "running": sum(each.running for each in busy),
             "waiting": sum(each.waiting for each in busy),

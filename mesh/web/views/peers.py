@@ -188,10 +188,11 @@ def _peer(peer: Peer) -> Row:
 
 def _load(peer: Peer) -> Cell:
     if work := peer.get("work"):
+        queued = work["waiting"] + work.get("queued", 0)
         return {
             "text": f"{work['running']} of {counted(work['slots'], 'slot')}",
             "bar": work["running"] / max(1, work["slots"]),
-            "note": f"{work['waiting']} queued" if work["waiting"] else "",
+            "note": f"{queued:,} queued" if queued else "",
         }
     return f"{duration(peer['load_ms'] / 1000)} of pending work" if "load_ms" in peer else ""
 

@@ -18,7 +18,7 @@ from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.schedule import is_schedule
 from protocols.tasks.state.selection import selected
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.task import ACCEPTED, UNDECIDED, Task
 from protocols.tasks.state.text_search import TextSearch
 from protocols.tasks.stored.listing import CANDIDATES_LIMIT, Listing
 from protocols.tasks.stored.reading import peek, peek_anywhere
@@ -47,6 +47,12 @@ class Lists:
     def paged_out_undecided(self) -> int:
         """Return how many paged-out tasks have not ended."""
         return self._listing.count(lambda kind: kind.state in UNDECIDED)
+
+    def queued(self) -> int:
+        """Return how many tasks, in memory or paged out, are due and wait to be sent to a peer."""
+        accepted = [task for task in self._store.tasks.values() if task.state == ACCEPTED]
+        in_memory = sum([not (task.envelope.stands_for or is_schedule(task)) for task in accepted])
+        return in_memory + self._listing.count(lambda kind: kind.state == ACCEPTED)
 
     def page(self, wanted: TasksWanted) -> Page:
         """Return the tasks that a peer has asked for."""

@@ -3,8 +3,9 @@
 import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.bounds import Terms
 from protocols.tasks.parameters import TaskParameters
-from tests.protocols.tasks.mesh import echo, skill, spec
+from tests.protocols.tasks.mesh import echo, hanging, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.paged import in_memory, is_paged_out, little_memory
 
@@ -74,3 +75,11 @@ def test_large_inputs_shrink_the_window():
     tasks = made.submit("a", *[spec(value="x" * 5000)] * 12)
     assert sum(is_paged_out(made, task) for task in tasks) >= 6
     assert order_of_starts(made, tasks) == list(range(12))
+
+
+def test_the_depth_of_the_queue_counts_due_tasks_in_memory_and_on_disk():
+    made = founded(hanging, hosted=ONE_SLOT, parameters=little_memory())
+    made.submit("a", *[spec()] * 30, *[spec(terms=Terms(delay_ms=10**6))] * 3)
+    made.run(SECOND_NS)
+    waiting = made.listed("a", states=("accepted",)).views
+    assert made["a"].tasks.queued == len(waiting) > 20 > in_memory(made)
