@@ -1,5 +1,6 @@
 """The output of `mesh why`: a task's history and timings, or a ballot and its voters."""
 
+import time
 from pathlib import Path
 from typing import Any
 
@@ -179,6 +180,8 @@ def spent(folder: Path, story: dict[str, Any]) -> dict[str, Any]:
 
     found = finding.below(folder, story["task"])
     whole = stories.from_view(story, found.tasks.get(story["task"]))
+    if not whole.settled_us:
+        whole.seen_us = time.time_ns() // 1000
     lots = {**found.lots, **stories.lots_from_view(story)}
     children = costs.children_of(found.tasks.values())
     steps = costs.path(whole, lots, children)

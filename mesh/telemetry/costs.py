@@ -29,6 +29,8 @@ WITHOUT_MEASURE = ("crashed", "timeout", "cancelled", "lost")
 DEPTH_LIMIT = 32
 ORDERLY_US = 2_000
 """The microseconds by which a child may seem to end after its parent, due to message latency."""
+PLACING_US = 1_000
+"""A task that gets its slot this soon after the auction has not waited for it."""
 
 
 class Step(msgspec.Struct, frozen=True):
@@ -90,7 +92,7 @@ def _end_of(story: TaskStory) -> int:
     if story.settled_us:
         return story.settled_us
     ends = [max(attempt.sent_us, attempt.ended_us) for attempt in story.attempts.values()]
-    return max([story.begin_us, story.accepted_us, *ends])
+    return max([story.begin_us, story.accepted_us, story.seen_us, *ends])
 
 
 class _Path:
@@ -144,14 +146,14 @@ class _Path:
 
         until(story.accepted_us, RECORDING)
         attempts = [story.attempts[number] for number in sorted(story.attempts)]
-        for index, attempt in enumerate(attempts):
+        idle = QUEUEING
+        for attempt in attempts:
             lot = self._lots.get(attempt.lot)
-            idle = QUEUEING if not index else PAUSING
-            if index and attempts[index - 1].status == "away":
-                idle = PUT_AWAY
             if lot is not None and here <= lot.cleared_us <= attempt.sent_us:
                 until(lot.opened_us, idle)
                 until(lot.cleared_us, AUCTION)
+                if attempt.placed_us - lot.cleared_us > PLACING_US:
+                    until(attempt.placed_us, QUEUEING)
                 until(attempt.sent_us, RECORDING)
             else:
                 until(attempt.sent_us, idle)
@@ -161,7 +163,8 @@ class _Path:
                 self._away(story, attempt, here, taken, depth)
                 here = taken
                 until(ended, RECORDING, attempt.number)
-        until(end, QUEUEING if not attempts else RECORDING)
+            idle = PUT_AWAY if attempt.status == "away" else PAUSING
+        until(end, RECORDING if attempts and story.settled_us else idle)
 
     def _away(
         self, story: TaskStory, attempt: AttemptStory, sent: int, taken: int, depth: int

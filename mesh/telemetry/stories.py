@@ -68,6 +68,8 @@ class AttemptStory(msgspec.Struct):
     status: str = ""
     message: str = ""
     ran: Ran | None = None
+    placed_us: int = 0
+    """When the leader gave it a slot, before writing that to disk, or 0 if unknown."""
 
 
 class TaskStory(msgspec.Struct):
@@ -114,6 +116,8 @@ class TaskStory(msgspec.Struct):
     target_ms: int = 0
     took_us: int = 0
     """The latency, in microseconds, that the leader compared with `target_ms`."""
+    seen_us: int = 0
+    """When its leader last said that it had not ended, or 0 if that is unknown."""
 
     @property
     def begin_us(self) -> int:
@@ -143,6 +147,8 @@ class LotStory(msgspec.Struct):
     units: int
     bids: int
     trace: str
+    first_used_us: int = 0
+    """When the first attempt was sent to one of its slots, or 0 if that is unknown."""
 
 
 class Stories:
@@ -192,6 +198,8 @@ class Stories:
                 self.tasks.popitem(last=False)
 
     def _started(self, writer: str, at: int, event: Event) -> None:
+        if (lot := self.lots.get(event["lot"])) is not None:
+            lot.first_used_us = lot.first_used_us or at
         for task, number in zip(event["tasks"], event["attempts"], strict=True):
             story = self.tasks.get(task)
             if story is None:
@@ -199,6 +207,8 @@ class Stories:
             story.state = "running"
             ran = self._early.pop((task, number), None)
             attempt = AttemptStory(number, event["peer"], event["lot"], at, ran=ran)
+            if lot is not None and lot.first_used_us < at:
+                attempt.placed_us = at  # It has waited for a slot that another task had.
             _end_put_away(attempt)
             story.attempts[number] = attempt
 
@@ -379,6 +389,7 @@ def from_view(view: Mapping[str, Any], logged: TaskStory | None) -> TaskStory:
             taken_us=taken,
             status=row["status"],
             message=row["message"],
+            placed_us=_micros(row["started"]),
         )
         seen = logged.attempts.get(attempt.number) if logged is not None else None
         if seen is not None:

@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import msgspec
 import pytest
@@ -60,6 +61,35 @@ def test_each_stretch_of_a_task_has_its_name() -> None:
         ("a", "recording", 92, 10),
     ]
     assert sum(costs.sums(steps).values()) == costs.whole_us(story) == 102 * MS
+
+
+def test_the_wait_for_a_slot_that_an_earlier_task_had_is_queueing() -> None:
+    cleared = {
+        "lot": "l", "skill": "work", "opened_wall_ns": 0, "cleared_wall_ns": 10**8, "awarded": 1,
+        "units": 2, "bids": [], "trace": "",
+    }  # fmt: skip
+    events = [
+        ("tasks.accepted", 0.0, {"skill": "work", "trace": "t" * 32, "tasks": ["a", "b"]}),
+        ("auction.lot-cleared", 0.1, cleared),
+        ("tasks.attempts-started", 0.2, {"peer": "p", "lot": "l", "tasks": ["a"], "attempts": [1]}),
+        ("tasks.attempts-started", 9.0, {"peer": "p", "lot": "l", "tasks": ["b"], "attempts": [1]}),
+    ]
+    stories = Stories()
+    for name, time, fields in events:
+        stories.take(LoggedEvent(time, "p", {"event": name, **fields}, "info"))
+    first, second = (costs.sums(costs.path(stories.tasks[t], stories.lots, {})) for t in "ab")
+    assert first == {"auction": 100 * MS, "recording": 100 * MS}
+    assert second == {"auction": 100 * MS, "queueing": 8900 * MS}
+
+
+@pytest.mark.parametrize(("status", "phase"), [("", "queueing"), ("away", "put away")])
+def test_the_path_of_a_task_that_still_waits_reaches_up_to_now(tmp_path, status, phase) -> None:
+    view = recorded.view() | {"task": "other", "settled": None, "state": "waiting"}
+    view["history"] = [view["history"][0] | {"status": status}] if status else []
+    with mock.patch("time.time_ns", return_value=int((view["accepted"] + 3600) * 1e9)):
+        spending = spent(recorded.folder(tmp_path), view)
+    assert spending["path"][-1]["step"] == phase
+    assert spending["costs"][phase] == pytest.approx(3_600_000, rel=0.01)
 
 
 def test_a_workflow_that_waits_for_people_is_put_away() -> None:
