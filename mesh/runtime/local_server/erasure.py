@@ -22,6 +22,7 @@ from protocols.tasks.events import TasksListed, TaskView
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import EraseTold, EraseWanted, RunAnswer, Selection, TaskId
 from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT
+from protocols.tasks.workflows.forks import FORK_KEY
 
 FIRST_REQUEST = 1 << 41
 """No other service numbers its lists from here on."""
@@ -70,13 +71,15 @@ class ErasureService:
                 )
             for task, part in reversed(parts.items()):
                 await self._erase(task, part)
+        key = parts[asked.task].key
+        is_fork = FORK_KEY.match(key) is not None  # No caller has submitted that key.
         return {
             "task": asked.task,
             "erased": not asked.dry_run,
             "tasks": sum(part.tasks for part in parts.values()),
             "kept": list(dict.fromkeys(task for part in parts.values() for task in part.kept)),
-            "key": parts[asked.task].key or None,
-            "keys": sum(part.keys for part in parts.values()),
+            "key": None if is_fork else key or None,
+            "keys": sum(part.keys for part in parts.values()) - is_fork,
             "wait_s": wait_ms / 1000,
         }
 

@@ -5,6 +5,7 @@ request that comes again finds its task. The original is not changed. `fork_plan
 steps.
 """
 
+import re
 from collections.abc import Callable
 from itertools import islice
 
@@ -41,6 +42,8 @@ from protocols.tasks.workflows.fork_plan import is_repeatable, split_history, un
 from protocols.wire import encode
 
 FORKED_FROM = "forked_from"
+FORK_KEY = re.compile(r"fork/[^/]{10,}/")
+"""The start of the key that a fork is given, which has the id of its original."""
 """The tag that names the original of a fork."""
 INHERITED_LIMIT = 10_000
 INHERITED_BYTES = 16 * 1024 * 1024
