@@ -2,7 +2,6 @@
 
 import math
 import sys
-import time
 from collections.abc import Iterator
 from typing import Annotated, Any
 
@@ -38,17 +37,16 @@ def erase(
 
     with Client(dir=folder) as client:
         try:
-            told = client.ask("erase", {"task": task_id, "dry_run": True})
+            told = client.erase(task_id, dry_run=True)
             if not dry_run:
                 if sys.stdin.isatty() and not yes:
                     _confirm(told)
                 if wait_s := told["wait_s"]:
                     say(
-                        f"waiting {math.ceil(wait_s)} s: a run with an idempotency key is kept for "
-                        "a minute after its end"
+                        f"waiting {math.ceil(wait_s)} s: a fork, or a run with an idempotency key, "
+                        "is kept for a minute after its end"
                     )
-                    time.sleep(wait_s)
-                told = client.ask("erase", {"task": task_id})
+                told = client.erase(task_id)
         except Refused as error:
             is_unknown = error.kind in ("OutcomeUnknown", "UnknownTask", "Unavailable")
             start = "" if is_unknown else f"task {task_id} is not erased: "

@@ -2,6 +2,7 @@
 
 import secrets
 import sys
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -44,25 +45,21 @@ def fork(
     from mesh.client import Client, Refused
     from mesh.local.fork_wording import consequences
 
-    wanted = {
-        "task": task_id,
-        "place": place,
-        "version": version,
-        "key": key or secrets.token_hex(),
-    }
+    key = key or secrets.token_hex()
     with Client(dir=folder) as client:
+        start_fork = partial(client.options(key=key).fork, task_id, place, version=version)
         try:
-            told = client.ask("fork", {**wanted, "dry_run": True})
+            told = start_fork(dry_run=True)
             if told["task"]:
                 say("this key has forked the run before")
             else:
                 say("\n".join(map(line_of, consequences(told))))
             if not (dry_run or told["task"]):
                 repeat = repeat or (bool(told["unrepeatable"]) and _confirmed())
-                told = client.ask("fork", {**wanted, "repeat": repeat})
+                told = start_fork(repeat=repeat)
         except Refused as error:
             is_unknown = error.kind == "OutcomeUnknown"
-            advice = f" with --key {wanted['key']}" if is_unknown else ""
+            advice = f" with --key {key}" if is_unknown else ""
             start = "" if is_unknown else f"task {task_id} is not forked: "
             fail_refused(error.kind, line_of(f"{start}{error.message}{advice}"))
     if as_json:

@@ -1,16 +1,13 @@
 """The command that shows the steps of a workflow: steps."""
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import fail_refused, json_text, line_of, print_json, say
 from mesh.cli.tasks import TaskArgument
-
-if TYPE_CHECKING:
-    from mesh.client import Client
 
 LINE_LIMIT = 200
 """How many characters of a value or an error are shown in the list of all steps."""
@@ -30,30 +27,22 @@ def steps(
     The steps are listed in the order in which they began. Sensitive values are masked.
     """
     from mesh.client import Client, Refused
+    from mesh.telemetry.step_titles import ALL_MASKED
 
     with Client(dir=folder) as client:
         try:
             if not as_json and not place:
                 print(line_of(_heading(client.task(task_id))))
-            for step in _read(client, task_id, place):
-                if as_json:
-                    print_json(step)
-                else:
-                    print(*map(line_of, _lines(step, is_whole=bool(place))), sep="\n")
+            found = client.steps(task_id, place)
         except Refused as error:
             fail_refused(error.kind, line_of(error.message))
-
-
-def _read(client: "Client", task: str, place: str) -> Iterator[dict[str, Any]]:
-    from mesh.telemetry.step_titles import ALL_MASKED
-
-    page = client.ask("steps", {"task": task, "place": place})
-    if page["all_masked"] and page["steps"]:
+    if found and found.all_masked:
         say(ALL_MASKED)
-    yield from page["steps"]
-    while page["next"]:
-        page = client.ask("steps", {"task": task, "after": page["next"]})
-        yield from page["steps"]
+    for step in found:
+        if as_json:
+            print_json(step)
+        else:
+            print(*map(line_of, _lines(step, is_whole=bool(place))), sep="\n")
 
 
 def _heading(task: dict[str, Any]) -> str:

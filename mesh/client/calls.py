@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, ParamSpec, Self, TypeV
 
 from mesh import local
 from mesh.client.batches import submit_all
-from mesh.client.core import Awaited, ClientCore, ClientTask, Question, Relay
+from mesh.client.core import OUTCOME_UNKNOWN, Awaited, ClientCore, ClientTask, Question, Relay
 from mesh.client.mapping import WINDOW, MapWindow
 from mesh.client.moves import UNSETTLED, Move, Progress
 from mesh.client.outcome import Outcome, outcome_of, value_of
@@ -26,6 +26,7 @@ from mesh.client.waiting import (
     submit_and_wait,
     wait_for_end,
 )
+from mesh.limits import DRAWN_MARK
 from mesh.local.codec import encode_arguments
 from mesh.local.deciding import Decision, decision_of, wanted
 from mesh.local.errors import (
@@ -48,7 +49,7 @@ from mesh.local.messages import Ask, Cancel, LocalMessage, Ping, SettledTask
 from mesh.local.options import Backoff, Options, SkillLike, skill_named, typed
 from mesh.local.replication import unheard
 from mesh.local.schedules import LISTED, SCHEDULE, schedule_changes, schedule_input, schedule_row
-from mesh.local.searching import MeshList, Moment, TaskPage, page_of, selection
+from mesh.local.searching import MeshList, Moment, StepList, TaskPage, page_of, selection
 from mesh.local.streams import PARTS, StreamReader
 from mesh.local.values import decode_value, encode_inputs
 
@@ -73,6 +74,8 @@ BUSY_S = 30.0
 LOOK_S = 0.05
 """After so long it is asked again what was not known yet."""
 TASK_ID_LIMIT = 64
+ERASE_BUSY_S = 90.0
+"""How long an erasure waits for a run that is still kept because of its key."""
 REPLAY_PATIENCE_S = 120.0
 """How long the home peer may take over one request of a move, which includes a replay."""
 COMPENSATING = "compensating"
@@ -1031,6 +1034,97 @@ class Calls:
         history = read_history(self._ask_board, task, sensitive=sensitive)
         return with_blobs(self._ask_board, history)
 
+    def steps(self, task: str, place: str = "") -> StepList:
+        """Lists the steps of a workflow run in the order in which they began, as `mesh steps` does.
+
+        Args:
+            task: The run's task id. It does not matter which peer manages the task.
+            place: Lists only the step at this place.
+
+        Returns:
+            A list with a dict for each step, which has its ``place``, ``kind``, ``name``,
+            ``state``, ``arguments``, ``value``, ``error`` and times. Sensitive values are masked.
+
+        Raises:
+            Refused: ``UnknownTask``, ``UnknownStep`` or ``Unavailable``.
+        """
+        wanted = {"task": typed("task", task, str)}
+        page = self.ask("steps", {**wanted, "place": typed("place", place, str)})
+        steps = StepList(page["steps"], all_masked=page["all_masked"])
+        while page["next"]:
+            page = self.ask("steps", {**wanted, "after": page["next"]})
+            steps += page["steps"]
+            steps.all_masked = steps.all_masked or page["all_masked"]
+        return steps
+
+    def fork(
+        self,
+        task: str,
+        place: str,
+        *,
+        version: str = "",
+        repeat: bool = False,
+        dry_run: bool = False,
+    ) -> dict[str, Any]:
+        """Starts a new run that takes the steps before a place from the record of a workflow run.
+
+        The original is not changed. With ``options(key=…)``, each key forks a run only once.
+
+        Args:
+            task: The original's task id.
+            place: The place of the first step to run again, as `steps` lists it.
+            version: The version to run, or ``"latest"``. The default is the original's.
+            repeat: Whether steps with ``repeatable=False`` may run again.
+            dry_run: Whether to check everything without starting anything.
+
+        Returns:
+            A dict with the keys of ``mesh fork --json``. ``task`` is the id of the new run, which
+            `handle` takes, or None after a dry run.
+
+        Raises:
+            Refused: ``Unrepeatable`` unless `repeat` is set, ``UnknownTask``, ``UnknownStep``,
+                ``NotForkable``, ``NoWorkflow``, ``NoHistory``, ``TooLarge`` or ``Unavailable``. The
+                message of ``OutcomeUnknown`` names the key with which a retry is safe.
+        """
+        # A generated key ends with a hint for the id of a task, which must not apply to a fork.
+        key = self._options.key or self._core.new_key().partition(DRAWN_MARK)[0]
+        wanted = {
+            "task": typed("task", task, str),
+            "place": typed("place", place, str),
+            "key": key,
+            "version": typed("version", version, str),
+            "repeat": typed("repeat", repeat, bool),
+            "dry_run": typed("dry_run", dry_run, bool),
+        }
+        try:
+            return dict(self.ask("fork", wanted))
+        except Refused as refused:
+            if refused.kind != OUTCOME_UNKNOWN or self._options.key:
+                raise
+            raise with_unknown_outcome(refused, f"{refused.message} with the key {key!r}") from None
+
+    def erase(self, task: str, *, dry_run: bool = False) -> dict[str, Any]:
+        """Erases an ended run and its descendants from all replicas. This cannot be undone.
+
+        A fork, or a run with an idempotency key, is kept for a minute after its end. This waits
+        until that has passed.
+
+        Args:
+            task: The run's task id.
+            dry_run: Whether to say what would be erased, without erasing anything or waiting.
+
+        Returns:
+            A dict with the keys of ``mesh erase --json``. ``tasks`` counts what is erased, and
+            ``kept`` has the ids of the children that stay because other runs share them.
+
+        Raises:
+            Refused: ``NotEnded``, ``PartOfRun``, ``Busy``, ``TooLarge``, ``UnknownTask``,
+                ``Unavailable``, or ``OutcomeUnknown``, after which erasing it again is safe.
+        """
+        wanted = {"task": typed("task", task, str), "dry_run": typed("dry_run", dry_run, bool)}
+        ask = Ask(request=0, verb="erase", arguments=encode_arguments(wanted))
+        return dict(self._request_patiently(ask, ERASE_BUSY_S, "Busy", is_repeatable=dry_run))
+
     def move(
         self,
         workflow: SkillLike,
@@ -1266,17 +1360,22 @@ class Calls:
 
     def _ask_board(self, asked: "BoardAsked") -> Any:
         ask = Ask(request=0, verb=asked.verb, arguments=encode_arguments(asked.arguments))
-        until = self._core.clock() + BUSY_S
+        answer = self._request_patiently(ask, BUSY_S, is_repeatable=asked.is_repeatable)
+        return asked.read(answer)
+
+    def _request_patiently(
+        self, ask: Ask, busy_s: float, kind: str = "", *, is_repeatable: bool
+    ) -> Any:
+        """Sends a request again for up to `busy_s`, while refusals of any or one kind say when."""
+        until = self._core.clock() + busy_s
         while True:
             try:
-                answer = self._request(ask, is_repeatable=asked.is_repeatable)
+                return self._request(ask, is_repeatable=is_repeatable)
             except Refused as refusal:
-                pause = refusal.retry_after
+                pause = refusal.retry_after if kind in ("", refusal.kind) else None
                 if pause is None or self._core.clock() + pause > until:
                     raise
                 self._transport.wait(Awaited(Question(ask), lambda: False), pause)
-            else:
-                return asked.read(answer)
 
     def _request(
         self,

@@ -31,6 +31,18 @@ class MeshList(list[dict[str, Any]]):
         self.unanswered = list(unanswered)
 
 
+class StepList(list[dict[str, Any]]):
+    """The steps of a run, with a dict for each.
+
+    Attributes:
+        all_masked: Whether all values are masked, because the sensitive ones cannot be told apart.
+    """
+
+    def __init__(self, steps: Iterable[dict[str, Any]] = (), *, all_masked: bool = False) -> None:
+        super().__init__(steps)
+        self.all_masked = all_masked
+
+
 class TaskPage(MeshList):
     """One page of tasks, newest first. It is a list with a dict for each task.
 

@@ -1,8 +1,9 @@
 """`mesh erase` on real peers."""
 
+import anyio
 import pytest
 
-from mesh.client import Refused
+from mesh.client import AsyncClient, Refused
 from tests.processes.rig import local_mesh, until
 from tests.web import help_desk
 
@@ -44,3 +45,18 @@ def test_a_run_with_a_key_says_how_long_it_is_still_kept(mesh):
             client.ask("erase", {"task": run.id})
     planned = mesh.cli("erase", run.id, "--dry-run").row
     assert (planned["key"], planned["wait_s"] > 0) == ("order-7", True)
+
+
+def test_an_asynchronous_client_reads_forks_and_erases_a_run(mesh):
+    async def main():
+        async with AsyncClient(dir=mesh.path) as client:
+            run = await client.submit("settle")
+            await run.result(60)
+            assert await client.steps(run.id) == mesh.cli("steps", run.id).rows
+            forked = (await client.fork(run.id, "2", repeat=True))["task"]
+            await client.handle(forked).result(60)
+            assert (await client.erase(run.id))["erased"]
+            return forked
+
+    planned = mesh.cli("erase", anyio.run(main), "--dry-run").row
+    assert (planned["key"], planned["keys"]) == (None, 0)
