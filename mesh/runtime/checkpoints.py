@@ -3,6 +3,9 @@
 The snapshot is captured at a moment when every record is durable (`mesh/storage/capture.py`). Its
 rows are then staged in the journal one by one, while the peer goes on appending. One small commit
 makes them the checkpoint, and what they replace is deleted in slices too.
+
+A journal that has grown at all also gets a checkpoint every `AGE_S`, which overwrites what it
+replaces. So the records of erased and forgotten tasks do not live on at a quiet peer.
 """
 
 import contextlib
@@ -19,6 +22,7 @@ from mesh.storage.capture import Capture, CaptureFailed
 from mesh.storage.journal import Journal, checkpoint_rows
 
 EVERY_S = 1.0
+AGE_S = 3600.0
 SHRUNK_BYTES = 1024 * 1024
 """When most of this many bytes of blackboard entries are gone, their memory is given back."""
 LENGTH_BYTES = 8
@@ -39,6 +43,7 @@ class Checkpoints:
         """Write a checkpoint whenever one is due, until cancelled."""
         replica, journal = self._core.board.replica, self._journal
         held = most = replica.bytes
+        overwritten, old_at = 0, trio.current_time() + AGE_S
         while True:
             groups = journal.groups
             await next_tick(EVERY_S)
@@ -48,11 +53,19 @@ class Checkpoints:
                 most = replica.bytes
             # Entries that are gone need not be read back, with all that put and deleted them.
             gone = max(0, held - replica.bytes)
-            if journal.should_checkpoint(gone, is_busy=journal.groups > groups):
-                self._driver.flush()
-                captured = replica.bytes
-                if not self._core.has_pending_records and await self.write():
-                    held = captured
+            is_old = journal.groups > overwritten and trio.current_time() >= old_at
+            if not (is_old or journal.should_checkpoint(gone, is_busy=journal.groups > groups)):
+                continue
+            self._driver.flush()
+            if self._core.has_pending_records:
+                continue
+            captured, replaced = replica.bytes, journal.groups
+            with journal.overwriting() if is_old else contextlib.nullcontext():
+                is_written = await self.write()
+            if is_written:
+                held = captured
+            if is_written and is_old:
+                overwritten, old_at = replaced, trio.current_time() + AGE_S
 
     async def write(self) -> bool:
         """Write a checkpoint of the core, which has no pending records. Return whether that worked.

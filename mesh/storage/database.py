@@ -6,9 +6,10 @@ system may have dropped the very pages that it failed to write, and a second syn
 without them.
 """
 
+import contextlib
 import os
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import msgspec
@@ -25,6 +26,8 @@ WAL_KEEP_BYTES = 16 * 1024 * 1024
 BUSY_TIMEOUT_S = 1.0
 STATEMENTS_LIMIT = 512
 """Compiled statements that a connection keeps."""
+SECURE_DELETE = ("OFF", "ON", "FAST")
+"""SQLite's modes. ``FAST`` overwrites only within pages that it writes anyway."""
 
 _ADVICE = {
     sqlite3.SQLITE_FULL: "the disk, or its quota, is full: free some space, then start it again",
@@ -99,6 +102,24 @@ class Database:
             )
         self.execute(f"PRAGMA wal_autocheckpoint={WAL_PAGES}")
         self.execute(f"PRAGMA journal_size_limit={WAL_KEEP_BYTES}")
+
+    @contextlib.contextmanager
+    def overwriting(self) -> Iterator[None]:
+        """Overwrite the pages that are freed meanwhile, and then empty the write-ahead log.
+
+        A reader that holds a snapshot for long keeps the log from being emptied.
+        """
+        before = self.secure_delete()
+        self.secure_delete("ON")
+        yield
+        self.secure_delete(before)
+        self.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+
+    def secure_delete(self, mode: str = "") -> str:
+        """Set how much of what is deleted SQLite overwrites, and return the mode in force."""
+        # SQLite applies this while it compiles, and Python keeps compiled statements by their text.
+        sql = f"PRAGMA secure_delete{mode and '='}{mode} -- {self._calls}"
+        return SECURE_DELETE[int(self.execute(sql).fetchall()[0][0])]
 
     def execute(self, sql: str, parameters: Sequence[object] = ()) -> sqlite3.Cursor:
         """Run a statement. Its result is valid until the next one."""

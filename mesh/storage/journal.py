@@ -161,6 +161,8 @@ class Journal:
     def _set_up(self, mesh: bytes, peer: bytes, page_limit: int | None) -> None:
         self._execute("PRAGMA locking_mode=EXCLUSIVE")
         self._database.use_write_ahead_log()
+        if self._database.secure_delete() == "OFF":
+            self._database.secure_delete("FAST")
         self._synced = False
         self._set_sync(True)
         if version_of(self._database) != OLD_VERSION:
@@ -353,6 +355,20 @@ class Journal:
             if not self._is_unswept:
                 self._execute(PUT_META, ("unswept", 0))
         return self._is_unswept
+
+    @contextlib.contextmanager
+    def overwriting(self) -> Iterator[None]:
+        """Overwrite on disk the rows that are deleted meanwhile.
+
+        Raises:
+            StorageFailed: The disk refused.
+        """
+        self._database.refuse_after_failure()
+        try:
+            with self._database.overwriting():
+                yield
+        except sqlite3.Error as error:
+            raise self._database.fail("overwrite old records in", error) from error
 
     def close(self) -> None:
         """Closes the file; safe after a failure, and safe twice.

@@ -194,6 +194,10 @@ class LocalReplicas:
                 self._delete(replica.stored)
             else:
                 replica.tick(now, is_stopping)
+        # One segment with each heartbeat keeps the writes short, and needs no timer of its own.
+        for replica in self.running.values():
+            if replica.expire_log(now):
+                break
 
     def wake(self, now: Instant) -> None:
         """Do what is due."""

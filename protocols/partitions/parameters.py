@@ -30,6 +30,8 @@ class PartitionParameters(msgspec.Struct, frozen=True, kw_only=True):
         log_entries: A log keeps this many applied entries for followers that fall behind.
         log_bytes: It keeps fewer if they take more than this many bytes, or more than their
             share of a small disk quota.
+        log_age_ns: Applied entries are also deleted at between one and two times this age, so
+            that deleted rows do not live on in a quiet log.
         backlog_bytes: A leader refuses commits while this many bytes wait to be applied, and a
             follower takes no entries.
         snapshot_chunk_bytes: A snapshot travels in chunks of about this size.
@@ -43,6 +45,7 @@ class PartitionParameters(msgspec.Struct, frozen=True, kw_only=True):
     starting_ns: int = 10 * SECOND_NS
     log_entries: int = 20_000
     log_bytes: int = 32 * 1024 * 1024
+    log_age_ns: int = 3600 * SECOND_NS
     backlog_bytes: int = 16 * 1024 * 1024
     snapshot_chunk_bytes: int = 512 * 1024
 

@@ -87,6 +87,10 @@ class RunningReplica:
         self._last_leader: bytes | None = None
         self._early_votes = 0
         self._early_vote_at = NEVER
+        self._marked_at, self._marked = now, record.applied.index
+        """When the applied index was last noted, and what it was."""
+        self._old = 0
+        """The entries up to this index were applied at least `log_age_ns` ago."""
 
     @property
     def has_unapplied(self) -> bool:
@@ -154,6 +158,17 @@ class RunningReplica:
         self._follow_role(now)
         if self.leadership is not None:
             self.leadership.tick(now, is_stopping)
+        if now - self._marked_at >= self._surroundings.parameters.log_age_ns:
+            self._old, self._marked, self._marked_at = self._marked, self.raft.applied_index, now
+
+    def expire_log(self, now: Instant) -> bool:
+        """Delete some old entries that no follower is catching up on. Return whether it did."""
+        index, first = self._old, self.stored.log.first_index()
+        if index >= first and self.leadership is not None:
+            index = min(index, self.leadership.needed_index(now))
+        if index >= first:
+            self.stored.expire_log(index)
+        return index >= first
 
     def hurry_election(self, now: Instant) -> None:
         """Ask for pre-votes soon, because the leader is gone or another voter has appeared.

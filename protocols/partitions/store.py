@@ -114,11 +114,14 @@ class Write(msgspec.Struct, frozen=True, tag="partitions.write", gc=False):
 
     Attributes:
         keeps_copy: Whether a copy of the whole store is first put aside for the operator.
+        overwrites: Whether the disk space that it frees is overwritten, together with the store's
+            own record of earlier writes. That is slow, so few writes ask for it.
     """
 
     operations: tuple[Operation, ...]
     sync: bool
     keeps_copy: bool = False
+    overwrites: bool = False
 
 
 class Written(msgspec.Struct, frozen=True, tag="partitions.written", gc=False):

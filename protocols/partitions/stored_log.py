@@ -120,8 +120,7 @@ class StoredLog:
             needed: A follower needs the entries after this index. They are kept unless the log
                 has been stretched to its limit.
         """
-        while self._cache and self._cache[0].index <= applied:
-            self._cache_bytes -= entry_size(self._cache.popleft())
+        self._uncache(applied)
         record, before = self._record, self._record.start_index
         while len(record.segments) > 1:
             end = record.start_index + record.segments[0].entries
@@ -129,8 +128,29 @@ class StoredLog:
                 break
             record.start_index, record.start_term = end, record.segments.pop(0).term
         if record.start_index > before:
-            start, stop = log_key(before + 1), log_key(record.start_index + 1)
-            self._writes.add(DeleteRows(record.space, start, stop))
+            self._delete_after(before)
+
+    def expire(self, index: int) -> None:
+        """Delete the applied entries up to an index, but at most one segment of them."""
+        record, before = self._record, self._record.start_index
+        segment = record.segments[0]
+        removed = min(segment.entries, index - before)
+        record.start_index, record.start_term = before + removed, segment.term
+        _shorten(segment, removed)
+        if not segment.entries:
+            del record.segments[0]
+        self._uncache(record.start_index)
+        self._delete_after(before)
+        self._writes.overwrite()
+
+    def _uncache(self, index: int) -> None:
+        while self._cache and self._cache[0].index <= index:
+            self._cache_bytes -= entry_size(self._cache.popleft())
+
+    def _delete_after(self, before: int) -> None:
+        """Delete the entries between the log's former start and its present one."""
+        start, stop = log_key(before + 1), log_key(self._record.start_index + 1)
+        self._writes.add(DeleteRows(self._record.space, start, stop))
 
     def _is_full(self, segment: Segment) -> bool:
         return (
@@ -152,12 +172,16 @@ class StoredLog:
         while self._last >= index:
             segment = segments[-1]
             removed = min(segment.entries, self._last - index + 1)
-            # The sizes of single entries are not kept, and an estimate is enough for compaction.
-            segment.size -= segment.size * removed // segment.entries
-            segment.entries -= removed
+            _shorten(segment, removed)
             self._last -= removed
             if not segment.entries:
                 segments.pop()
         while self._cache and self._cache[-1].index >= index:
             self._cache_bytes -= entry_size(self._cache.pop())
         self._writes.add(DeleteRows(self._record.space, log_key(index), LAST_KEY))
+
+
+def _shorten(segment: Segment, removed: int) -> None:
+    # The sizes of single entries are not kept, and an estimate is enough for compaction.
+    segment.size -= segment.size * removed // segment.entries
+    segment.entries -= removed

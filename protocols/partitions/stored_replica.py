@@ -170,6 +170,12 @@ class StoredReplica:
         self._outdate_inspection()
         self.is_changed = True
 
+    def expire_log(self, index: int) -> None:
+        """Delete some of the applied entries up to an index that the log still has."""
+        self.log.expire(index)
+        self._outdate_inspection()
+        self.is_changed = True
+
     # The end of its life.
 
     def retire(self) -> None:

@@ -13,7 +13,7 @@ class WriteQueue:
 
     def __init__(self) -> None:
         self._operations: list[Operation] = []
-        self._sync = self._keeps_copy = False
+        self._sync = self._keeps_copy = self._overwrites = False
         self.collecting = 1
         self.written = 0
 
@@ -39,11 +39,16 @@ class WriteQueue:
         """Ask for a write soon, before which the store is copied, because it gives up data."""
         self._sync = self._keeps_copy = True
 
+    def overwrite(self) -> None:
+        """Have the next write overwrite what it deletes."""
+        self._overwrites = True
+
     def start(self) -> Write:
         """Return the next write, which is under way from now on."""
         assert not self.is_writing, "a second write while one is under way"
-        write = Write(tuple(self._operations), self._sync, self._keeps_copy)
-        self._operations, self._sync, self._keeps_copy = [], False, False
+        write = Write(tuple(self._operations), self._sync, self._keeps_copy, self._overwrites)
+        self._operations = []
+        self._sync = self._keeps_copy = self._overwrites = False
         self.collecting += 1
         return write
 

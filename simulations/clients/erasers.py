@@ -4,7 +4,7 @@ They erase a replicated run once its clients have been told its end, so nobody s
 
 Invariants:
     erased-is-gone: no lookup or list finds an erased run or its unshared descendants. In the end
-        no replica that is up to date has a row of them.
+        no replica that is up to date has a row of them, and its log loses them when it is old.
     only-the-deleted-is-gone: every other acknowledged, replicated task is in those rows, unless it
         may have expired.
 """
@@ -40,6 +40,10 @@ ERASED_NS = (2100 * MILLISECOND_NS, 4 * SECOND_NS)
 """How long after its end a run is erased. By then, clients have used its key for the last time."""
 SEARCHED_NS = 3 * SECOND_NS
 ANSWERED_NS = 15 * SECOND_NS
+AGE_AWAITED_NS = 5 * SECOND_NS
+"""Logs are checked only in scenarios whose `log_age_ns` is at most this."""
+SWEPT_NS = 5 * SECOND_NS
+"""Old entries are deleted within this time, a segment with each heartbeat."""
 
 
 class EraseLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -157,10 +161,17 @@ class Erasers:
                 raise Violation("erased-is-gone: a search for erased runs gets no answer")
         if not world.deletions.is_any:
             return
-        keys = b" ".join(key for replica in _up_to_date(world) for key in replica.rows)
+        age_ns = world.settings.partitions.log_age_ns
+        if age_ns <= AGE_AWAITED_NS:
+            world.run(2 * age_ns + SWEPT_NS)
+        replicas = _up_to_date(world)
+        keys = b" ".join(key for replica in replicas for key in replica.rows)
+        logs = b" ".join(entry for replica in replicas for entry in replica.log.values())
         for task in self._erased:
             if task.encode() in keys:
                 raise Violation(f"erased-is-gone: a replica has a row of {task}")
+            if age_ns <= AGE_AWAITED_NS and task.encode() in logs:
+                raise Violation(f"erased-is-gone: a log still has an entry about {task}")
         for task in self._accepted:
             if b"t/%s\0h" % task.encode() in keys or world.promises.began_alone(task):
                 continue

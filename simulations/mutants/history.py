@@ -6,6 +6,7 @@ from unittest.mock import patch
 import msgspec
 
 from mesh.archive.passes import Passes
+from protocols.partitions.running_replica import RunningReplica
 from protocols.tasks import ended_runs
 from protocols.tasks.lifecycle.erasure import Erasure
 from protocols.tasks.paging import expiry
@@ -63,6 +64,11 @@ HISTORY_MUTANTS = (
         ("archive",),
     ),
     Mutant("an erasure leaves the descendants", _erases_only_the_top, ("archive",)),
+    Mutant(
+        "a quiet log keeps its entries",
+        lambda: patch.object(RunningReplica, "expire_log", nothing),
+        ("archive",),
+    ),
     Mutant(
         "a lack of space deletes callers' keys",
         lambda: patch.object(expiry, "drawn_hint", lambda key: "aaa"),

@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from mesh.core.records import StepRecord
+from mesh.runtime import checkpoints as checkpoints_module
 from mesh.runtime.checkpoints import Checkpoints
 from mesh.storage.journal import Journal
 from tests.core.flight import Flight
@@ -64,3 +65,24 @@ async def test_after_its_child_was_killed_the_next_checkpoint_needs_none(flight,
         assert list(journal.read()) == (
             list(flight.inner.snapshot()) if is_written else [b"before"]
         )
+
+
+async def test_old_records_leave_the_files_and_an_idle_peer_writes_no_more(
+    tmp_path, journal, monkeypatch, autojump_clock
+):
+    monkeypatch.setattr(checkpoints_module, "AGE_S", 20)
+    core = mock.Mock(has_pending_records=False, **{"board.replica.bytes": 0})
+    core.snapshot.return_value = [b"kept"]
+    journal.append([StepRecord(2, b"a secret" * 2000, True)])
+
+    def files():
+        return b"".join(path.read_bytes() for path in tmp_path.glob("journal.db*"))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(Checkpoints(core, journal, mock.Mock()).run)
+        await trio.sleep(10)
+        assert b"a secret" in files()
+        await trio.sleep(100)
+        nursery.cancel_scope.cancel()
+    assert b"a secret" not in files()
+    assert (list(journal.read()), core.snapshot.call_count) == ([b"kept"], 1)

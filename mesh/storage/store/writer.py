@@ -40,6 +40,10 @@ CLEANUP_BYTES = 2 * 1024 * 1024
 """Fewer are deleted at a time if their values take more than this."""
 CACHE_KIB = 4 * 1024
 SYNCS_TIMED = 4
+IDLE_FACTOR, BURST_S = 10, 1.0
+"""A writer is busy while it spends more than one part in `IDLE_FACTOR` of its time on writes, over
+about `BURST_S`. Only a writer that is not busy overwrites the pages that it frees, because that
+writes each value twice. A busy one uses them again soon."""
 
 Statement = tuple[str, Sequence[object]]
 
@@ -102,6 +106,8 @@ class StoreWriter:
         self.is_copy = False
         self.has_dropped_rows = True
         self.latest_syncs_s = [math.inf] * SYNCS_TIMED
+        self._is_busy = False
+        self._rested_at = 0.0
         self._stamp = Stamp(path)
         self._database = Database(path, STORE, watchdog)
         with contextlib.ExitStack() as opened:
@@ -125,8 +131,7 @@ class StoreWriter:
         execute("PRAGMA synchronous=NORMAL")
         execute("PRAGMA temp_store=MEMORY")
         execute(f"PRAGMA cache_size=-{CACHE_KIB}")
-        # Some builds of SQLite overwrite every freed page, which would write each value twice.
-        execute("PRAGMA secure_delete=FAST").fetchall()
+        self._database.secure_delete("ON")
         if page_limit is not None:
             execute(f"PRAGMA max_page_count={page_limit:d}").fetchall()
 
@@ -169,7 +174,12 @@ class StoreWriter:
             with self._reporting("keep a copy of"):
                 self._keep_copy()
         with self._reporting("write to"):
-            self._commit(statements, write.sync)
+            self._follow_load()
+            if write.overwrites:
+                with self._database.overwriting():
+                    self._commit(statements, write.sync)
+            else:
+                self._commit(statements, write.sync)
         if completes_retirement:
             self.is_copy = False
         if DropSpace in map(type, write.operations):
@@ -201,6 +211,7 @@ class StoreWriter:
                 raise self._database.damaged("its list of dropped spaces has a wrong checksum")
             end = prefix_of(space_of(start) + 1)
             delete = (_DELETE_FIRST_ROWS, (start, end, CLEANUP_ROWS, CLEANUP_BYTES))
+            self._follow_load()
             self._commit([delete, (_FORGET_DROPPED, (start, start, end))], sync=False)
 
     def close(self) -> None:
@@ -213,8 +224,14 @@ class StoreWriter:
         finally:
             database.unwatch()
 
+    def _follow_load(self) -> None:
+        is_busy = self._rested_at > time.monotonic() + BURST_S
+        if is_busy != self._is_busy:
+            self._is_busy = is_busy
+            self._database.secure_delete("FAST" if is_busy else "ON")
+
     def _commit(self, statements: list[Statement], sync: bool) -> None:
-        database = self._database
+        database, started = self._database, time.monotonic()
         if len(statements) > 1:
             statements = [("BEGIN IMMEDIATE", ()), *statements, ("COMMIT", ())]
         for sql, parameters in statements:
@@ -227,6 +244,9 @@ class StoreWriter:
             finally:
                 database.unwatch()
             self.latest_syncs_s = [*self.latest_syncs_s[1:], time.monotonic() - began]
+        ended = time.monotonic()
+        rested_at = max(self._rested_at, started) + IDLE_FACTOR * (ended - started)
+        self._rested_at = min(rested_at, ended + 2 * BURST_S)
 
     @contextlib.contextmanager
     def _reporting(self, action: str) -> Iterator[None]:
