@@ -129,7 +129,9 @@ def opened(
             select = rows.select()
             if files:
                 listed = ", ".join(map(file_literal, files))
-                select += f" UNION ALL BY NAME FROM read_parquet([{listed}], hive_partitioning = 0)"
+                # Older files lack the columns that were added later.
+                options = "hive_partitioning = 0, union_by_name = 1"
+                select += f" UNION ALL BY NAME FROM read_parquet([{listed}], {options})"
                 folders.add(files[0].parent)
             database.execute(f"CREATE VIEW parts.{name} AS {select}")
         database.execute(_VIEWS)

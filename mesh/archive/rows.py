@@ -14,7 +14,9 @@ from mesh.limits import UNITS
 from mesh.local.json_values import json_bytes
 from mesh.local.sensitive import MASK
 from mesh.runtime.local_server.step_masks import StepMasks
-from protocols.tasks.messages import MarkedValue
+from mesh.runtime.local_server.step_rows import step_rows
+from protocols.identity import text_id
+from protocols.tasks.messages import DetailsPage, MarkedValue
 
 TEXT, TIME = "VARCHAR", "TIMESTAMPTZ"
 COLUMNS = {
@@ -41,9 +43,12 @@ COLUMNS = {
     "cancelled_by": TEXT,
     "partition": "INTEGER",
     "number": "BIGINT",
+    "steps": TEXT,
+    "steps_cut": "BOOLEAN",
 }
 """The names and types of the columns. They are a stored format: new ones go at the end."""
 _NOTHING_MARKED = StepMasks(())
+_steps = msgspec.msgpack.Decoder(DetailsPage)
 
 
 def row_of(run: dict[str, Any]) -> dict[str, Any]:
@@ -58,7 +63,19 @@ def row_of(run: dict[str, Any]) -> dict[str, Any]:
     if error := run["error"]:
         row["error_kind"] = error["kind"]
         row["error_message"] = MASK if masks.hides_all else masks.text(error["message"])
+    row["steps"], row["steps_cut"] = _steps_of(run) if run.get("step_details") else (None, None)
     return row
+
+
+def _steps_of(run: dict[str, Any]) -> tuple[str, bool]:
+    """Return the JSON of a workflow's steps as `mesh steps` shows them, and whether any lack."""
+    page, texts = _steps.decode(run["step_details"]), []
+    for step in step_rows(page, text_id)["steps"]:
+        step["by"] = run["answered_by"].get(step["place"])
+        # The value is converted by itself, so that an odd one does not spoil its whole step.
+        value = _json_of(step.pop("value"))
+        texts.append(f'{_json_of(step)[:-1]},"value":{value}}}')
+    return f"[{','.join(texts)}]", bool(page.left)
 
 
 def _masks_of(run: dict[str, Any]) -> StepMasks:

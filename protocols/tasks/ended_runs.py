@@ -20,20 +20,22 @@ from protocols.tasks.custodian import Custodian
 from protocols.tasks.events import EndedRun, EndsRead
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.marks import marked_schemas, question_schemas
-from protocols.tasks.messages import DONE, NIL, EndsTold, EndsWanted
+from protocols.tasks.messages import DONE, NIL, DetailsPage, EndsTold, EndsWanted
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.records import KeptTask
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.feeds import FIRST
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.state.people import PEOPLE
+from protocols.tasks.stored.ended_steps import EndedSteps
 from protocols.wire import encode
 
 PAGE_RUNS = 128
 PAGE_BYTES = 1024 * 1024
 """A page ends with the run that reaches one of these limits."""
 RUN_BYTES = 12 * 1024 * 1024
-"""If an input and a result are larger together, the input is left out so that they fit."""
+"""If an input and a result are larger together, the input is left out so that they fit.
+Steps are left out if they do not fit beside both."""
 
 
 class EndedRuns:
@@ -78,31 +80,46 @@ class EndedRuns:
         for number, task in entries:
             if size >= PAGE_BYTES:
                 break
-            reached, kept = number, _as_it_ended(partition, task, message.feed)
-            if kept is not None:
-                schemas = schemas_of(kept.envelope.skill, kept.envelope.version)
-                runs.append(msgspec.Raw(encode(_run_of(number, kept, *schemas))))
-                size += len(runs[-1])
+            reached, found = number, _as_it_ended(partition, task, message.feed)
+            if found is None:
+                continue
+            kept, is_newest = found
+            run = _run_of(number, kept, *schemas_of(kept.envelope.skill, kept.envelope.version))
+            if kept.envelope.is_workflow and is_newest:
+                steps = EndedSteps(partition.rows, kept)
+                run = _with_steps(run, steps.read(self._catalogue))
+                size += steps.cost
+            runs.append(msgspec.Raw(encode(run)))
+            size += len(runs[-1])
         self._custodian.outbox.send(link, EndsTold(message, tuple(runs), reached, last))
 
 
-def _as_it_ended(partition: Partition, task: str, feed: int) -> KeptTask | None:
-    """Return a task without its steps, as it was at the end that a feed has numbered."""
+def _as_it_ended(partition: Partition, task: str, feed: int) -> tuple[KeptTask, bool] | None:
+    """Return a task without its steps, as it was at the end that a feed has numbered.
+
+    Also return whether that is its newest end. If not, a redrive has changed its steps since.
+    """
     prefix = tables.prefix_of(task)
-    pieces = [*partition.rows.pieces(prefix + tables.HEAD)]
     try:
-        head = tables.head_decoder.decode(b"".join([piece for _, piece in pieces]))
+        head = tables.head_decoder.decode(partition.rows.value(prefix + tables.HEAD))
     except tables.UNREADABLE:
         return None
     kept = (head.ends.first_end if feed == FIRST and head.ends else None) or head.task
     if kept.end is None:
         return None
+    is_newest = kept is head.task
     if kept.accepted.input == NIL:
-        large = b"".join([piece for _, piece in partition.rows.pieces(prefix + tables.INPUT)])
+        large = partition.rows.value(prefix + tables.INPUT)
         if large and len(large) + len(kept.end.value) <= RUN_BYTES:
             accepted = msgspec.structs.replace(kept.accepted, input=msgspec.Raw(large))
             kept = msgspec.structs.replace(kept, accepted=accepted)
-    return kept
+    return kept, is_newest
+
+
+def _with_steps(run: EndedRun, details: DetailsPage | None) -> EndedRun:
+    steps = b"" if details is None else encode(details)
+    fits = len(run.input) + len(run.result) + len(steps) <= RUN_BYTES
+    return msgspec.structs.replace(run, steps=steps) if fits else run
 
 
 def _run_of(number: int, kept: KeptTask, of_input: bytes, of_result: bytes) -> EndedRun:

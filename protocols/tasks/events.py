@@ -435,6 +435,7 @@ class EndedRun(msgspec.Struct, frozen=True, array_like=True):
         result: The encoded result, or nothing unless the task is done.
         input_schema: The schema of the input if it marks anything as sensitive, or else nothing.
         result_schema: The same for the result.
+        steps: An encoded `messages.DetailsPage` for a workflow whose steps are known.
     """
 
     number: int
@@ -461,6 +462,7 @@ class EndedRun(msgspec.Struct, frozen=True, array_like=True):
     result: bytes
     input_schema: bytes
     result_schema: bytes
+    steps: bytes = b""
 
 
 class EndsRead(msgspec.Struct, frozen=True, tag="tasks.ends-read"):

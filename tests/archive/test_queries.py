@@ -7,7 +7,13 @@ from mesh.archive.errors import InvalidQuery
 from mesh.archive.files import Archive
 from mesh.archive.live import LiveRuns
 from mesh.archive.queries import check_query, opened
-from tests.archive.scripted import ScriptedMesh, run
+from mesh.archive.rows import COLUMNS
+from mesh.local.sensitive import MASK
+from protocols.tasks.marks import ALL_MARKED
+from protocols.tasks.messages import NIL, DetailsPage, MarkedValue, StepDetail, StepTold
+from protocols.wire import encode
+from tests.archive.scripted import ScriptedMesh, plainly, run
+from tests.protocols.tasks.mesh import raw
 
 
 def rows(query, archive=None, mesh=None, **parameters):
@@ -69,3 +75,28 @@ def test_a_query_that_does_not_just_read_runs_is_refused(query, text):
 def test_no_extension_is_downloaded_or_loaded():
     query = "SELECT DISTINCT value FROM duckdb_settings() WHERE name LIKE 'auto%known_extensions'"
     assert rows(query) == [{"value": "false"}]
+
+
+def test_steps_are_masked_and_are_read_together_with_files_that_lack_them(tmp_path, monkeypatch):
+    mesh, archive = ScriptedMesh(), Archive(str(tmp_path))
+    mesh.end("old")
+    with monkeypatch.context() as earlier:
+        earlier.delitem(COLUMNS, "steps")
+        earlier.delitem(COLUMNS, "steps_cut")
+        mesh.archive(Archiver(archive))
+    steps = tuple(
+        StepDetail(StepTold(place, "note", "judge", "done", raw(value)), 1, 2, 0, "", NIL)
+        for place, value in (("1", "it is hunter22"), ("2", {(1, 2): 3}))
+    )
+    marked = (MarkedValue(ALL_MARKED, raw("hunter22")),)
+    for task, left in (("new", 0), ("cut", 1)):
+        details = encode(DetailsPage(task, steps, left, None if left else marked))
+        mesh.end(run(task, step_details=details, answered_by={"2": "ann@peer-1"}))
+    mesh.archive(Archiver(archive))
+    query = "SELECT steps_cut, steps->>'$[*].value', steps->>'$[1].by' FROM runs ORDER BY task"
+    assert [list(row.values()) for row in rows(query, archive)] == [
+        [True, [MASK, MASK], "ann@peer-1"],
+        [False, [f"it is {MASK}", "{(1, 2): 3}"], "ann@peer-1"],
+        [None, None, None],
+    ]
+    assert plainly(tmp_path / "runs") == ["cut", "new", "old"]

@@ -24,9 +24,9 @@ FROZEN = [
         "95af7461736b732e656e64732d746f6c6495b17461736b732e656e64732d77616e7465640102010391070405",
     ),
     (
-        RUN,
-        "dc001801a174a173a176a4646f6e65c3a170a16ba1639192a161a162a178020304059406070809c40161a162"
-        "a165a16dc40169c40172c4016ac40171",
+        msgspec.structs.replace(RUN, steps=b"s"),
+        "dc001901a174a173a176a4646f6e65c3a170a16ba1639192a161a162a178020304059406070809c40161a162"
+        "a165a16dc40169c40172c4016ac40171c40173",
     ),
 ]
 
@@ -35,3 +35,11 @@ FROZEN = [
 def test_the_bytes_are_frozen(value, text):
     assert encode(value).hex() == text
     assert msgspec.msgpack.decode(bytes.fromhex(text), type=type(value)) == value
+
+
+def test_a_run_from_a_leader_that_sends_no_steps_is_read():
+    text = (
+        "dc001801a174a173a176a4646f6e65c3a170a16ba1639192a161a162a178020304059406070809c40161a162"
+        "a165a16dc40169c40172c4016ac40171"
+    )
+    assert msgspec.msgpack.decode(bytes.fromhex(text), type=EndedRun) == RUN

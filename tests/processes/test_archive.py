@@ -63,6 +63,9 @@ def test_late_and_redriven_runs_are_archived_once_across_a_failover(tmp_path: Pa
         assert [sum(row[key] for row in passes) for key in ("runs", "redriven")] == [41, 1]
     assert plainly(target / "runs") == sorted(tasks)
     assert plainly(target / "redriven", "task, result") == [(broken, '"mended"')]
+    each_step = "SELECT task, step->>'value' AS it FROM runs, unnest(steps::JSON[]) AS each(step)"
+    steps = mesh.cli(*query, "--no-live", each_step).rows
+    assert {row["task"]: row["it"] for row in steps} == {broken: "mended", late: "at last"}
     counted = mesh.cli(*query, "--no-live", "SELECT state, count(*) n FROM runs GROUP BY 1")
     assert counted.rows == [{"state": "done", "n": 82}]
 

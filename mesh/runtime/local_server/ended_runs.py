@@ -1,7 +1,7 @@
 """The verbs ``history.mesh`` and ``history.ends``, through which an archiver reads ended runs.
 
-Inputs and results are passed on as they are encoded, with the schemas that mark their sensitive
-parts. The archiver masks them, because that may take too long for a peer's event loop.
+Inputs, results and steps are passed on as they are encoded, with the schemas that mark their
+sensitive parts. The archiver masks them, because that may take too long for a peer's event loop.
 """
 
 from collections.abc import Callable
@@ -21,13 +21,14 @@ from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.tasks.commands import ReadEnds
 from protocols.tasks.events import EndedRun, EndsRead
-from protocols.tasks.messages import EndsTold, EndsWanted, FeedField, PartitionField
+from protocols.tasks.messages import DetailsPage, EndsTold, EndsWanted, FeedField, PartitionField
 from protocols.tasks.replication.tables import UNREADABLE
 from protocols.wire import CountField
 
 WAIT_S = 5.0
 """How long a leader may take to answer."""
 _run = msgspec.msgpack.Decoder(EndedRun)
+_steps = msgspec.msgpack.Decoder(DetailsPage)
 
 
 class _Ends(msgspec.Struct, forbid_unknown_fields=True):
@@ -90,6 +91,11 @@ class EndedRunService:
             return {"runs": runs, "reached": told.reached, "last": told.last}
         raise unavailable(f"partition {asked.partition}", "its leader has not answered")
 
+    def _answerers(self, steps: bytes) -> dict[str, str | None]:
+        """Return, by place, who answered the questions among a workflow's steps."""
+        details = _steps.decode(steps).steps if steps else ()
+        return {each.step.place: self._views.person(each.by) for each in details if each.by}
+
     def _row(self, run: EndedRun) -> dict[str, Any]:
         """Return a run with the keys that `mesh tasks` has for the same facts."""
         has_error = run.error_kind or run.error_message
@@ -116,4 +122,6 @@ class EndedRunService:
             "result": run.result,
             "input_schema": run.input_schema,
             "result_schema": run.result_schema,
+            "step_details": run.steps,
+            "answered_by": self._answerers(run.steps),
         }

@@ -114,8 +114,7 @@ class Feeds:
         self.remove(_ends_in(self._head(task)))
 
     def _head(self, task: str) -> bytes:
-        pieces = self._rows.pieces(tables.prefix_of(task) + tables.HEAD)
-        return b"".join([piece for _, piece in pieces])
+        return self._rows.value(tables.prefix_of(task) + tables.HEAD)
 
     def _append(self, feed: int, task: str) -> int:
         number = self.last[feed] = self.last[feed] + 1

@@ -91,6 +91,10 @@ class PartitionRows:
             if value is None or len(value) < tables.PIECE_BYTES:
                 return
 
+    def value(self, key: bytes) -> bytes:
+        """Return a value, which may be a long one, or no bytes if there is none."""
+        return b"".join([piece for _, piece in self.pieces(key)])
+
     def scan(self, start: bytes, end: bytes, most: int) -> list[Row]:
         """Return at most `most` first rows with `start <= key < end`, and none only at the end."""
         return self._scan(start, end, most, [*self._unseen(), self.changes])

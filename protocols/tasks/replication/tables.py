@@ -91,7 +91,7 @@ class StoredTask(msgspec.Struct):
 
 
 head_decoder = msgspec.msgpack.Decoder(Head)
-_step = msgspec.msgpack.Decoder(tuple[int, KeptStep])
+step_decoder = msgspec.msgpack.Decoder(tuple[int, KeptStep])
 _values = msgspec.msgpack.Decoder(tuple[msgspec.Raw, tuple[msgspec.Raw, ...]])
 forward_decoder = msgspec.msgpack.Decoder(Forward)
 staged_decoder = msgspec.msgpack.Decoder(Staged)
@@ -151,6 +151,11 @@ def piece_key(key: bytes, number: int) -> bytes:
     return key + _PIECE + number.to_bytes(2, "big") if number else key
 
 
+def is_further_piece(key: bytes) -> bool:
+    """Return whether a row continues the value of another."""
+    return _PIECE in key
+
+
 def pieces_of(key: bytes, value: bytes) -> list[Row]:
     """Return the rows that hold a value."""
     starts = range(0, len(value) or 1, PIECE_BYTES)
@@ -194,7 +199,9 @@ def read_task(prefix: bytes, rows: Mapping[bytes, bytes]) -> StoredTask:
     if VALUES in rows:
         state, parts = _values.decode(rows[VALUES])
         whole = replace(whole, state=state, parts=parts)
-    steps = {key: _step.decode(row) for key, row in rows.items() if key[:1] in (STEP, LETTER)}
+    steps = {
+        key: step_decoder.decode(row) for key, row in rows.items() if key[:1] in (STEP, LETTER)
+    }
     if steps:
         ranked = sorted(steps.values(), key=lambda each: each[0])
         whole = replace(whole, steps=tuple([step for _, step in ranked]))

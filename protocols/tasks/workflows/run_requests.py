@@ -26,6 +26,7 @@ from protocols.tasks.messages import (
 from protocols.tasks.placement.versions import LATEST, Versions
 from protocols.tasks.records import Envelope
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.steps import steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, RUNNING, UNDECIDED, WAITING, Task
 from protocols.tasks.workflows.exports import check_history, check_workflow, page_of, revision_of
@@ -64,7 +65,8 @@ class RunRequests:
             if isinstance(wanted, ExportWanted):
                 answer = RunAnswer(wanted.request, page=page_of(task, wanted, self._catalogue))
             elif isinstance(wanted, DetailsWanted):
-                details = details_of(task, wanted, self._store.tasks, self._catalogue)
+                steps = steps_of(task).by_place
+                details = details_of(task, steps, wanted, self._store.tasks, self._catalogue)
                 answer = RunAnswer(wanted.request, details=details)
             else:
                 self._move(task, wanted, now)

@@ -8,6 +8,7 @@ wherever they appear. Nothing is changed here.
 import heapq
 from collections.abc import Iterator, Mapping
 from functools import cache
+from typing import Protocol
 
 import msgspec
 
@@ -25,10 +26,9 @@ from protocols.tasks.messages import (
     MarkedValue,
     StepDetail,
 )
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import Envelope, KeptStep
 from protocols.tasks.state.people import PEOPLE
-from protocols.tasks.state.steps import steps_of, told_bytes, told_of
-from protocols.tasks.state.task import Task
+from protocols.tasks.state.steps import told_bytes, told_of
 from protocols.tasks.workflows.exports import PAGE_BYTES
 
 INPUT_SHOWN_BYTES = 4096
@@ -37,15 +37,30 @@ MARKED_BYTES = 256 * 1024
 """The size of the marked values and their schemas from which all values are withheld."""
 
 
+class Called(Protocol):
+    """What has to be known of a task or a child, whether it is in memory or was read from rows."""
+
+    @property
+    def envelope(self) -> Envelope:
+        """Its skill and options."""
+
+    @property
+    def input(self) -> msgspec.Raw:
+        """Its input, or `NIL` if that is no longer retained."""
+
+
 def details_of(
-    task: Task, wanted: DetailsWanted, tasks: Mapping[str, Task], catalogue: Catalogue
+    task: Called,
+    by_place: Mapping[str, KeptStep],
+    wanted: DetailsWanted,
+    tasks: Mapping[str, Called],
+    catalogue: Catalogue,
 ) -> DetailsPage:
     """Return a page of a task's steps. `tasks` has the task's children.
 
     Raises:
         Refused: UnknownStep.
     """
-    by_place = steps_of(task).by_place
     if not wanted.place:
         after = _order(*wanted.after)
         keys = (_order(step.begun_wall_ns, place) for place, step in by_place.items())
@@ -53,7 +68,9 @@ def details_of(
     elif wanted.place in by_place:
         later = [_order(0, wanted.place)]
     else:
-        raise Refused("UnknownStep", f"the task {task.id} has no step at place {wanted.place!r}")
+        raise Refused(
+            "UnknownStep", f"the task {wanted.task} has no step at place {wanted.place!r}"
+        )
     details: list[StepDetail] = []
     size = 0
     for *_, place in heapq.nsmallest(BATCH_LIMIT, later):
@@ -69,8 +86,8 @@ def details_of(
             )
         )  # fmt: skip
         size += told_bytes(step) + len(details[-1].input)
-    marked = _marked_values(task, tasks, catalogue)
-    return DetailsPage(task.id, tuple(details), len(later) - len(details), marked)
+    marked = _marked_values(task, by_place, tasks, catalogue)
+    return DetailsPage(wanted.task, tuple(details), len(later) - len(details), marked)
 
 
 def _order(begun_wall_ns: int, place: str) -> tuple[int, int, str]:
@@ -78,17 +95,20 @@ def _order(begun_wall_ns: int, place: str) -> tuple[int, int, str]:
     return begun_wall_ns, len(place), place
 
 
-def _child_of(step: KeptStep, tasks: Mapping[str, Task]) -> Task | None:
+def _child_of(step: KeptStep, tasks: Mapping[str, Called]) -> Called | None:
     return tasks.get(step.child or step.source) if step.kind == CALL else None
 
 
 def _marked_values(
-    task: Task, tasks: Mapping[str, Task], catalogue: Catalogue
+    task: Called,
+    by_place: Mapping[str, KeptStep],
+    tasks: Mapping[str, Called],
+    catalogue: Catalogue,
 ) -> tuple[MarkedValue, ...] | None:
     """Return the values that have sensitive parts, or None if any value may be sensitive."""
     found: list[MarkedValue] = []
     size = 0
-    for schema, value in _values(task, tasks, catalogue):
+    for schema, value in _values(task, by_place, tasks, catalogue):
         if not schema:
             continue
         size += len(schema) + len(value or NIL)
@@ -99,7 +119,10 @@ def _marked_values(
 
 
 def _values(
-    task: Task, tasks: Mapping[str, Task], catalogue: Catalogue
+    task: Called,
+    by_place: Mapping[str, KeptStep],
+    tasks: Mapping[str, Called],
+    catalogue: Catalogue,
 ) -> Iterator[tuple[bytes, msgspec.Raw | None]]:
     """Yield the values of a task, or None for a missing one, each after its schema if marked."""
 
@@ -113,7 +136,7 @@ def _values(
     yield of_input, _input_of(task)
     # The result is made from the values of the steps, and nobody knows from which.
     yield of_result, None
-    for step in steps_of(task).by_place.values():
+    for step in by_place.values():
         of_result = ALL_MARKED if step.fingerprint.startswith(SENSITIVE_VALUE) else b""
         if step.kind == CALL and (step.child or step.source):
             child = _child_of(step, tasks)
@@ -124,5 +147,5 @@ def _values(
             yield of_result, step.value
 
 
-def _input_of(task: Task | None) -> msgspec.Raw | None:
+def _input_of(task: Called | None) -> msgspec.Raw | None:
     return None if task is None or task.input == NIL else task.input
