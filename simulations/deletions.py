@@ -1,6 +1,6 @@
 """Which ended tasks the mesh may have deleted, judged by what was asked of it and done to it.
 
-A task may be gone once somebody has asked to erase it or one of its callers. While a disk is short
+A task may be gone once somebody has asked to erase it or all of its callers. While a disk is short
 of space, it may also be gone after the shortest retention, unless it has a caller's key.
 """
 
@@ -13,7 +13,7 @@ from protocols.partitions.space import LAPSE_ANNOUNCEMENTS
 from protocols.tasks.events import TasksSettled
 from protocols.tasks.ids import keyed_id
 from simulations.clock import SKEW_MOST_NS
-from simulations.observations import Asked, CancelAsked, EraseAsked, JobFinished, QuotaMeasured
+from simulations.observations import Asked, CancelAsked, JobFinished, QuotaMeasured
 from simulations.peer import SimulatedPeer
 from simulations.promises import is_drawn
 
@@ -24,28 +24,22 @@ if TYPE_CHECKING:
 class Deletions:
     """Hears every event before the checkers do."""
 
-    hears = (Asked, CancelAsked, EraseAsked, JobFinished, TasksSettled, QuotaMeasured)
+    hears = (Asked, CancelAsked, JobFinished, TasksSettled, QuotaMeasured)
 
     def __init__(self) -> None:
-        self._erasing: set[str] = set()
         self._keyed: set[str] = set()
         self._ended_at: dict[str, Instant] = {}
         """The first sign that each task may have ended."""
         self._short_until: Instant = 0
         """Until when a leader may believe that a replica is short of space."""
 
-    @property
-    def is_any(self) -> bool:
-        """Whether anybody has asked for an erasure, or any disk has had a quota."""
-        return bool(self._erasing or self._short_until)
-
-    def may_be_erased(self, world: "World", task: str) -> bool:
-        """Return whether somebody has asked to erase a task or one of its callers."""
-        return bool(self._erasing) and not self._erasing.isdisjoint(world.promises.lineage(task))
+    def is_any(self, world: "World") -> bool:
+        """Return whether anybody has asked for an erasure, or any disk has had a quota."""
+        return bool(world.promises.erasable or self._short_until)
 
     def may_be_gone(self, world: "World", task: str) -> bool:
         """Return whether a task may have been erased, or deleted early to make room."""
-        if self.may_be_erased(world, task):
+        if task in world.promises.erasable:
             return True
         if not self._short_until or task not in self._ended_at or task in self._keyed:
             return False
@@ -54,14 +48,12 @@ class Deletions:
         return age_ns + error_ns >= world.settings.tasks.least_age_ns
 
     def event(self, world: "World", peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """Take note of keys, ends, erasures and quotas."""
+        """Take note of keys, ends and quotas."""
         match event:
             case Asked():
                 for spec in world.requests[event.request]:
                     if spec.key and not is_drawn(spec):
                         self._keyed.add(keyed_id(spec.space, spec.key))
-            case EraseAsked():
-                self._erasing.add(event.task)
             case JobFinished() | CancelAsked():
                 self._ended_at.setdefault(event.task, world.now)
             case TasksSettled():

@@ -12,6 +12,8 @@ always leave each partition a majority of its disks. There are only two exceptio
   It may also run twice if the journal is rolled back to a time at which the task was still there.
   Revoking the peer gives up its journal, so from then on the task may be denied.
 
+A keyed child may also run again once it may have been erased, which frees its key.
+
 What such a task has called is no better covered than the task itself.
 """
 
@@ -26,7 +28,14 @@ from protocols.partitions.events import LeadershipEnded, LeadershipStarted
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import AttemptsStarted, ChildrenAccepted, TasksAccepted
 from protocols.tasks.ids import keyed_id, partition_of
-from simulations.observations import ChildTold, DiskForgot, PeerStarted, PeerStopped, TasksLost
+from simulations.observations import (
+    ChildTold,
+    DiskForgot,
+    EraseAsked,
+    PeerStarted,
+    PeerStopped,
+    TasksLost,
+)
 from simulations.peer import SimulatedPeer
 from simulations.replica_disks import committed_keys, partitions_on
 
@@ -56,7 +65,7 @@ class Promises:
 
     hears = (
         TasksAccepted, ChildrenAccepted, AttemptsStarted, ChildTold, LeadershipStarted,
-        LeadershipEnded, PeerStarted, PeerStopped, DiskForgot,
+        LeadershipEnded, PeerStarted, PeerStopped, DiskForgot, EraseAsked,
     )  # fmt: skip
 
     def __init__(self, partitions: int) -> None:
@@ -76,6 +85,8 @@ class Promises:
         self._parents: dict[str, dict[str, None]] = {}
         self._repeatable: set[str] = set()
         self._losable: set[str] = set()
+        self.erasable: set[str] = set()
+        """The runs that were asked to be erased, and the tasks that had no other callers then."""
 
     # What checkers ask.
 
@@ -190,6 +201,8 @@ class Promises:
                 self.changed_at = world.now
             case DiskForgot():
                 self._forgot(world, peer, event)
+            case EraseAsked():
+                self._erasing(event.task)
 
     def finish(self, world: "World") -> None:
         """Do nothing, because the checkers judge."""
@@ -206,6 +219,14 @@ class Promises:
                     self._replicated.add(task)
             elif task not in self._replicated and isinstance(event, TasksAccepted):
                 self._alone.setdefault(task, {}).setdefault(peer, world.now)
+
+    def _erasing(self, run: str) -> None:
+        erasable, found = self.erasable, {run}
+        while found:
+            erasable |= found
+            found = {t for t, callers in self._parents.items() if erasable.issuperset(callers)}
+            found -= erasable
+        self._repeatable |= erasable.intersection(self.shared)
 
     def _changed(self, world: "World", partitions: list[int]) -> None:
         self.changed_at = world.now

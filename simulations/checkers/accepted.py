@@ -66,7 +66,7 @@ class AcceptedTasksEnd:
         """A task that has ended counts as open again when it is asked to be redriven."""
         if task in self._ends and world.deletions.may_be_gone(world, task):
             return True
-        return world.promises.may_be_lost(task) or world.deletions.may_be_erased(world, task)
+        return world.promises.may_be_lost(task) or task in world.promises.erasable
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Take note of acknowledgements and ends."""

@@ -159,7 +159,7 @@ class Erasers:
             self._search(world, list(self._erased))
             if not world.run_until(lambda: not self._searches, ANSWERED_NS, SECOND_NS // 4):
                 raise Violation("erased-is-gone: a search for erased runs gets no answer")
-        if not world.deletions.is_any:
+        if not world.deletions.is_any(world):
             return
         age_ns = world.settings.partitions.log_age_ns
         if age_ns <= AGE_AWAITED_NS:
