@@ -104,6 +104,9 @@ class RunsAreArchivedOnce:
 
     def _check_newest(self, world: World, task: str, run: dict[str, Any]) -> None:
         shown = [view.state for _, view in world.views(task) if view.state in SETTLED]
+        if world.promises.may_repeat(task):
+            # A peer may show the other copy of such a task, which stayed in its local store.
+            shown = [each.end.state for each in committed_heads(world.members, task) if each.end]
         if shown and run["state"] not in shown:
             raise Violation(f"archived-as-ended: {task} is {shown[0]}, not {run['state']}")
 
