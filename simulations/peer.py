@@ -412,6 +412,7 @@ class SimulatedPeer:
                 case Execute() if isinstance(outward.job, BLOB_JOBS):
                     self.blobs.take(world, self, core, outward.job)
                 case Execute(Write() as write) if self._store_driver is not None:
+                    world.observe(self, write)
                     self._store_driver.take(write)
                 case Execute() if isinstance(outward.job, AskVoter):
                     world.observe(self, outward.job)

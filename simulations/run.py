@@ -26,6 +26,7 @@ from simulations.checkers.agents import AgentsAreHeeded
 from simulations.checkers.answers import RequestsAreAnswered
 from simulations.checkers.archive import RunsAreArchivedOnce
 from simulations.checkers.attempts import AttemptsRunOnce, ResultsAreEarned
+from simulations.checkers.backlog import ChildrenOnDisk
 from simulations.checkers.blame import LiesAreNoticed, NobodyHonestIsBlamed
 from simulations.checkers.board import (
     BoardConverges,
@@ -225,6 +226,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         CoresHoldTheirInvariants(),
         MembershipConverges(),
         CopiesAreReal(),
+        ChildrenOnDisk(),
         MembershipChanges(),
         Interruptions(),
         PartitionsServeTasks(),

@@ -132,7 +132,7 @@ class Custodian:
         self.partitions = partitions = LedPartitions(
             leaders, store, self.questions, outbox, self.loader.page_in
         )
-        self.backlog = Backlog(parameters, partitions)
+        self.backlog = Backlog(parameters, store, partitions)
         self.pager = Pager(parameters, leaders, self)
         self.followers = Followers(store, partitions, outbox)
         self.timers = timers = Timers()
@@ -144,8 +144,8 @@ class Custodian:
             parameters, store, exclusion, gate, catalogue, breakers, timers, outbox, rng
         )
         self.promotion = promotion = Promotion(leaders, store, partitions, self.questions, outbox)
-        self._direct = DirectTasks(parameters, catalogue, store, pools, outcomes)
-        self.versions = Versions(catalogue, pools, outbox)
+        self._direct = DirectTasks(parameters, catalogue, store, pools, self.backlog, outcomes)
+        self.versions = Versions(catalogue, pools, gate, outbox)
         self.attempts = Attempts(
             parameters, store, partitions, pools, breakers, exclusion, gate, outcomes,
             WorkflowOutcomes(store, outcomes, self.versions, outbox), catalogue, timers, leaders,
@@ -360,7 +360,7 @@ class Custodian:
             self.promotion.written()
             frozen = self.promotion.move(now)
         self.claims.end_step(mono)
-        if is_paging or written or self.partitions.has_changes or self.backlog.leaving:
+        if is_paging or written or self.partitions.has_changes or self.backlog.turned_away:
             self.pager.page_out(written + self.partitions.write(), now)
             self.partitions.commit()
         self.settlements.written()

@@ -3,6 +3,7 @@
 from protocols.machine import NEVER, Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.paging.backlog import Backlog
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool
@@ -29,15 +30,19 @@ class DirectTasks:
         catalogue: Catalogue,
         store: TaskStore,
         pools: Pools,
+        backlog: Backlog,
         outcomes: Outcomes,
     ) -> None:
         self._parameters = parameters
         self._catalogue = catalogue
         self._store = store
         self._pools = pools
+        self._backlog = backlog
         self._outcomes = outcomes
         self._due: dict[Pool, int] = {}
         """When to give up on the peer of each pool whose peer is away."""
+        self._spared: dict[Pool, int] = {}
+        """For each pool whose backlog is being given up, how many queued tasks go on waiting."""
 
     def tend(self, pool: Pool, now: int) -> bool:
         """Open slots for a direct pool, or start its timeout if its peer is away.
@@ -46,7 +51,10 @@ class DirectTasks:
         """
         if self._catalogue.is_here(pool.to):
             self._due.pop(pool, None)
+            self._spared.pop(pool, None)
             self._pools.open_direct(pool)
+        elif len(pool.queue) > self._spared.get(pool, NEVER):
+            self._due[pool] = now  # These come from the backlog, and have waited as long.
         elif len(pool.queue):
             self._due.setdefault(pool, now + self._parameters.direct_patience_ns)
         is_hosted = self._catalogue.digest_of(pool.skill, pool.version, pool.to) is not None
@@ -56,15 +64,18 @@ class DirectTasks:
         """End the tasks whose peer has been away for too long."""
         for pool in [pool for pool, due in self._due.items() if due <= now.monotonic_ns]:
             del self._due[pool]
+            self._spared.pop(pool, None)
             if not self._catalogue.is_here(pool.to):
                 self._give_up(pool, now)
             # The tasks that are left get another timeout, in case their peer is revoked.
             self._pools.touch(pool)
 
     def _give_up(self, pool: Pool, now: Now) -> None:
+        has_more = False
         for task in list(pool.queue.upcoming()):
             caller = self._store.tasks.get(task.envelope.parent)
             if not waits_for_peer(self._catalogue, caller, pool.to):
+                has_more = has_more or self._backlog.has_more_behind(task)
                 self._outcomes.end(
                     task,
                     DEAD,
@@ -74,6 +85,8 @@ class DirectTasks:
                     now,
                     None,
                 )
+        if has_more:
+            self._spared[pool] = len(pool.queue)
 
     def deadline(self) -> int:
         """Return when to call `wake`."""

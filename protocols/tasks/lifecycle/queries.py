@@ -93,10 +93,10 @@ class Queries:
         left += len(page) - len(views)
         return TasksTold(message.request, tuple(views), message.skip, left, searched_to=searched_to)
 
-    def read(self, task_id: str) -> Task | None:
+    def read(self, task_id: str, is_whole: bool = True) -> Task | None:
         """Return a task that is in memory, or a copy of one that is paged out."""
         task = self._store.tasks.get(task_id)
-        peeked = None if task else peek_anywhere(self._partitions, task_id, is_whole=True)
+        peeked = None if task else peek_anywhere(self._partitions, task_id, is_whole)
         return task if peeked is None else peeked.task
 
     def view(self, task_id: str) -> TaskView | None:
@@ -149,9 +149,8 @@ class Queries:
 
     def _missing_host(self, task: Task) -> str:
         """Describe the missing host that a task or one of its calls waits for, or return ""."""
-        children = [
-            self._store.tasks.get(step.child) for step in awaited_steps(task)[:CALLS_CHECKED]
-        ]
+        called = [step.child for step in awaited_steps(task)[:CALLS_CHECKED] if step.child]
+        children = [self.read(child, is_whole=False) for child in called]
         for each in filter(None, (task, *children)):
             envelope = each.envelope
             is_limited = each.is_aside and (each.waits_for or envelope.exclusive is not None)

@@ -252,6 +252,7 @@ class Budgets:
                 return None
             if not short.is_final and not self._may_be_stuck(want, payer, now):
                 want.task.waits_for = f"others to settle {self._name(budget, want.task, short)}"
+                self._gate.backlog.set_aside(want.task)
                 return payer.id
             obstacle = self._at_end(want, budget, short, need, payer.accepted_wall, now)
             if obstacle is not None:

@@ -144,11 +144,12 @@ class Gatekeeper:
             task.waits_for = "its time"
             self._put_off(task, bounds.not_before_wall_ns)
             return False
-        if self._gate.backlog.turns_away(task):
-            return False
         if (bounds.run or bounds.skill.cache_ms) and not task.account.digest:
             digest = call_digest(envelope.space, envelope.skill, envelope.version, task.input)
             self._gate.note(task, digest=digest)
+        # A result from the cache needs no slot, so it does not wait behind the backlog.
+        if self._cached(task, now) is None and self._gate.backlog.turns_away(task):
+            return False
         # A workflow that resumes after a suspension has already had its turn.
         rate = None if is_between_steps(task) else bounds.skill.rate
         return (
@@ -189,15 +190,19 @@ class Gatekeeper:
 
     # The cache.
 
+    def _cached(self, task: Task, now: Now) -> Cached | None:
+        """Return the result that a task can take from the cache. A task that has run takes none."""
+        may_take = task.bounds.skill.cache_ms and not task.attempts
+        return self._cache.get(task.account.digest, now.monotonic_ns) if may_take else None
+
     def _is_to_compute(self, task: Task, now: Now) -> bool:
         key, mono = task.account.digest, now.monotonic_ns
-        found = self._cache.get(key, mono)
-        if found is not None and not task.attempts:
+        if (found := self._cached(task, now)) is not None:
             self._gate.note(task, is_cached=True)
             self._outcomes.cached(task, found.value, found.confidence, now)
             self._pools.touch(task.pool)
             return False
-        if found is not None:
+        if self._cache.get(key, mono) is not None:
             return True
         leader = self._cache.leader(key, task, self._gate, mono)
         # A descendant of the task that computes the result would be waiting for itself.

@@ -4,7 +4,7 @@ See docs/protocols/paging.md. `stored/` reads such tasks without loading them.
 
     pager.py      pages tasks out when memory is full, and in when they are wanted
     families.py   which tasks leave together, and whether they may leave now
-    backlog.py    which queued tasks wait on disk, and when they are fetched
+    backlog.py    which queued tasks may wait on disk, and when they are fetched
     entries.py    what the index (`replication/index.py`) says of a task that is paged out
     loading.py    makes tasks in memory of rows
     expiry.py     deletes ended tasks

@@ -1,27 +1,31 @@
 """Decides which queued tasks wait on disk, and says when more of them are wanted in memory.
 
-A *lane* holds the replicated tasks of one submitter, priority and pool. Only the first few, its
-*window*, are in memory, where they pass the gate and are queued as usual. So the queue in memory
-has the head of every lane, and its priorities and fairness apply to the whole backlog. Tasks that
-resume or are retried have lanes of their own, so they do not wait behind new ones.
+A *lane* holds replicated tasks that a short queue would start one after the other, and that wait
+for the same things; see `Backlog.lane_of`. Only the first few, its *window*, pass the gate and are
+queued as usual. So the queue in memory has the head of every lane, and its priorities and fairness
+apply to the whole backlog.
 
-A task that comes to a full window, or to a lane that has tasks on disk, is held at the gate, and
-paged out when the step ends.
+A task that comes to a full window, or to a lane in which others wait already, is held at the gate.
+It joins the lane's *overflow* when the step ends, and is paged out as soon as its family can be. A
+window is refilled from the overflow and the disk together, so a task's place does not depend on
+where it waits.
 
 Invariants:
-    windows-add-up: a window counts exactly the accepted tasks that refer to it.
+    windows-add-up: a window or an overflow has exactly the accepted tasks that refer to it.
 """
 
+from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Iterable
 from hashlib import blake2b
 
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.replication.index import QUEUED
+from protocols.tasks.replication.index import NUMBER_LIMIT, QUEUED, entry_key
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.schedule import SCHEDULE
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, Task
 from protocols.wire import encode
 
@@ -34,7 +38,7 @@ ASIDE = b""
 
 
 class Window:
-    """The tasks of one lane that are in memory and have not started."""
+    """The first tasks of one lane, which are in memory and may start."""
 
     __slots__ = ("_backlog", "bytes", "lane", "tasks")
 
@@ -50,39 +54,117 @@ class Window:
         self._backlog.has_shrunk(self)
 
 
+class Overflow:
+    """The tasks of one lane that are behind its window, and still in memory.
+
+    Attributes:
+        keys: The keys that their entries in the index would have, in order.
+    """
+
+    __slots__ = ("_backlog", "_key_of", "keys", "lane")
+
+    def __init__(self, backlog: "Backlog", lane: bytes) -> None:
+        self._backlog = backlog
+        self.lane = lane
+        self.keys: list[bytes] = []
+        self._key_of: dict[Task, bytes] = {}
+
+    @property
+    def tasks(self) -> int:
+        """How many tasks it has."""
+        return len(self.keys)
+
+    def key_of(self, task: Task) -> bytes:
+        """Return the key of one of its tasks."""
+        return self._key_of[task]
+
+    def add(self, task: Task, key: bytes) -> None:
+        """Add a task at the place of its key."""
+        self._key_of[task] = key
+        insort(self.keys, key)
+
+    def remove(self, task: Task) -> None:
+        """Forget a task that has moved up into the window, has ended or has left."""
+        del self.keys[bisect_left(self.keys, self._key_of.pop(task))]
+        if not self.keys:
+            del self._backlog.overflows[self.lane]
+
+
 class Backlog:
     """The lanes of one custodian.
 
     Attributes:
-        leaving: The tasks that are to be paged out when this step ends, with their lanes.
-        low: The lanes that have tasks on disk, and room for them in memory.
+        turned_away: The tasks that join the overflows when this step ends, with their lanes.
+        overflows: The overflows that have tasks, by lane.
+        low: The lanes that have tasks behind their windows, and room for them.
     """
 
-    def __init__(self, parameters: TaskParameters, partitions: LedPartitions) -> None:
+    def __init__(
+        self, parameters: TaskParameters, store: TaskStore, partitions: LedPartitions
+    ) -> None:
         self._parameters = parameters
+        self._store = store
         self._partitions = partitions
         self._windows: dict[bytes, Window] = {}
-        self._stored: dict[bytes, None] = {}
-        """The lanes that may have tasks on disk, or among those that are leaving."""
-        self.leaving: dict[Task, bytes] = {}
+        self._long: dict[bytes, None] = {}
+        """The lanes that may have tasks behind their windows."""
+        self.turned_away: dict[Task, bytes] = {}
+        self.overflows: dict[bytes, Overflow] = {}
         self.low: dict[bytes, None] = {}
 
+    def lane_of(self, task: Task) -> bytes:
+        """Return a task's lane. Tasks that could hold each other up must not share one.
+
+        Tasks that resume or are retried go before new ones, and deeper ones before their callers.
+        The queue takes children in the order of their arrival, whoever submitted them, but rate
+        limits and budgets tell submitters apart. The caller's version decides how long a call waits
+        for the peer that it names, and a call that named no version may move to another.
+        """
+        envelope = task.envelope
+        submitter = "" if envelope.depth and envelope.bounds is None else envelope.submitter
+        said: tuple[object, ...] = (task.pool.key, envelope.priority, submitter, task.is_resuming)
+        if envelope.parent:
+            caller = self._store.tasks.get(envelope.parent) if envelope.to else None
+            said += (envelope.depth, envelope.is_version_open, caller and caller.pool.key[:2])
+        digest = blake2b(encode(said), digest_size=8, person=b"mesh lane")
+        return QUEUED + digest.hexdigest().encode()
+
     def turns_away(self, task: Task) -> bool:
-        """Return whether a task that is ready to be queued has to wait on disk instead."""
-        if task.window is not None or task.partition == LOCAL or not _may_wait_on_disk(task):
+        """Return whether a task that is ready to be queued has to wait behind its window."""
+        if task.partition == LOCAL:
+            if task.envelope.bounds is not None:
+                # It may get a turn or a reservation now, and must not lose it when it is promoted.
+                self.admit(task, ASIDE)
             return False
-        lane = _lane_of(task)
-        if lane not in self._stored and self.room(lane) > 0:
+        if isinstance(task.window, Window) or not _has_lane(task):
+            return False
+        lane = self.lane_of(task)
+        if task.window is not None and task.window.lane == lane:
+            return True
+        # The window may be waiting for what a task has reserved already.
+        if (lane not in self._long and self.room(lane) > 0) or task.account.tab is not None:
             self.admit(task, lane)
             return False
-        self.leaving[task] = lane
-        self._stored[lane] = None
+        task.leave_window()  # It was in another lane's overflow if its version has changed.
+        self.turned_away[task] = lane
+        self._long[lane] = None
         return True
 
+    def line_up(self, task: Task, lane: bytes) -> None:
+        """Put a task that was turned away into its lane's overflow. Its rows have to be written."""
+        rank = self._partitions.by_number[task.partition].rank_of(task.id)
+        overflow = self.overflows.get(lane)
+        if overflow is None:
+            overflow = self.overflows[lane] = Overflow(self, lane)
+        order = (NUMBER_LIMIT - task.weight_us, task.accepted_wall, rank)
+        overflow.add(task, entry_key(lane, task.id, *order))
+        task.window = overflow
+
     def admit(self, task: Task, lane: bytes) -> None:
-        """Let a task wait in memory."""
-        self.leaving.pop(task, None)
-        if task.state == ACCEPTED and task.window is None:
+        """Put a task into a lane's window, unless it is in a window already."""
+        self.turned_away.pop(task, None)
+        if task.state == ACCEPTED and not isinstance(task.window, Window):
+            task.leave_window()
             window = self._windows.get(lane)
             if window is None:
                 window = self._windows[lane] = Window(self, lane)
@@ -94,7 +176,7 @@ class Backlog:
         """Let others of its lane overtake a task that waits for something that only concerns it."""
         aside = self._windows.get(ASIDE)
         has_room = aside is None or aside.tasks < self._parameters.pending_tasks // 2
-        if task.window is not None and task.window is not aside and has_room:
+        if isinstance(task.window, Window) and task.window is not aside and has_room:
             task.leave_window()
             self.admit(task, ASIDE)
 
@@ -108,52 +190,46 @@ class Backlog:
             most = 0
         return max(most, min(WINDOW_LEAST, parameters.resident_tasks)) - tasks
 
+    def has_more_behind(self, task: Task) -> bool:
+        """Return whether further tasks may wait behind the window that a task is in."""
+        return task.window is not None and task.window.lane in self._long
+
     def has_shrunk(self, window: Window) -> None:
         """Note that a task has left a window."""
-        if window.lane in self._stored:
-            self.stored(window.lane)
+        if window.lane in self._long:
+            self.mark_long(window.lane)
         if not window.tasks:
             del self._windows[window.lane]
 
-    def stored(self, lane: bytes) -> None:
-        """Note that a lane may have tasks on disk. They are fetched once a quarter has gone."""
-        self._stored[lane] = None
+    def mark_long(self, lane: bytes) -> None:
+        """Note that tasks may wait behind a window. They are fetched once a quarter has gone."""
+        self._long[lane] = None
         if self.room(lane, 3) > 0:
             self.low[lane] = None
 
-    def forget_if_empty(self, lane: bytes) -> bool:
-        """Let new tasks of a lane stay in memory again if it has none on disk, and return that."""
-        if any(lane in led.index.counts for led in self._partitions.by_number.values()):
-            return False
-        self._stored.pop(lane, None)
-        return True
+    def review(self, lane: bytes) -> None:
+        """Find out whether tasks wait behind a lane's window. If not, new ones may enter it."""
+        led = self._partitions.by_number.values()
+        if lane in self.overflows or any(lane in each.index.counts for each in led):
+            self.mark_long(lane)
+        else:
+            self._long.pop(lane, None)
 
     def check(self, tasks: Iterable[Task]) -> None:
         """Assert the invariant in the module's docstring, and that no lane is forgotten."""
         counted = [task for task in tasks if task.window is not None]
         assert all(task.state == ACCEPTED for task in counted), "windows-add-up: one has started"
+        is_held = all(task.is_aside for task in counted if isinstance(task.window, Overflow))
+        assert is_held, "windows-add-up: one has passed the gate before its turn"
         counts = Counter(task.window for task in counted)
-        expected = {window: window.tasks for window in self._windows.values()}
-        assert counts == expected, "windows-add-up: tasks"
-        for led in self._partitions.by_number.values():
-            for lane in led.index.ranges(QUEUED):
-                is_tended = lane in self._stored and (lane in self._windows or lane in self.low)
-                assert is_tended, "windows-add-up: nothing will fetch the tasks of a lane"
+        parts: list[Window | Overflow] = [*self._windows.values(), *self.overflows.values()]
+        assert counts == {part: part.tasks for part in parts}, "windows-add-up: tasks"
+        led = self._partitions.by_number.values()
+        for lane in (*self.overflows, *[one for each in led for one in each.index.ranges(QUEUED)]):
+            is_tended = lane in self._long and (lane in self._windows or lane in self.low)
+            assert is_tended, "windows-add-up: nothing will fetch the tasks of a lane"
 
 
-def _may_wait_on_disk(task: Task) -> bool:
-    """Return whether a task belongs to a lane.
-
-    Children do not, because their parents wait for them. Nor do tasks that wait for an exclusive
-    key or for one peer, because they would hold up the others in their window.
-    """
-    envelope = task.envelope
-    is_ordinary = envelope.exclusive is None and envelope.skill not in (PEOPLE, SCHEDULE)
-    return is_ordinary and not (envelope.parent or envelope.to)
-
-
-def _lane_of(task: Task) -> bytes:
-    said = encode(
-        (task.pool.key, task.envelope.priority, task.envelope.submitter, task.is_resuming)
-    )
-    return QUEUED + blake2b(said, digest_size=8, person=b"mesh lane").hexdigest().encode()
+def _has_lane(task: Task) -> bool:
+    """Return whether a task belongs to a lane. One that waits for its key would hold up others."""
+    return task.envelope.exclusive is None and task.envelope.skill not in (PEOPLE, SCHEDULE)

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.lifecycle.attempts import GIVEN_UP
+from protocols.tasks.paging.backlog import Overflow
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.state.store import TaskStore
@@ -16,26 +17,29 @@ from protocols.tasks.state.task import DONE, SETTLED, WAITING, Task
 from protocols.tasks.workflows.shared_children import REMOTE
 
 
-def idle_family(first: Task, store: TaskStore, is_queued: bool = False) -> tuple[list[Task], bool]:
-    """Return a task's family and True if it is idle, or else some of its members and False.
+def idle_family(first: Task, store: TaskStore) -> tuple[list[Task], bool]:
+    """Return a task's family and True if it is idle, or else some of its members and False."""
+    family: list[Task] = []
+    for task in members(first, store):
+        if task.partition != first.partition or not _is_idle(task, store):
+            return family or [first], False
+        family.append(task)
+    return family, True
 
-    With `is_queued`, the task itself may be one that waits for a slot.
-    """
-    if not _is_idle(first, store, is_queued):
-        return [first], False
-    has_relatives = first.envelope.parent or first.id in store.askers or first.id in store.children
-    if not has_relatives:
-        return [first], True  # This shortcut handles nearly all tasks.
-    family = {first: None}
+
+def members(first: Task, store: TaskStore) -> Iterator[Task]:
+    """Yield a task, and then the rest of its family."""
+    yield first
+    if not (first.envelope.parent or first.id in store.askers or first.id in store.children):
+        return  # This shortcut handles nearly all tasks.
+    seen = {first}
     left = [first]
     while left:
         for other in _relatives(left.pop(), store):
-            if other is not None and other not in family:
-                if other.partition != first.partition or not _is_idle(other, store, False):
-                    return list(family), False
-                family[other] = None
+            if other is not None and other not in seen:
+                seen.add(other)
                 left.append(other)
-    return list(family), True
+                yield other
 
 
 def _relatives(task: Task, store: TaskStore) -> Iterator[Task | None]:
@@ -68,8 +72,8 @@ def _needs_parent(task: Task, store: TaskStore) -> bool:
     return False
 
 
-def _is_idle(task: Task, store: TaskStore, is_queued: bool) -> bool:
-    """Return whether nothing but a request or a time can make a task change."""
+def _is_idle(task: Task, store: TaskStore) -> bool:
+    """Return whether nothing but a request, a time or room in its lane can make a task change."""
     if task.account.tab is not None:
         return False
     if task.state in SETTLED:
@@ -82,7 +86,17 @@ def _is_idle(task: Task, store: TaskStore, is_queued: bool) -> bool:
         or envelope.skill == SCHEDULE
         or any(asker.startswith(REMOTE) for asker, _ in store.askers.get(task.id, ()))
     )
-    return not is_tended and (is_queued or task.state == WAITING)
+    return not is_tended and (task.state == WAITING or isinstance(task.window, Overflow))
+
+
+def queue_entries(family: list[Task]) -> list[bytes]:
+    """Return a family's entry in each lane in which it waits: that of its first member there."""
+    firsts: dict[bytes, bytes] = {}
+    for task in family:
+        if isinstance(overflow := task.window, Overflow):
+            key = overflow.key_of(task)
+            firsts[overflow.lane] = min(key, firsts.get(overflow.lane, key))
+    return list(firsts.values())
 
 
 def due_wall(family: list[Task]) -> int:

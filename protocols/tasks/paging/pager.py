@@ -6,25 +6,27 @@ its timers ends, or when its lane of the queue has room. One step does a bounded
 work, and what is not urgent waits until the previous portion has been committed.
 """
 
-import heapq
 from collections import OrderedDict, deque
 from collections.abc import Container
 from typing import TYPE_CHECKING
 
 from protocols.machine import Now
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import NIL
+from protocols.tasks.paging.backlog import Overflow
 from protocols.tasks.paging.entries import describe
 from protocols.tasks.paging.expiry import Expiry
-from protocols.tasks.paging.families import cached_until_wall, due_wall, given_up_wall, idle_family
-from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
-from protocols.tasks.replication.index import (
-    DUE,
-    NUMBER_LIMIT,
-    QUEUED,
-    entry_key,
-    parsed,
+from protocols.tasks.paging.families import (
+    cached_until_wall,
+    due_wall,
+    given_up_wall,
+    idle_family,
+    members,
+    queue_entries,
 )
+from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
+from protocols.tasks.replication.index import DUE, QUEUED, entry_key, parsed
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.state.task import ACCEPTED, SETTLED, WAITING, Task
 
@@ -32,7 +34,7 @@ if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
 
 TASKS_PER_STEP = 128
-"""How many families one step pages in of its own accord, and how many idle tasks it pages out."""
+"""How many tasks one step pages in of its own accord, or out. It never splits a family."""
 AHEAD_PER_WAKE = 64
 """How many queued tasks are paged in between two wakes while their lanes are far from empty. One
 input can cause many steps, so a limit for each step alone would not keep a peer responsive."""
@@ -40,32 +42,44 @@ LINGERING_SHARE = 8
 """Tasks that linger for a reason may take this many times the memory of other idle tasks."""
 WAKING_LIMIT = 256
 """A family with more members stays until it has ended, because each wake would load them all."""
+FAN_OUT_LIMIT = 1024
+"""A family may have this many members instead, if most of them are queued."""
+FAN_OUT_REST = 5
+"""Such a family leaves only after this many times `page_out_ns`, so requests load it rarely."""
 QUEUE_NUMBERS = 3
 """A lane is sorted by weight, time of acceptance and rank."""
 
 
 class _Idle:
-    """Idle tasks in the order in which they were last used, with their sizes and since when."""
+    """Idle tasks in the order in which they were last used, with their sizes and since when.
+
+    A task counts once for each of its open steps, because each may keep a queued child in memory.
+    """
 
     def __init__(self, most_tasks: int, most_bytes: int, age_ns: int) -> None:
         self._most_tasks = most_tasks
         self._most_bytes = most_bytes
         self._age_ns = age_ns
-        self._tasks: OrderedDict[Task, tuple[int, int]] = OrderedDict()
-        self._bytes = 0
+        self._tasks: OrderedDict[Task, tuple[int, int, int]] = OrderedDict()
+        self._count = self._bytes = 0
         self._is_emptying = False
 
     def put(self, task: Task, now: int) -> None:
-        size = task.size + (0 if task.steps is None else task.steps.size)
-        self._tasks[task] = (size, now)
+        count, size = 1, task.size
+        if task.steps is not None:
+            count, size = max(1, len(task.steps.open)), size + task.steps.size
+        self._tasks[task] = (count, size, now)
+        self._count += count
         self._bytes += size
 
     def take(self, task: Task) -> None:
-        self._bytes -= self._tasks.pop(task)[0]
+        count, size, _ = self._tasks.pop(task)
+        self._count -= count
+        self._bytes -= size
 
     def is_over(self, eighths: int) -> bool:
         """Return whether it holds more than this share of its limits."""
-        has_many = len(self._tasks) * 8 > self._most_tasks * eighths
+        has_many = self._count * 8 > self._most_tasks * eighths
         return has_many or self._bytes * 8 > self._most_bytes * eighths
 
     def next(self, now: int) -> Task | None:
@@ -73,7 +87,7 @@ class _Idle:
 
         Once one has to go, the oldest eighth does too, by number, size or age, to share a commit.
         """
-        for task, (_, since) in self._tasks.items():
+        for task, (_, _, since) in self._tasks.items():
             eighths = 7 if self._is_emptying else 8
             self._is_emptying = self.is_over(eighths) or since + self._age_ns * eighths // 8 <= now
             return task if self._is_emptying else None
@@ -82,7 +96,7 @@ class _Idle:
 
     def deadline(self) -> int:
         """Return when to call `next`."""
-        for _, since in self._tasks.values():
+        for _, _, since in self._tasks.values():
             is_urgent = self._is_emptying or self.is_over(8)
             return 0 if is_urgent else min(NEVER, since + self._age_ns)
         return NEVER
@@ -113,7 +127,11 @@ class Pager:
         """Tasks that linger so that a new leader puts their results back into the cache."""
         self._busy = _Idle(NEVER, NEVER, parameters.resident_ns)
         """Tasks whose families were not idle, and are looked at again after a while."""
-        self._idle = (self._ended, self._waiting, self._given_up, self._cached, self._busy)
+        self._resting = _Idle(NEVER, NEVER, FAN_OUT_REST * parameters.page_out_ns)
+        """The members of large fan-outs, which leave if nothing happens to them for a while."""
+        self._idle = (
+            self._ended, self._waiting, self._given_up, self._cached, self._busy, self._resting,
+        )  # fmt: skip
         self._kept_in: dict[Task, _Idle] = {}
         self._idle_due = NEVER
         self._timers: dict[int, int] = {}
@@ -146,7 +164,7 @@ class Pager:
         """Look after the paged-out tasks of a partition."""
         self.look_again()
         for lane in partition.index.ranges(QUEUED):
-            self._backlog.stored(lane)
+            self._backlog.mark_long(lane)
 
     def look_again(self) -> None:
         """Look at all timers and expiries with this step, because disks may be short of space."""
@@ -208,31 +226,46 @@ class Pager:
         return self._outbox.ticket()
 
     def _fill(self, lane: bytes, most: int, now: Now) -> int:
-        """Load the first tasks of a lane from all partitions, and return how many."""
+        """Refill a lane's window from its overflow and from disk. Return how many were loaded."""
         backlog, count = self._backlog, 0
-        most = min(most, backlog.room(lane))
-        heads: list[tuple[bytes, int]] = []
+        room, overflow = max(0, backlog.room(lane)), backlog.overflows.get(lane)
+        most = min(most, room)
+        heads = [] if overflow is None else [(key, LOCAL) for key in overflow.keys[:room]]
         for number, led in self._partitions.by_number.items():
             if lane in led.index.counts and most > 0:
                 keys = led.index.first(lane, most)
                 heads += [(key, number) for key in keys]
                 if not keys:
                     self._partitions.change(number).index.forget(lane)
-        for key, number in heapq.nsmallest(most, heads):
-            head = parsed(key, QUEUE_NUMBERS)[1]
-            if backlog.room(lane) <= 0 or not self._load(number, key, head, now):
+        for key, number in sorted(heads):
+            if count >= most or backlog.room(lane) <= 0:
                 break
-            count += 1
-            if (task := self._store.tasks.get(head)) is not None:
-                backlog.admit(task, lane)
+            head = parsed(key, QUEUE_NUMBERS)[1]
+            if number == LOCAL:
+                self._admit([self._store.tasks[head]], lane, now)
+            elif (family := self._load(number, key, head, now)) is None:
+                break
+            else:
+                count += max(1, len(family))
+                # Its relatives in this lane move up with it, or each would load the family again.
+                mine = [task for task in family[1:] if backlog.lane_of(task) == lane]
+                self._admit(family[:1] + mine, lane, now)
         # The lane goes to the end, so that the others have their turn first.
         del backlog.low[lane]
-        if not backlog.forget_if_empty(lane):
-            backlog.stored(lane)
+        backlog.review(lane)
         return max(count, 1)
 
+    def _admit(self, tasks: list[Task], lane: bytes, now: Now) -> None:
+        """Put those of these tasks that wait at the gate into a lane's window."""
+        custodian = self._custodian
+        for task in tasks:
+            if task.state == ACCEPTED and task in custodian.gate.held:
+                self._backlog.admit(task, lane)
+                custodian.gate.touch(task)
+                custodian.versions.follow_host(task, now)
+
     def _wake(self, partition: Partition, most: int, now: Now) -> int:
-        """Load the families of a partition whose timers have ended, and return how many."""
+        """Load the families of a partition whose timers have ended, and return how many tasks."""
         number, count = partition.number, 0
         keys = partition.index.first(DUE, most)
         self._timers[number] = now.wall_ns if keys else NEVER
@@ -242,43 +275,49 @@ class Pager:
                 self._timers[number] = due
                 break
             self._background = self._ticket_in(number)
-            if not self._load(number, key, head, now):
+            if count >= most or (family := self._load(number, key, head, now)) is None:
                 break
-            count += 1
+            count += max(1, len(family))
         return count
 
-    def _load(self, number: int, entry: bytes, head: str, now: Now) -> bool:
-        """Load the family of an entry. Return False if that has to wait for a later step."""
+    def _load(self, number: int, entry: bytes, head: str, now: Now) -> list[Task] | None:
+        """Load the family of an entry and return it, or None if that has to wait."""
         loader, partition = self._custodian.loader, self._partitions.by_number[number]
         if self._partitions.has_loaded_enough:
-            return False
+            return None
         found = partition.index.paged_out(head)
         if found is not None and not loader.page_in(partition, head, found, now):
             self._stalled = self._ticket_in(number)
-            return False
+            return None
         self._partitions.change(number).index.discard(entry)
-        return True
+        task = self._store.tasks.get(head)
+        return [] if task is None else list(members(task, self._store))
 
     # Paging out.
 
     def page_out(self, written: list[Task], now: Now) -> None:
         """Page out what has no room in memory. The rows of `written` have just been written."""
         mono = now.monotonic_ns
-        if self._backlog.leaving:
-            self._page_out_queued(now)
+        queued = self._line_up()
         for task in written:
             if task.state in SETTLED:
                 self._keep([task], self._ended, mono)
             elif task.state != WAITING:
                 self.forget(task)
+                if isinstance(task.window, Overflow):
+                    queued[task] = None
             elif task.attempts or task.envelope.parent or not self._waiting.is_over(7):
                 self._keep([task], self._waiting, mono)
             else:
                 self._page_out_idle(task, now)  # A delayed task is no more use than older ones.
+        for task in queued:
+            # A child is looked at when its parent is, and not once for each of its siblings.
+            if task.envelope.parent not in self._store.tasks:
+                self._page_out_idle(task, now)
         left = TASKS_PER_STEP + len(written)
         for idle in self._idle:
             while left > 0 and (oldest := idle.next(mono)) is not None:
-                left -= self._page_out_idle(oldest, now, idle in (self._given_up, self._cached))
+                left -= self._page_out_idle(oldest, now, idle)
         while self._just_left and not self._outbox.is_held(self._just_left[0][0]):
             self._just_left.popleft()
         self._idle_due = min([idle.deadline() for idle in self._idle])
@@ -292,27 +331,24 @@ class Pager:
             self._kept_in[task] = idle
             idle.put(task, now)
 
-    def _page_out_queued(self, now: Now) -> None:
+    def _line_up(self) -> dict[Task, None]:
+        """Put the tasks that this step has turned away into their overflows, and return them."""
         backlog = self._backlog
-        leaving, backlog.leaving = backlog.leaving, {}
-        for task, lane in leaving.items():
-            if task.state != ACCEPTED:
-                continue
-            family, is_idle = idle_family(task, self._store, is_queued=True)
-            if not is_idle or self._must_stay(family, now) or self._is_abandoned(family, now):
-                backlog.admit(task, lane)
-                self._custodian.gate.touch(task)
-            else:
-                self._page_out(family, now, lane)
-        for lane in dict.fromkeys(leaving.values()):
-            if not backlog.forget_if_empty(lane):
-                backlog.stored(lane)
+        turned_away, backlog.turned_away = backlog.turned_away, {}
+        queued = {task: None for task in turned_away if task.state == ACCEPTED}
+        for task in queued:
+            backlog.line_up(task, turned_away[task])
+        for lane in dict.fromkeys(turned_away.values()):
+            backlog.review(lane)
+        return queued
 
-    def _page_out_idle(self, task: Task, now: Now, is_forced: bool = False) -> int:
+    def _page_out_idle(self, task: Task, now: Now, kept_in: _Idle | None = None) -> int:
         """Page out a task's family if that is idle. Return the work done, counted in tasks."""
         self.forget(task)
-        if self._store.tasks.get(task.id) is not task or task.state not in (*SETTLED, WAITING):
+        is_idle = task.state in (*SETTLED, WAITING) or isinstance(task.window, Overflow)
+        if self._store.tasks.get(task.id) is not task or not is_idle:
             return 1
+        is_forced = kept_in in (self._given_up, self._cached)
         family, is_idle = idle_family(task, self._store)
         if not is_idle or self._must_stay(family, now):
             self._keep(family, self._busy, now.monotonic_ns)
@@ -320,27 +356,28 @@ class Pager:
             self._keep(family, self._given_up, now.monotonic_ns)
         elif not is_forced and now.wall_ns < cached_until_wall(family):
             self._keep(family, self._cached, now.monotonic_ns)
+        elif _is_large(family) and not is_forced and kept_in is not self._resting:
+            self._keep(family, self._resting, now.monotonic_ns)
         else:
             self._page_out(family, now)
         return len(family)
 
     def _must_stay(self, family: list[Task], now: Now) -> bool:
         """Return whether a family is about to change anyway, or is too large to wake often."""
-        if len(family) > WAKING_LIMIT and any(task.state not in SETTLED for task in family):
-            return True
+        if _is_large(family):
+            queued = sum([task.state == ACCEPTED for task in family])
+            if len(family) > FAN_OUT_LIMIT or 2 * queued <= len(family):
+                return True
         is_soon = due_wall(family) < now.wall_ns + self._parameters.page_out_ns
         return is_soon or (len(family) > 1 and bool(self._custodian.stopping.queue))
 
     def _is_abandoned(self, family: list[Task], now: Now) -> bool:
         return now.wall_ns < given_up_wall(family) + self._parameters.settled_age_ns
 
-    def _page_out(self, family: list[Task], now: Now, lane: bytes = b"") -> None:
+    def _page_out(self, family: list[Task], now: Now) -> None:
         head, number, custodian = family[0], family[0].partition, self._custodian
         partition = self._partitions.change(number)
-        entries: list[bytes] = []
-        if lane:
-            order = (NUMBER_LIMIT - head.weight_us, head.accepted_wall, partition.rank_of(head.id))
-            entries.append(entry_key(lane, head.id, *order))
+        entries = queue_entries(family)
         if all(task.state in SETTLED for task in family):
             entry, expires = self._expiry.entry_of(family)
             entries.append(entry)
@@ -362,3 +399,8 @@ class Pager:
             self._outbox.changed.pop(task.id, None)
             task.input, task.value, task.steps = NIL, NIL, None  # Stale timers still refer to it.
         self._just_left.append((self._outbox.ticket(), number, [task.id for task in family]))
+
+
+def _is_large(family: list[Task]) -> bool:
+    """Return whether a family is unfinished, and costs too much to load for every event."""
+    return len(family) > WAKING_LIMIT and any(task.state not in SETTLED for task in family)

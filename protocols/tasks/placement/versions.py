@@ -11,7 +11,9 @@ from msgspec.structs import replace
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.records import Envelope, StepsRecorded
 from protocols.tasks.skills import fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -23,9 +25,12 @@ LATEST = "latest"
 class Versions:
     """Moves one custodian's tasks between the versions of their skills."""
 
-    def __init__(self, catalogue: Catalogue, pools: Pools, outbox: CustodianOutbox) -> None:
+    def __init__(
+        self, catalogue: Catalogue, pools: Pools, gate: Gate, outbox: CustodianOutbox
+    ) -> None:
         self._catalogue = catalogue
         self._pools = pools
+        self._gate = gate
         self._outbox = outbox
 
     def envelope_for(self, task: Task, version: str) -> Envelope:
@@ -71,6 +76,7 @@ class Versions:
             self.assign(task, envelope)
             record = StepsRecorded(now.wall_ns, task.id, (), envelope=envelope)
             self._outbox.record(task, record)
+            self._gate.touch(task)  # It belongs to another lane of the backlog now.
 
     def assign(self, task: Task, envelope: Envelope) -> None:
         """Give a task that is in no queue a new envelope, and move it to the matching pool."""
@@ -85,19 +91,31 @@ class Versions:
     def follow_hosts(self, now: Now) -> None:
         """Move queued calls that named no version to the latest one, if nobody hosts theirs."""
         for pool in self._pools.all():
-            if not len(pool.queue) or self._catalogue.digest_of(pool.skill, pool.version, pool.to):
+            if not len(pool.queue) or not self._is_replaced(pool):
                 continue
-            if self._catalogue.newest(pool.skill, pool.to) is None:
-                continue
-            moves: dict[Task, Envelope] = {}
-            for task in pool.queue.upcoming():
-                if task.envelope.is_version_open and not task.attempts:
-                    with suppress(Refused):  # If refused, it keeps waiting for its current version.
-                        moves[task] = self.envelope_for(task, LATEST)
+            moves = {task: new for task in pool.queue.upcoming() if (new := self._latest(task))}
             pool.queue.purge(moves)
             for task, envelope in moves.items():
                 self.move(task, envelope, now)
                 task.pool.queue.push(task)
+
+    def follow_host(self, task: Task, now: Now) -> None:
+        """Do the same for a call that comes out of the backlog, and is in no queue yet."""
+        is_stranded = task.envelope.is_version_open and self._is_replaced(task.pool)
+        if is_stranded and (envelope := self._latest(task)):
+            self.move(task, envelope, now)
+
+    def _is_replaced(self, pool: Pool) -> bool:
+        """Return whether nobody hosts a pool's version, and somebody hosts another."""
+        is_hosted = self._catalogue.digest_of(pool.skill, pool.version, pool.to)
+        return not is_hosted and self._catalogue.newest(pool.skill, pool.to) is not None
+
+    def _latest(self, task: Task) -> Envelope | None:
+        """Return a call's envelope in the latest version, or None if it has to keep its own."""
+        if task.envelope.is_version_open and not task.attempts:
+            with suppress(Refused):
+                return self.envelope_for(task, LATEST)
+        return None
 
 
 def _follow(value: int, old_default: int, new_default: int) -> int:

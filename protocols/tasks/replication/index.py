@@ -3,7 +3,7 @@ r"""The rows by which a partition finds its paged-out tasks; see docs/reference/
     t/ID\0z              a `PagedOut`: the task is not in its leader's memory
     a/ID                 the task is in its leader's memory, so a new leader loads it
     d/\0TIME ID          a family that has to be loaded at that time
-    q/LANE\0ORDER ID     a family that waits in a queue
+    q/LANE\0ORDER ID     the first task of a family that waits in a lane
     e/POLICY\0TIME ID    a family that ended at that time
     l/FACET\0ORDER ID    a task in a list, the newest first
     c/PARENT\0ORDER ID   a child of a task, the oldest first

@@ -23,7 +23,7 @@ from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
 from protocols.tasks.records import End, Envelope, KeptTask
 
 if TYPE_CHECKING:
-    from protocols.tasks.paging.backlog import Window
+    from protocols.tasks.paging.backlog import Overflow, Window
     from protocols.tasks.placement.scheduler import Pool, Slots
     from protocols.tasks.state.steps import Steps
 
@@ -280,8 +280,8 @@ class Task:
         self.account = UNUSED
         self.waits_for = ""
         """A description of the limit that is holding it back."""
-        self.window: Window | None = None
-        """The tasks in memory of its lane of the queue, while it counts as one of them."""
+        self.window: Window | Overflow | None = None
+        """Its part of its lane of the queue, while it waits there in memory."""
 
     @property
     def bounds(self) -> Bounds:

@@ -1,5 +1,6 @@
 """Meshes whose leaders keep so little in memory that a few tasks are enough to be paged out."""
 
+import json
 from typing import Any
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
@@ -7,7 +8,7 @@ from protocols.tasks.messages import AWAY, Step
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.replication import tables
 from tests.protocols.tasks.attempt import Attempt
-from tests.protocols.tasks.mesh import spec
+from tests.protocols.tasks.mesh import skill, spec
 from tests.protocols.tasks.mesh_with_partitions import MeshWithPartitions
 
 LITTLE = {"resident_tasks": 1, "resident_ns": SECOND_NS, "page_out_ns": 10 * MILLISECOND_NS}
@@ -15,6 +16,10 @@ LITTLE = {"resident_tasks": 1, "resident_ns": SECOND_NS, "page_out_ns": 10 * MIL
 
 def little_memory(**fields: Any) -> TaskParameters:
     return TaskParameters(**LITTLE | fields)
+
+
+def with_terms(name, **terms):
+    return skill(name, input_schema=json.dumps({"x-mesh": terms}).encode())
 
 
 def is_paged_out(made: MeshWithPartitions, task: str) -> bool:

@@ -5,7 +5,7 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.bounds import Terms
 from protocols.tasks.parameters import TaskParameters
-from tests.protocols.tasks.mesh import echo, hanging, skill, spec
+from tests.protocols.tasks.mesh import echo, hanging, peer_id, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.paged import in_memory, is_paged_out, little_memory
 
@@ -83,3 +83,23 @@ def test_the_depth_of_the_queue_counts_due_tasks_in_memory_and_on_disk():
     made.run(SECOND_NS)
     waiting = made.listed("a", states=("accepted",)).views
     assert made["a"].tasks.queued == len(waiting) > 20 > in_memory(made)
+
+
+def test_each_named_peer_has_a_lane_of_its_own():
+    made = mesh(workers="wx")
+    made["x"].run = hanging
+    stuck, tasks = (
+        made.submit("a", *[spec(strategy="direct", to=peer_id(name))] * 16) for name in "xw"
+    )
+    assert (is_paged_out(made, stuck[-1]), is_paged_out(made, tasks[-1])) == (True, True)
+    assert order_of_starts(made, tasks) == list(range(16))
+
+
+def test_the_whole_backlog_of_a_peer_that_stays_away_ends_after_one_timeout():
+    made = mesh(little_memory(resident_tasks=4, direct_patience_ns=2 * SECOND_NS))
+    made["w"].run = hanging
+    tasks = made.submit("a", *[spec(strategy="direct", to=peer_id("w"))] * 24)
+    assert is_paged_out(made, tasks[-1])
+    made.crash("w")
+    made.run(3 * SECOND_NS)
+    assert {made["a"].view(task).error_kind for task in tasks} == {"PeerGone"}

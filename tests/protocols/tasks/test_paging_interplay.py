@@ -1,7 +1,6 @@
 """Paging changes nothing for budgets, the cache, redrives, moves and shared children."""
 
 import gc
-import json
 
 import pytest
 
@@ -17,15 +16,17 @@ from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import timed, workflow
 from tests.protocols.tasks.mesh import echo, failing, hanging, raw, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of
-from tests.protocols.tasks.paged import in_memory, is_paged_out, little_memory, suspended
+from tests.protocols.tasks.paged import (
+    in_memory,
+    is_paged_out,
+    little_memory,
+    suspended,
+    with_terms,
+)
 
 both = pytest.mark.parametrize(
     "parameters", [TaskParameters(), little_memory(resident_tasks=4)], ids=["resident", "paged"]
 )
-
-
-def with_terms(name, **terms):
-    return skill(name, input_schema=json.dumps({"x-mesh": terms}).encode())
 
 
 def redrive(made, **fields):
