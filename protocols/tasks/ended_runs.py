@@ -27,7 +27,7 @@ from protocols.tasks.replication import tables
 from protocols.tasks.replication.feeds import FIRST
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.state.people import PEOPLE
-from protocols.tasks.stored.ended_steps import EndedSteps
+from protocols.tasks.workflows.ended_steps import EndedSteps
 from protocols.wire import encode
 
 PAGE_RUNS = 128

@@ -8,7 +8,7 @@ from protocols.tasks import commands, ended_runs
 from protocols.tasks.messages import DetailsPage, DetailsWanted
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.feeds import LATER
-from protocols.tasks.stored import ended_steps
+from protocols.tasks.workflows import ended_steps
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import note
 from tests.protocols.tasks.mesh import echo, hanging, raw, skill, spec
