@@ -97,7 +97,8 @@ class RunsAreArchivedOnce:
             world, task
         )
         told = self._outcomes.get(task, [outcome])
-        if run["redriven_wall_ns"]:
+        # A call may have ended and been redriven in a local store, before it was replicated.
+        if run["redriven_wall_ns"] and not world.promises.began_alone(task):
             raise Violation(f"archived-as-ended: the first row of {task} has a later end")
         if outcome not in told and not may_differ:
             raise Violation(f"archived-as-ended: {task} was {told[0]}, and its row has {outcome}")

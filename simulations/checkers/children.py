@@ -418,7 +418,7 @@ class ChildrenFollow:
             return
         stopped_at = max(each.ended_at for each in self._above(task))
         if max(stopped_at, since) + FOLLOWED_NS < world.now:
-            if world.shows_end(task):
+            if world.shows_end(task) or task in world.promises.erasable:
                 return  # its leader failed before it could tell
             if self._serves_undo(world, task):
                 return
