@@ -12,7 +12,8 @@ from mesh.client import Client
 from tests.namespaces.lan import Host, Lan, lan
 from tests.processes.rig import RUNNING, until
 
-TASKS = 120
+WINDOW = 600
+"""More tasks than two peers have slots for, so the auction has to give some to each."""
 HEAL_S = 60.0
 
 pytestmark = [pytest.mark.slow, pytest.mark.namespaces]
@@ -71,26 +72,32 @@ def test_three_hosts_that_joined_by_hand_are_one_mesh(network: Lan) -> None:
 def test_work_goes_on_while_a_cable_is_out_and_membership_heals(network: Lan) -> None:
     until(partial(all_see_all, network), "all to see all", HEAL_S)
     anna, _, carl = network.hosts
-    begun = threading.Event()
+    is_enough, submitted = threading.Event(), []
+
+    def inputs() -> Iterator[dict[str, float]]:
+        while not is_enough.is_set():
+            submitted.append({"seconds": 1.0})
+            yield submitted[-1]
 
     def work() -> int:
-        count = 0
         with Client(dir=anna.mesh.path) as client:
-            for _ in client.map("sleep", ({"seconds": 0.2} for _ in range(TASKS))):
-                count += 1
-                if count >= TASKS // 4:
-                    begun.set()
-        return count
+            return sum(1 for _ in client.map("sleep", inputs(), window=WINDOW))
+
+    def have_all_worked() -> bool:
+        rows = anna.run("tasks", "--state", "done", "--limit", str(WINDOW)).rows
+        return {row["producer"] for row in rows} >= {"anna", "bert", "carl"}
 
     with ThreadPoolExecutor(1) as pool:
         worked = pool.submit(work)
-        assert begun.wait(60)
-        carl.pull_cable()
-        _until_each_side_misses_the_other(anna, carl)
-        assert worked.result(120) == TASKS
-    rows = anna.run("tasks", "--limit", str(TASKS)).rows
-    assert {row["producer"] for row in rows} == {"anna", "bert", "carl"}
-    carl.plug_cable()
+        try:
+            until(have_all_worked, "every host to run a task", HEAL_S)
+            carl.pull_cable()
+            _until_each_side_misses_the_other(anna, carl)
+            is_enough.set()
+            assert worked.result(120) == len(submitted)
+        finally:
+            is_enough.set()
+            carl.plug_cable()
     until(partial(all_see_all, network), "all to see all again", HEAL_S)
     assert anna.run("call", "echo", "--to", "carl").row["producer"] == "carl"
 
