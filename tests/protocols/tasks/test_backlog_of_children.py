@@ -28,9 +28,9 @@ def mesh(parameters=LONG, called=None, **fields):
     return made
 
 
-def call(made, *calls, suspends=True, **fields):
+def call(made, *calls, name="flow", suspends=True, **fields):
     """Start a workflow that calls children with these fields. Return it and them."""
-    flow = Attempt(made, *made.submit("w", spec("flow", **fields)))
+    flow = Attempt(made, *made.submit("w", spec(name, **fields)))
     specs = [spec(place=str(at), **each) for at, each in enumerate(calls, 1)]
     children = made.answer("w", flow.peer.call(flow.job, *specs)).tasks
     if suspends:
@@ -189,3 +189,19 @@ def test_calls_that_named_no_version_follow_their_skill_to_a_new_one(parameters)
     assert made.view(flows[6]).waits_for.endswith("waits for a peer that hosts echo@1")
     made.start("b", (skill(version="2"), 1), run=echo())
     made.run_until(lambda: all(map(made.starts, children)))
+
+
+def test_calls_that_go_on_waiting_for_their_peer_do_not_shield_those_that_fail():
+    hosted = ((workflow(), 8), (with_terms("strict", workflow=True, strict=True), 8))
+    parameters = little_memory(resident_tasks=4, direct_patience_ns=5 * SECOND_NS)
+    made = founded(hanging, hosted=hosted, parameters=parameters)
+    made.start("b", (skill(), 1))
+    made.run()
+    calls = [{"strategy": "direct", "to": made["b"].id}] * 10
+    _, patient = call(made, *calls, name="strict")
+    _, others = call(made, *calls)
+    made.crash("b")
+    made.run(6 * SECOND_NS)
+    assert {made["a"].view(task).error_kind for task in others} == {"PeerGone"}
+    made.start("b", run=echo())
+    made.run_until(lambda: {made["a"].view(task).state for task in patient} == {"done"})
