@@ -5,7 +5,8 @@ import pytest
 from mesh.local.codec import encode_value
 from mesh.local.sensitive import MASK
 from mesh.runtime.local_server.step_masks import SEARCHED_BYTES, SECRETS_LIMIT, StepMasks
-from protocols.tasks.messages import MarkedValue
+from mesh.runtime.local_server.step_rows import step_rows
+from protocols.tasks.messages import ASK, NIL, DetailsPage, MarkedValue, StepDetail, StepTold
 
 SCHEMA = b'{"properties": {"secret": {"sensitive": true}}}'
 
@@ -54,3 +55,20 @@ def test_arguments_are_shown_without_the_secret_or_its_beginning(secret, recorde
 )
 def test_everything_is_masked_where_the_secrets_are_not_known(masks):
     assert (masks.value(encode_value("plain")), masks.arguments("1")) == (MASK, MASK)
+
+
+@pytest.mark.parametrize(
+    ("secret", "label", "shown"),
+    [
+        (None, "Refund card 4111-2222?", MASK),
+        ("4111-2222", "Refund card 4111-2222?", f"Refund card {MASK}?"),
+        ("4111-2222", "Refund 4111 to card 4111-22", f"Refund 4111 to card {MASK}"),
+        ("12 High St\nLeeds", "Ship to 12 High St", f"Ship to {MASK}"),
+        ("4111-2222", "Refund 4111 euros?", "Refund 4111 euros?"),
+    ],
+)
+def test_the_name_of_a_question_shows_no_secret_of_its_text(secret, label, shown):
+    marked = secret and (MarkedValue(b'{"sensitive":true}', encode_value(secret)),)
+    step = StepDetail(StepTold("1", ASK, label, "done", NIL), 1, 2, 0, "", NIL)
+    (row,) = step_rows(DetailsPage("task", (step,), 0, marked), bytes.hex)["steps"]
+    assert row["name"] == shown

@@ -82,6 +82,18 @@ class StepMasks:
             text = text.replace(part, MASK)
         return text
 
+    def question(self, beginning: str) -> str:
+        """Returns the beginning of a question's text, which may be cut off within a secret."""
+        if self.hides_all:
+            return MASK
+        shown = self.text(beginning)
+        for part in self._parts:
+            at = shown.find(part[:SHORTEST_PART])
+            while at >= 0 and not part.startswith(shown[at:]):
+                at = shown.find(part[:SHORTEST_PART], at + 1)
+            shown = shown if at < 0 else shown[:at] + MASK
+        return shown
+
     def arguments(self, recorded: str) -> str:
         """Returns the recorded JSON of a step's arguments, or the mask if it has a secret."""
         spelt = (json_bytes(secret).decode() for secret in self._secrets)

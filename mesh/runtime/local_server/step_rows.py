@@ -12,7 +12,7 @@ from mesh.local.sensitive import MASK
 from mesh.runtime.local_server.step_masks import StepMasks
 from mesh.runtime.local_server.views import BOOKKEEPING, person_of, role_of, seconds
 from protocols.machine import SECOND_NS
-from protocols.tasks.messages import CALL, DONE, NIL, DetailsPage, StepDetail
+from protocols.tasks.messages import ASK, CALL, DONE, NIL, DetailsPage, StepDetail
 
 
 def step_rows(page: DetailsPage, name_of: Callable[[bytes], str]) -> dict[str, Any]:
@@ -46,7 +46,7 @@ def _row(detail: StepDetail, masks: StepMasks, name_of: Callable[[bytes], str]) 
     return {
         "place": step.place,
         "kind": step.kind,
-        "name": masks.text(step.label),
+        "name": masks.question(step.label) if step.kind == ASK else masks.text(step.label),
         "state": step.state,
         "value": value,
         "arguments": arguments,
