@@ -5,7 +5,8 @@ rows are then staged in the journal one by one, while the peer goes on appending
 makes them the checkpoint, and what they replace is deleted in slices too.
 
 A journal that has grown at all also gets a checkpoint every `AGE_S`, which overwrites what it
-replaces. So the records of erased and forgotten tasks do not live on at a quiet peer.
+replaces. So the records of erased tasks do not live on at a quiet peer. Forgetting a task writes no
+record, so a forgotten one stays in the last checkpoint until the journal grows again.
 """
 
 import contextlib

@@ -42,9 +42,9 @@ from protocols.tasks.workflows.fork_plan import is_repeatable, split_history, un
 from protocols.wire import encode
 
 FORKED_FROM = "forked_from"
+"""The tag that names the original of a fork."""
 FORK_KEY = re.compile(r"fork/[^/]{10,}/")
 """The start of the key that a fork is given, which has the id of its original."""
-"""The tag that names the original of a fork."""
 INHERITED_LIMIT = 10_000
 INHERITED_BYTES = 16 * 1024 * 1024
 """The most steps, and the most bytes in them, that one commit copies."""
