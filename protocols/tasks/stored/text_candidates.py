@@ -12,6 +12,7 @@ tasks are candidates for the rest of the request.
 
 import heapq
 from collections.abc import Callable, Iterator
+from functools import cache
 
 from protocols.tasks.replication import text_rows
 from protocols.tasks.replication.index import NUMBER_LIMIT, Position, parsed
@@ -35,6 +36,7 @@ class Candidates:
     def __init__(self, text: TextSearch, is_wanted: Callable[[Kind], bool]) -> None:
         self._text = text
         self._is_wanted = is_wanted
+        self._wants = cache(lambda *fields: is_wanted(Kind(*fields)))
         self._forms = [windows_of(form) for form in text.forms]
         self._columns_with: dict[int, int] = {}
         """How many columns had each bit when it was last read. The rarest bits are read first."""
@@ -76,7 +78,7 @@ class Candidates:
             work = self._work
             self._work += SUMMARY_WORK
             if summary.oldest <= before[0]:
-                found += [each for each in self._in_segment(led, skill, summary) if each < before]
+                found += self._in_segment(led, skill, summary, before)
                 found.sort()
             if above >= before:
                 self._work, self._catching_up = work, self._catching_up + self._work - work
@@ -84,8 +86,10 @@ class Candidates:
                     raise Unusable
         yield from reversed(found)
 
-    def _in_segment(self, led: Partition, skill: str, summary: Summary) -> list[Position]:
-        """Return the members of a segment that may contain the text."""
+    def _in_segment(
+        self, led: Partition, skill: str, summary: Summary, before: Position
+    ) -> list[Position]:
+        """Return the members of a segment before a position that may contain the text."""
         if any(self._text.may_read(skill, version) for version in summary.unread):
             forms = [[-1]]  # Values that were left out are searched by now.
         else:
@@ -94,15 +98,18 @@ class Candidates:
         if not forms:
             return []
         self._work += ROSTER_WORK
-        members, found = led.text.roster(skill, summary.number).members, []
-        for first, *others in forms:
-            start = 0
-            for member in members:
+        found, end = [], 0
+        # A common text is in most members of every roster, so the cheapest checks come first.
+        for member in led.text.roster(skill, summary.number).members:
+            position, start, end = member.position, end, end + member.columns
+            if position is None or position >= before:
+                continue
+            if self._wants(member.state, member.is_root, member.is_workflow, skill):
                 own = (1 << member.columns) - 1 << start
-                start += member.columns
-                if own & first and member.position and all(own & each for each in others):
-                    kind = Kind(member.state, member.is_root, member.is_workflow, skill)
-                    found += [member.position] if self._is_wanted(kind) else []
+                for first, *others in forms:
+                    if own & first and all(own & each for each in others):
+                        found.append(position)
+                        break
         return found
 
     def _columns(self, led: Partition, skill: str, number: int, form: list[list[int]]) -> list[int]:

@@ -10,6 +10,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.commands import Commit
 from protocols.partitions.store import Change
 from protocols.tasks.bounds import Terms
+from protocols.tasks.lifecycle import lists
 from protocols.tasks.messages import Selection
 from protocols.tasks.paging import segment_builder, text_indexer
 from protocols.tasks.replication import index, signatures, text_rows
@@ -261,7 +262,7 @@ def test_large_values_take_many_steps_and_a_run_that_is_erased_meanwhile_is_left
 def test_a_segment_ends_at_its_limit_of_columns(monkeypatch):
     monkeypatch.setattr(segment_builder, "SEGMENT_COLUMNS", 10)
     monkeypatch.setattr(text_rows, "SEGMENT_BYTES", 5000)
-    made = mesh_with()
+    made = mesh_with(segment_bytes=5000)
     tasks = store(made, LONG, LONG, LONG)
     assert len(table(made, text_rows.SUMMARIES)) == 3
     assert found(made, "line 119") == tasks[::-1]
@@ -280,3 +281,13 @@ def test_a_search_falls_back_to_the_scan_if_the_index_is_damaged(name):
     made.elect()
     assert b"" in table(made, name).values()
     assert found(made, "needle") == tasks[::-1]
+
+
+def test_a_filter_is_asked_once_for_each_kind_and_not_for_each_member(monkeypatch):
+    made, asked, is_wanted = mesh_with(), [], lists._is_wanted  # noqa: SLF001
+    store(made, *numbered(32))
+    made.run_with(failing())
+    dead = store(made, "needle", retries=0)
+    monkeypatch.setattr(lists, "_is_wanted", lambda *given: asked.append(0) or is_wanted(*given))
+    assert found(made, "needle", states=("dead", "failed")) == dead
+    assert len(asked) < 16
