@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from simulations.world import World
 
 ANY_SCHEMA = b"{}"
+INDEXED_SCHEMA = b'{"x-mesh": {"index_text": true}}'
 OUTPUT_SCHEMA = b'{"type":"object","properties":{"index":{"type":"integer"}},"required":["index"]}'
 WRONG = {"index": -1}
 GARBLED = {"index": "garbled"}
@@ -101,11 +102,13 @@ class ModelledSkill(msgspec.Struct, frozen=True):
     retries: int = 5
     timeout_ms: int = 2_000
     behaviour: Behaviour = Behaviour()
+    is_indexed: bool = False
 
     def spec(self) -> SkillSpec:
         """The skill as peers advertise it."""
         output = OUTPUT_SCHEMA if self.behaviour.garbled else ANY_SCHEMA
-        return SkillSpec(self.name, "1", ANY_SCHEMA, output, self.timeout_ms, self.retries)
+        given = INDEXED_SCHEMA if self.is_indexed else ANY_SCHEMA
+        return SkillSpec(self.name, "1", given, output, self.timeout_ms, self.retries)
 
 
 def answer(skill: str, value: dict[str, int]) -> object:

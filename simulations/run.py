@@ -64,6 +64,7 @@ from simulations.clients.homes import HomeClients
 from simulations.clients.people import People
 from simulations.clients.queries import Queries
 from simulations.clients.runs import RunClients
+from simulations.clients.searchers import Searchers
 from simulations.clients.tasks import Clients, skills_of
 from simulations.clients.voting import VotingClients
 from simulations.faults import Injector
@@ -294,6 +295,9 @@ class Run:
         erasers = Erasers(
             scenario.erasure, callers, random.Random(f"{scenario.name} {plan.seed} erasure")
         )
+        searchers = Searchers(
+            scenario.load.indexed, random.Random(f"{scenario.name} {plan.seed} searches")
+        )
         self.electorate = Electorate()
         self.voters = VotingClients(
             scenario.voting, random.Random(f"{scenario.name} {plan.seed} voting")
@@ -308,6 +312,7 @@ class Run:
                 self.blobs,
                 self.queries,
                 erasers,
+                searchers,
                 self.archivers,
                 RunsAreArchivedOnce(self.archivers),
                 *voting_checkers(plan, self.electorate, self.voters),

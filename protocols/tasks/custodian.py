@@ -208,7 +208,7 @@ class Custodian:
             outbox,
         )
         self.erasure = Erasure(parameters, catalogue, self)
-        self.indexer = Indexer(catalogue, leaders, partitions, outbox)
+        self.indexer = Indexer(parameters, catalogue, leaders, partitions, outbox)
         self.lists = Lists(store, partitions, catalogue)
         self.queries = Queries(
             me, store, partitions, self.lists, breakers, catalogue, pools.decisions

@@ -122,6 +122,7 @@ class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):
     resident_bytes: int = 16 * 1024 * 1024
     resident_ns: int = 60 * SECOND_NS
     page_out_ns: int = 2 * SECOND_NS
+    segment_bytes: int = 1024 * 1024
     observe_ns: int = 50 * MILLISECOND_NS
     load_ns: int = 200 * MILLISECOND_NS
     claim_window_ns: int = 2 * MILLISECOND_NS

@@ -47,13 +47,15 @@ class Load(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     exclusive: Share = 0.0
     locks: Annotated[int, msgspec.Meta(ge=1)] = 2
     """Keys of exclusive tasks, beside those that tasks have of their own."""
+    indexed: bool = False
+    """Whether the skill "work" has a text index, which is searched."""
 
 
 def skills_of(load: Load, index: int, behaviour: Behaviour) -> tuple[ModelledSkill, ...]:
     """The modelled skills of the peer of this index: the same everywhere, but for a rare skill."""
     brief = Behaviour(duration_ms=0.2)
     everywhere = (
-        ModelledSkill("work", load.slots, behaviour=behaviour),
+        ModelledSkill("work", load.slots, behaviour=behaviour, is_indexed=load.indexed),
         ModelledSkill("short", load.slots, behaviour=brief),
     )
     rare = ModelledSkill("rare", 2, behaviour=behaviour)

@@ -9,7 +9,7 @@ from mesh.archive.passes import Passes
 from protocols.partitions.running_replica import RunningReplica
 from protocols.tasks import ended_runs
 from protocols.tasks.lifecycle.erasure import Erasure
-from protocols.tasks.paging import expiry
+from protocols.tasks.paging import expiry, segment_builder
 from protocols.tasks.replication.feeds import LATER, Feeds
 from simulations.mutants.patches import Mutant, Patch, nothing
 
@@ -64,6 +64,11 @@ HISTORY_MUTANTS = (
         ("archive",),
     ),
     Mutant("an erasure leaves the descendants", _erases_only_the_top, ("archive",)),
+    Mutant(
+        "a segment has no bits",
+        lambda: patch.object(segment_builder, "bits_of", lambda chunk: set()),
+        ("archive",),
+    ),
     Mutant(
         "a quiet log keeps its entries",
         lambda: patch.object(RunningReplica, "expire_log", nothing),

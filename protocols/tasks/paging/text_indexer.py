@@ -14,7 +14,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.paging.segment_builder import Builder
-from protocols.tasks.parameters import NEVER
+from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.replication import text_rows
 from protocols.tasks.replication.index import parsed, parsed_listed
 from protocols.tasks.replication.led_partitions import LedPartitions
@@ -46,11 +46,13 @@ class Indexer:
 
     def __init__(
         self,
+        parameters: TaskParameters,
         catalogue: Catalogue,
         leaders: Leaders,
         partitions: LedPartitions,
         outbox: CustodianOutbox,
     ) -> None:
+        self._enough = parameters.segment_bytes
         self._catalogue = catalogue
         self._leaders = leaders
         self._partitions = partitions
@@ -129,11 +131,11 @@ class Indexer:
         return self._start_segment(led, skill) or _backfill(led, skill)
 
     def _start_segment(self, led: Partition, skill: str) -> bool:
-        if led.text.weights.get(skill, text_rows.SEGMENT_BYTES) < text_rows.SEGMENT_BYTES:
+        if led.text.weights.get(skill, self._enough) < self._enough:
             return False
         pending = led.rows.first(range_of(skill, text_rows.PENDING), 2 * text_rows.SEGMENT_TASKS)
         weight = led.text.weights[skill] = sum([decoded(value, int) for _, value in pending])
-        if weight < text_rows.SEGMENT_BYTES:
+        if weight < self._enough:
             return False
         oldest = [parsed_listed(key) for key, _ in pending[-text_rows.SEGMENT_TASKS :]]
         if not led.text.is_pending(skill, oldest[-1]):

@@ -45,7 +45,7 @@ from protocols.wire import encode
 TEXT = b"x/"
 PENDING, MEMBERS, SUMMARIES, ROSTERS, SLICES, STALE = b"p", b"m", b"s", b"r", b"b", b"d"
 SEGMENT_TASKS, SEGMENT_BYTES = 512, 1024 * 1024
-"""A segment is built when this many tasks, or tasks with this much text, are pending."""
+"""This many pending tasks weigh at least this much, which by default starts a segment."""
 COLUMNS_LIMIT = 4096
 """No task has more columns, because only values of a limited size are searched."""
 
