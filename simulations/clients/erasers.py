@@ -1,6 +1,7 @@
 """People who have ended runs erased, and then look for them.
 
-They erase a replicated run once its clients have been told its end, so nobody submits it again.
+They erase a replicated run once its clients have been told its end, and no peer still holds a
+submission of it. An erasure leaves no trace, so such a submission would create the run again.
 
 Invariants:
     erased-is-gone: no lookup or list finds an erased run or its unshared descendants. In the end
@@ -19,6 +20,7 @@ from protocols.tasks.commands import AskAboutRun, ListTasks, LookUpTask
 from protocols.tasks.events import (
     ChildrenAccepted,
     RunAnswered,
+    SubmissionRefused,
     TaskLookedUp,
     TasksAccepted,
     TasksListed,
@@ -28,7 +30,7 @@ from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import EraseWanted
 from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT
 from simulations.clients.callers import Callers
-from simulations.observations import Asked, EraseAsked
+from simulations.observations import Asked, EraseAsked, PeerStopped, RequestRefused
 from simulations.peer import SimulatedPeer
 from simulations.replica_disks import DiskReplica, partitions_on
 from simulations.schedule import Share
@@ -57,7 +59,7 @@ class Erasers:
 
     hears = (
         Asked, TasksAccepted, ChildrenAccepted, TasksSettled, RunAnswered, TaskLookedUp,
-        TasksListed,
+        TasksListed, SubmissionRefused, RequestRefused, PeerStopped,
     )  # fmt: skip
 
     def __init__(self, load: EraseLoad, callers: Callers, rng: random.Random) -> None:
@@ -67,6 +69,8 @@ class Erasers:
         self._number = NUMBERS
         self._runs: dict[str, bool] = {}
         """The tasks that clients have submitted, and whether their end has been told."""
+        self._unanswered: dict[int, tuple[SimulatedPeer, list[str]]] = {}
+        """By request, the peer that has not answered a submission, and its tasks."""
         self._accepted: dict[str, None] = {}
         self._erasing: dict[int, EraseWanted] = {}
         self._erased: dict[str, None] = {}
@@ -78,11 +82,17 @@ class Erasers:
         """Follow the runs, and the answers to their own requests."""
         match event:
             case Asked() if self._load.erased:
-                for spec in world.requests[event.request]:
-                    if spec.key and not spec.parent:
-                        self._runs.setdefault(keyed_id(spec.space, spec.key), False)
+                specs = world.requests[event.request]
+                runs = [keyed_id(it.space, it.key) for it in specs if it.key and not it.parent]
+                self._runs = dict.fromkeys(runs, False) | self._runs
+                self._unanswered[event.request] = (peer, runs)
+            case SubmissionRefused() | RequestRefused():
+                self._unanswered.pop(event.request, None)
+            case PeerStopped():
+                self._unanswered = {n: it for n, it in self._unanswered.items() if it[0] != peer}
             case TasksAccepted() | ChildrenAccepted():
                 self._accepted.update(dict.fromkeys(event.tasks))
+                self._unanswered.pop(event.request, None)
             case TasksSettled():
                 for task in [end.task for end in event.settled]:
                     if not self._runs.get(task, True):
@@ -102,7 +112,8 @@ class Erasers:
         task, promises = wanted.task, world.promises
         if world.is_at_peace or promises.began_alone(task) or promises.may_repeat(task):
             return
-        if self._callers.awaits(task) or not world.homes:
+        is_held = any(task in runs for _, runs in self._unanswered.values())
+        if is_held or self._callers.awaits(task) or not world.homes:
             self._plan(world, task)
             return
         peer = self._rng.choice(world.homes)
