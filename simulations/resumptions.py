@@ -3,7 +3,7 @@
 A leader reports `TasksResumed` once it knows that the redrive is committed. If it is deposed before
 that, the redrive may still take effect, and its client is told that the outcome is unknown. The
 first sign of it is then a new attempt of a child that had been stopped. Only such a redrive of an
-ancestor explains that attempt: one that was refused, or that was confirmed, does not.
+ancestor explains that attempt, and only once: one that was refused or confirmed does not.
 """
 
 from collections import Counter
@@ -36,6 +36,8 @@ class UntoldResumptions:
     def __init__(self) -> None:
         self._uncertain: Counter[str] = Counter()
         """By task: its redrives that have no definite answer."""
+        self._inferred: Counter[str] = Counter()
+        """By task: how many such redrives it has used up."""
         self._stopped: dict[str, int] = {}
         """The tasks that ended without a result, with the number of their attempts."""
 
@@ -63,7 +65,8 @@ class UntoldResumptions:
     def _went_on(self, world: "World", peer: "SimulatedPeer", task: str) -> None:
         del self._stopped[task]
         _, *ancestors = world.promises.lineage(task)
-        if any(self._uncertain[each] for each in ancestors):
+        if sum(self._uncertain[each] for each in ancestors) > self._inferred[task]:
+            self._inferred[task] += 1
             world.coverage["a redrive of unknown outcome resumes a child"] += 1
             world.observe(peer, TasksResumed((task,)))
 
