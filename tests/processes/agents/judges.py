@@ -17,9 +17,9 @@ def judge(text: str) -> Result[str]:
 
 @agent.skill(version="1", timeout=30, slots=4)
 def hold_judgement(path: str, gate: str) -> str:
-    """Says that it has begun, and answers once the gate is there."""
+    """Says that it has begun, and answers once the gate, or that of its peer's process, is there."""
     with Path(path).open("a", encoding="utf-8") as marks:
         marks.write(f"{os.getpid()}\n")
-    while not Path(gate).exists():
+    while not (Path(gate).exists() or Path(f"{gate}.{os.getppid()}").exists()):
         time.sleep(0.01)
     return "yes"
