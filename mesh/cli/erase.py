@@ -28,8 +28,8 @@ def erase(
 ) -> None:
     """Erase an ended run and its descendants from all replicas. This cannot be undone.
 
-    A child that another run shares is kept. The run's idempotency keys become free, so submitting
-    one again runs its task again. On a terminal this asks first, unless you pass --yes.
+    A child that another run shares is kept. The run's idempotency key is refused for 24 hours,
+    and those of its descendants become free. On a terminal this asks first, unless you pass --yes.
 
     Exits with status 1 if the run has not ended.
     """
@@ -76,7 +76,7 @@ def _lines(told: dict[str, Any]) -> Iterator[str]:
     descendants = f" and {below} descendant{'s' * (below > 1)}" if below else ""
     yield f"{erase} task {told['task']}{descendants}"
     if told["key"]:
-        yield f"{free} the idempotency key {told['key']!r}: submitting it again starts a new run"
+        yield f"the idempotency key {told['key']!r} is refused for 24 hours after the erasure"
     if others := told["keys"] - bool(told["key"]):
         yield f"{free} {others} idempotency key{'s' * (others > 1)} of its descendants"
     for task in told["kept"]:

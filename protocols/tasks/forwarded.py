@@ -123,6 +123,7 @@ class Forwarded:
     def _accept(
         self, link: bytes, message: SubmitBatch, specs: tuple[TaskSpec, ...], now: Now
     ) -> Redirect | SubmitAnswer:
+        self._refuse_erased(message.partition, specs)
         for parent in dict.fromkeys([spec.parent for spec in specs if spec.parent]):
             self._partitions.page_in_ancestors(parent, message.partition, now)
         command = SubmitTasks(0, specs, again=True, is_awaited=message.is_awaited)
@@ -149,6 +150,20 @@ class Forwarded:
             # A call that was on the fast path moves into its partition when this step ends.
             held = {partition if each == LOCAL else each for each in held}
         return SubmitAnswer(message.request, min(map(self._leaders.copies, held), default=1))
+
+    def _refuse_erased(self, partition: int, specs: tuple[TaskSpec, ...]) -> None:
+        led = self._partitions.by_number.get(partition)
+        if led is None or not led.tombstones.may_exist:
+            return
+        for index, spec in enumerate(specs):
+            task = spec.id or keyed_id(spec.space, spec.key)
+            if task not in self._store.tasks and led.tombstones.has(task):
+                raise InputRefused(
+                    index,
+                    "KeyConflict",
+                    f"the key {(spec.key or task)[:64]!r} belongs to a run that was erased, and "
+                    "stays blocked for 24 hours after that; use another key for a new run",
+                )
 
 
 def _is_well_formed(spec: TaskSpec) -> bool:

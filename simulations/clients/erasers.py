@@ -1,7 +1,7 @@
 """People who have ended runs erased, and then look for them.
 
-They erase a replicated run once its clients have been told its end, and no peer still holds a
-submission of it. An erasure leaves no trace, so such a submission would create the run again.
+They erase a replicated run once its clients have been told its end. Then they hand in its submission
+once more, as a peer does that was frozen with a copy of it.
 
 Invariants:
     erased-is-gone: no lookup or list finds an erased run or its unshared descendants. In the end
@@ -16,7 +16,7 @@ from functools import partial
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks.commands import AskAboutRun, ListTasks, LookUpTask
+from protocols.tasks.commands import AskAboutRun, ListTasks, LookUpTask, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
     ChildrenAccepted,
     RunAnswered,
@@ -30,7 +30,7 @@ from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import EraseWanted
 from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT
 from simulations.clients.callers import Callers
-from simulations.observations import Asked, EraseAsked, PeerStopped, RequestRefused
+from simulations.observations import Asked, EraseAsked
 from simulations.peer import SimulatedPeer
 from simulations.replica_disks import DiskReplica, partitions_on
 from simulations.schedule import Share
@@ -59,7 +59,7 @@ class Erasers:
 
     hears = (
         Asked, TasksAccepted, ChildrenAccepted, TasksSettled, RunAnswered, TaskLookedUp,
-        TasksListed, SubmissionRefused, RequestRefused, PeerStopped,
+        TasksListed, SubmissionRefused,
     )  # fmt: skip
 
     def __init__(self, load: EraseLoad, callers: Callers, rng: random.Random) -> None:
@@ -69,8 +69,7 @@ class Erasers:
         self._number = NUMBERS
         self._runs: dict[str, bool] = {}
         """The tasks that clients have submitted, and whether their end has been told."""
-        self._unanswered: dict[int, tuple[SimulatedPeer, list[str]]] = {}
-        """By request, the peer that has not answered a submission, and its tasks."""
+        self._specs: dict[str, TaskSpec] = {}
         self._accepted: dict[str, None] = {}
         self._erasing: dict[int, EraseWanted] = {}
         self._erased: dict[str, None] = {}
@@ -82,23 +81,20 @@ class Erasers:
         """Follow the runs, and the answers to their own requests."""
         match event:
             case Asked() if self._load.erased:
-                specs = world.requests[event.request]
-                runs = [keyed_id(it.space, it.key) for it in specs if it.key and not it.parent]
-                self._runs = dict.fromkeys(runs, False) | self._runs
-                self._unanswered[event.request] = (peer, runs)
-            case SubmissionRefused() | RequestRefused():
-                self._unanswered.pop(event.request, None)
-            case PeerStopped():
-                self._unanswered = {n: it for n, it in self._unanswered.items() if it[0] != peer}
+                for spec in world.requests[event.request]:
+                    if spec.key and not spec.parent:
+                        self._runs.setdefault(task := keyed_id(spec.space, spec.key), False)
+                        self._specs.setdefault(task, spec)
             case TasksAccepted() | ChildrenAccepted():
                 self._accepted.update(dict.fromkeys(event.tasks))
-                self._unanswered.pop(event.request, None)
             case TasksSettled():
                 for task in [end.task for end in event.settled]:
                     if not self._runs.get(task, True):
                         self._runs[task] = True
                         if self._rng.random() < self._load.erased:
                             self._plan(world, task)
+            case SubmissionRefused() if "was erased" in event.message:
+                world.coverage["a submission of an erased run is refused"] += 1
             case RunAnswered() if event.request in self._erasing:
                 self._answered(world, self._erasing.pop(event.request), event)
             case TaskLookedUp() | TasksListed() if event.request in self._searches:
@@ -112,8 +108,7 @@ class Erasers:
         task, promises = wanted.task, world.promises
         if world.is_at_peace or promises.began_alone(task) or promises.may_repeat(task):
             return
-        is_held = any(task in runs for _, runs in self._unanswered.values())
-        if is_held or self._callers.awaits(task) or not world.homes:
+        if self._callers.awaits(task) or not world.homes:
             self._plan(world, task)
             return
         peer = self._rng.choice(world.homes)
@@ -137,8 +132,15 @@ class Erasers:
             world.coverage["a run is erased"] += 1
             world.coverage["a run is erased with descendants"] += len(tasks) > 1
             self._erased.update(dict.fromkeys(tasks))
+            world.after(self._rng.randrange(SEARCHED_NS), partial(self._repeat, world, wanted.task))
             for delay_ns in (0, self._rng.randrange(SEARCHED_NS)):
                 world.after(delay_ns, partial(self._search, world, [self._rng.choice(tasks)]))
+
+    def _repeat(self, world: World, run: str) -> None:
+        """Hand in a late copy of an erased run's submission."""
+        if homes := world.homes:
+            command = SubmitTasks(0, (self._specs[run],), again=True)
+            world.submit(self._rng.choice(homes), command, lambda request: None)
 
     def _own_tasks(self, world: World, run: str) -> list[str]:
         """Return a run, and those of its descendants that no other run can have a part in."""

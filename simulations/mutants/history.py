@@ -11,6 +11,7 @@ from protocols.tasks import ended_runs
 from protocols.tasks.lifecycle.erasure import Erasure
 from protocols.tasks.paging import expiry, segment_builder
 from protocols.tasks.replication.feeds import LATER, Feeds
+from protocols.tasks.replication.tombstones import Tombstones
 from simulations.mutants.patches import Mutant, Patch, nothing
 
 
@@ -64,6 +65,11 @@ HISTORY_MUTANTS = (
         ("archive",),
     ),
     Mutant("an erasure leaves the descendants", _erases_only_the_top, ("archive",)),
+    Mutant(
+        "an erasure leaves no tombstone",
+        lambda: patch.object(Tombstones, "add", nothing),
+        ("archive",),
+    ),
     Mutant(
         "a segment has no bits",
         lambda: patch.object(segment_builder, "bits_of", lambda chunk: set()),

@@ -6,6 +6,9 @@ another partition or local store are not seen here, and the asking peer erases t
 A dry run names the time at which the run was accepted, and the request itself has to repeat it.
 So a request that arrives twice never erases a later task with the same idempotency key.
 
+A replicated run that a client submitted leaves a tombstone. A frozen peer may still hold a copy of
+the submission, which would otherwise create the run again.
+
 Workers recognise an attempt by its task's id and its number, and remember results for a while. A
 run with a caller's key is therefore not erased before the shortest retention has passed, or the
 next task with that key could be given the erased result.
@@ -174,7 +177,11 @@ class Erasure:
         if tasks[0].partition == LOCAL:
             self._outbox.persist(TasksErasedRecorded(tuple([t.id for t in tasks])), sync=True)
         else:
-            self._partitions.by_number[tasks[0].partition].text.clean_soon()
+            partition = self._partitions.change(tasks[0].partition)
+            partition.text.clean_soon()
+            if not tasks[0].envelope.parent:
+                partition.tombstones.add(tasks[0].id, now.wall_ns + self._parameters.keys_age_ns)
+                self._custodian.pager.look_again()
         self._announce(tasks)
         self._store.erase(tasks, now.monotonic_ns)
         for task in tasks:

@@ -8,7 +8,7 @@ mesh's default instead of its value, so a new default also applies to what is al
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.ids import drawn_hint
 from protocols.tasks.paging.loading import family_of
-from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.index import ENDED, entry_key, parsed
 from protocols.tasks.replication.led_partitions import LedPartitions
@@ -64,8 +64,11 @@ class Expiry:
         return max(least, parameters.settled_age_ns if name == CALL else parameters.runs_age_ns)
 
     def expire(self, partition: Partition, is_short_of_space: bool, wall: int) -> int:
-        """Delete a step's worth of families, and return the wall-clock time to go on at."""
-        index, due = partition.index, NEVER
+        """Delete a step's worth of tombstones or families, and return the time to go on at."""
+        index, due = partition.index, partition.tombstones.due()
+        if due <= wall:
+            self._partitions.change(partition.number).tombstones.expire(wall)
+            return wall
         expired: list[tuple[int, bytes]] = []
         for range_ in index.ranges(ENDED):
             age = self._age_ns(range_.removeprefix(ENDED), is_short_of_space)

@@ -169,7 +169,7 @@ class Pager:
     def look_again(self) -> None:
         """Look at all timers and expiries with this step, because disks may be short of space."""
         for number, led in self._partitions.by_number.items():
-            if led.index.exists:
+            if led.index.exists or led.tombstones.may_exist:
                 self._timers[number] = self._expiries[number] = self._wall_due = self._look_at = 0
 
     def leadership_ended(self, number: int) -> None:

@@ -18,6 +18,7 @@ from protocols.tasks.replication.rows import PartitionRows, Rows
 from protocols.tasks.replication.snapshots import kept_step, kept_steps
 from protocols.tasks.replication.tables import Ends, Forward, Row, StoredTask
 from protocols.tasks.replication.text_rows import TextRows
+from protocols.tasks.replication.tombstones import Tombstones
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.steps import MAIL, Steps
 from protocols.tasks.state.task import Task
@@ -64,6 +65,7 @@ class Partition:
         self.index = Index(self.rows)
         self.feeds = Feeds(self.rows, generation)
         self.text = TextRows(self.rows)
+        self.tombstones = Tombstones(self.rows)
         self.has_forwards = False
         self.registers: dict[str, bytes] = {}
         self._written: dict[str, _Written] = {}
@@ -84,6 +86,7 @@ class Partition:
         unreadable = rows.finish_staged() + self.index.load() + self.feeds.load()
         if self.index.exists:
             self.text.load()
+        self.tombstones.load()
         self.has_forwards = bool(rows.first(tables.FORWARDS, 1))
         registers, self._pieces = tables.joined(dict(rows.all_before_step(tables.REGISTERS)))
         for key, value in registers.items():

@@ -13,7 +13,8 @@ that it concerns: a step of a workflow is one small row, however long the histor
     w/NUMBER      a `Staged` part of a change that is too large for one commit
 
 `index.py` has the tables that say where to find the tasks that are not in memory, `feeds.py` has
-those that number the ends of tasks, and `text_rows.py` those in which text is found.
+those that number the ends of tasks, `text_rows.py` those in which text is found, and
+`tombstones.py` what remains of erased runs.
 
 A value of over `PIECE_BYTES` goes on in further rows, whose keys add the byte 255 and a number.
 """

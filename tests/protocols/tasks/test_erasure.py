@@ -3,13 +3,14 @@
 import json
 
 import pytest
+from msgspec.structs import replace
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle import erasure
 from protocols.tasks.messages import ANEW, EraseWanted, RunAnswer, TasksErased
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.replication import index
+from protocols.tasks.replication import index, tombstones
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import note
 from tests.protocols.tasks.mesh import hanging, raw, skill, spec
@@ -18,6 +19,7 @@ from tests.protocols.tasks.paged import is_paged_out, little_memory
 from tests.protocols.tasks.test_run_requests import answered, send, told
 
 BRIEFLY = {"least_age_ns": SECOND_NS}
+TOMBSTONES = (tombstones.BY_HASH, tombstones.BY_TIME)
 
 
 @pytest.fixture(params=[TaskParameters, little_memory], ids=["resident", "paged out"])
@@ -64,7 +66,9 @@ def test_no_row_of_a_run_or_its_descendants_is_left(parameters):
     assert plan(made, task).erased.tasks == len(known(made)) == 4
     made.run(3 * SECOND_NS)
     assert erase(made, task).erased.tasks == 4
-    assert set(made.rows()) <= {index.RESIDENT, b"j/0"}
+    left = {key for key in made.rows() if not key.startswith(TOMBSTONES)}
+    assert left <= {index.RESIDENT, b"j/0"}
+    assert not made.is_recorded(task)
     made.crash("a")
     made.elect()
     assert (known(made), made.look_up("w", task).view) == (set(), None)
@@ -173,8 +177,25 @@ def test_a_clients_task_that_a_run_has_joined_stays(parameters):
     assert known(made) == {joined.task}
 
 
+@pytest.mark.parametrize("is_drawn", [False, True])
+def test_a_late_copy_of_its_submission_does_not_bring_an_erased_run_back(parameters, is_drawn):
+    made = founded(parameters=replace(parameters, keys_age_ns=30 * SECOND_NS))
+    submitted = spec(key=made.drawn_key("w") if is_drawn else "k")
+    (task,) = made.submit("w", submitted)
+    made.run(3 * SECOND_NS)
+    assert erase(made, task).refusal == ""
+    made.crash("a")
+    made.elect()
+    refused = made.answer("b", made.offer("b", spec(key="other"), submitted))
+    assert (refused.kind, refused.index, "erased" in refused.message) == ("KeyConflict", 1, True)
+    assert (known(made), made.starts(task)) == (set(), 1)
+    made.run(30 * SECOND_NS)
+    assert not [key for key in made.rows() if key.startswith(TOMBSTONES)]
+    assert made.submit("w", submitted) == [task]
+
+
 def test_a_key_is_freed_only_when_no_worker_would_answer_with_the_erased_result():
-    made = founded()
+    made = founded(parameters=TaskParameters(keys_age_ns=SECOND_NS))
     (task,) = made.submit("w", spec(value="old", key="k"))
     made.run(SECOND_NS)
     waiting = plan(made, task).erased
@@ -183,6 +204,7 @@ def test_a_key_is_freed_only_when_no_worker_would_answer_with_the_erased_result(
     made.drop = lambda sender, to, message: isinstance(message, TasksErased)
     assert erase(made, task).refusal == ""
     made["w"].settled.clear()
+    made.run(2 * SECOND_NS)
     assert made.submit("w", spec(value="new", key="k")) == [task]
     made.run(SECOND_NS)
     assert made.result(task) == ("done", "new")
