@@ -183,7 +183,7 @@ class Custodian:
         self.gatekeeper = Gatekeeper(
             store, pools, gate, outcomes, registers,
             Budgets(store, gate, registers, self.settlements, self.attempts, self.submissions),
-            firing, cache,
+            firing, cache, self.versions,
         )  # fmt: skip
         forks = Forks(store, partitions, leaders, self.submissions, catalogue, outbox)
         self.run_requests = RunRequests(store, catalogue, self.versions, open_steps, forks, outbox)

@@ -114,6 +114,11 @@ class Cache:
             self._ask(key, flight, now)
         return next(iter(flight.tasks)) if flight.state == LEADING else None
 
+    def is_asking_for(self, key: bytes, task: Task) -> bool:
+        """Return whether a waiter will compute the result, unless a member says that it does."""
+        flight = self._flights[key]
+        return flight.state == ASKING and next(iter(flight.tasks)) is task
+
     def leave(self, key: bytes, task: Task, now: int) -> None:
         """Remove a task from the waiters for a key. If it was computing, the next takes over."""
         flight = self._flights.get(key)
@@ -153,6 +158,7 @@ class Cache:
         elif message.is_busy:
             flight.state = WAITING
             self._look_in(flight, now + LOOK_NS)
+            self._touch(task, flight.tasks[task])  # It gives up its place in its lane's window.
         else:
             flight.unanswered.pop(link, None)
             self._lead_if_free(flight, now)

@@ -23,6 +23,7 @@ from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.placement.exclusive import is_between_steps
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.versions import Versions
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.state.steps import request_of
 from protocols.tasks.state.store import TaskStore
@@ -51,6 +52,7 @@ class Gatekeeper:
         budgets: Budgets,
         firing: ScheduleFiring,
         cache: Cache,
+        versions: Versions,
     ) -> None:
         self._store = store
         self._pools = pools
@@ -60,6 +62,7 @@ class Gatekeeper:
         self._budgets = budgets
         self._firing = firing
         self._cache = cache
+        self._versions = versions
         self._rates = Rates(gate, registers)
         self._counts: OrderedDict[tuple[str, bytes], int] = OrderedDict()
         """The number of equal calls, by run and digest."""
@@ -107,6 +110,7 @@ class Gatekeeper:
         self._budgets.follow(now)
         for task in touched:
             if task in gate.held and task.state == ACCEPTED and self._admits(task, now):
+                self._versions.follow_host(task, now)
                 gate.open(task)
 
     def end_step(self, now: Now) -> None:
@@ -209,7 +213,7 @@ class Gatekeeper:
         if task.attempts or leader in self._store.lineage(task):
             return True
         task.waits_for = f"the result of an equal task{'' if leader is None else f', {leader.id}'}"
-        if leader is not None:
+        if not self._cache.is_asking_for(key, task):
             self._gate.backlog.set_aside(task)
         return False
 

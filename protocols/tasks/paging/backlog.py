@@ -173,9 +173,14 @@ class Backlog:
             task.window = window
 
     def set_aside(self, task: Task) -> None:
-        """Let others of its lane overtake a task that waits for something that only concerns it."""
-        aside = self._windows.get(ASIDE)
-        has_room = aside is None or aside.tasks < self._parameters.pending_tasks // 2
+        """Let others of its lane overtake a task that waits for something that only concerns it.
+
+        The task then keeps its whole family in memory. So it keeps its place instead if memory is
+        nearly full, because the work that it waits for might be refused otherwise.
+        """
+        aside, most = self._windows.get(ASIDE), self._parameters.pending_tasks
+        has_room = aside is None or aside.tasks < most // 2
+        has_room &= self._store.has_room(most // 4, self._parameters.pending_bytes // 4)
         if isinstance(task.window, Window) and task.window is not aside and has_room:
             task.leave_window()
             self.admit(task, ASIDE)

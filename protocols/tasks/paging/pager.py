@@ -242,27 +242,26 @@ class Pager:
                 break
             head = parsed(key, QUEUE_NUMBERS)[1]
             if number == LOCAL:
-                self._admit([self._store.tasks[head]], lane, now)
+                self._admit([self._store.tasks[head]], lane)
             elif (family := self._load(number, key, head, now)) is None:
                 break
             else:
                 count += max(1, len(family))
                 # Its relatives in this lane move up with it, or each would load the family again.
                 mine = [task for task in family[1:] if backlog.lane_of(task) == lane]
-                self._admit(family[:1] + mine, lane, now)
+                self._admit(family[:1] + mine, lane)
         # The lane goes to the end, so that the others have their turn first.
         del backlog.low[lane]
         backlog.review(lane)
         return max(count, 1)
 
-    def _admit(self, tasks: list[Task], lane: bytes, now: Now) -> None:
+    def _admit(self, tasks: list[Task], lane: bytes) -> None:
         """Put those of these tasks that wait at the gate into a lane's window."""
         custodian = self._custodian
         for task in tasks:
             if task.state == ACCEPTED and task in custodian.gate.held:
                 self._backlog.admit(task, lane)
                 custodian.gate.touch(task)
-                custodian.versions.follow_host(task, now)
 
     def _wake(self, partition: Partition, most: int, now: Now) -> int:
         """Load the families of a partition whose timers have ended, and return how many tasks."""

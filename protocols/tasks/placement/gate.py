@@ -55,8 +55,10 @@ class Gate:
         self.turn_ends: dict[Task, int] = {}
 
     def enter(self, task: Task, is_first: bool = False) -> None:
-        """Hold a task that is ready to run if it has bounds, and otherwise pass it on."""
-        if task.envelope.bounds is None and not self.backlog.turns_away(task):
+        """Hold a task that is ready to run if it has to be checked, and otherwise pass it on."""
+        envelope = task.envelope
+        may_move = envelope.is_version_open and not task.is_resuming
+        if envelope.bounds is None and not may_move and not self.backlog.turns_away(task):
             self._exclusion.enter(task, is_first)
             return
         task.is_aside = True

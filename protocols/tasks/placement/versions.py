@@ -4,8 +4,6 @@ That happens when a workflow continues as new in another version, and when a cal
 no peer hosted its skill and a different version has come up since.
 """
 
-from contextlib import suppress
-
 from msgspec.structs import replace
 
 from protocols.errors import Refused
@@ -93,16 +91,17 @@ class Versions:
         for pool in self._pools.all():
             if not len(pool.queue) or not self._is_replaced(pool):
                 continue
-            moves = {task: new for task in pool.queue.upcoming() if (new := self._latest(task))}
+            queued = pool.queue.upcoming()
+            moves = {task: new for task in queued if (new := self._latest_or_aside(task))}
             pool.queue.purge(moves)
             for task, envelope in moves.items():
                 self.move(task, envelope, now)
                 task.pool.queue.push(task)
 
     def follow_host(self, task: Task, now: Now) -> None:
-        """Do the same for a call that comes out of the backlog, and is in no queue yet."""
+        """Do the same for a call that is about to pass the gate, and is in no queue yet."""
         is_stranded = task.envelope.is_version_open and self._is_replaced(task.pool)
-        if is_stranded and (envelope := self._latest(task)):
+        if is_stranded and (envelope := self._latest_or_aside(task)):
             self.move(task, envelope, now)
 
     def _is_replaced(self, pool: Pool) -> bool:
@@ -110,11 +109,20 @@ class Versions:
         is_hosted = self._catalogue.digest_of(pool.skill, pool.version, pool.to)
         return not is_hosted and self._catalogue.newest(pool.skill, pool.to) is not None
 
-    def _latest(self, task: Task) -> Envelope | None:
-        """Return a call's envelope in the latest version, or None if it has to keep its own."""
-        if task.envelope.is_version_open and not task.attempts:
-            with suppress(Refused):
+    def _latest_or_aside(self, task: Task) -> Envelope | None:
+        """Return a call's envelope in the latest version, or None if it has to keep its own.
+
+        If others in its lane may be able to move, it gives up its place in the window.
+        """
+        if not task.envelope.is_version_open or task.is_resuming:
+            return None
+        try:
+            if not task.attempts:
                 return self.envelope_for(task, LATEST)
+        except Refused as error:
+            if error.kind == "UnknownSkill":
+                return None  # That version has yet to be described, so no call can move.
+        self._gate.backlog.set_aside(task)
         return None
 
 
