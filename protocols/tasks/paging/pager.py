@@ -38,6 +38,9 @@ TASKS_PER_STEP = 128
 AHEAD_PER_WAKE = 64
 """How many queued tasks are paged in between two wakes while their lanes are far from empty. One
 input can cause many steps, so a limit for each step alone would not keep a peer responsive."""
+MOVES_PER_WAKE = 512
+"""Once this many tasks have been paged in or out since the last wake, even an empty window waits
+for the next one. Each task that becomes idle allows one more, so that paging out keeps up."""
 LINGERING_SHARE = 8
 """Tasks that linger for a reason may take this many times the memory of other idle tasks."""
 WAKING_LIMIT = 256
@@ -139,7 +142,7 @@ class Pager:
         """By partition: the wall-clock times of its first timer and of its first expiry."""
         self._wall_due = self._look_at = NEVER
         """The earliest of these times, and when to look at the wall clock next."""
-        self._ahead = AHEAD_PER_WAKE
+        self._ahead, self._moves = AHEAD_PER_WAKE, MOVES_PER_WAKE
         self._background = self._stalled = 0
         """The tickets of the last step that served timers, and of the last that had to wait."""
         self._just_left: deque[tuple[int, int, list[str]]] = deque()
@@ -192,14 +195,14 @@ class Pager:
 
     def wake(self) -> None:
         """Note that the peer has had time for its other work."""
-        self._ahead = AHEAD_PER_WAKE
+        self._ahead, self._moves = AHEAD_PER_WAKE, MOVES_PER_WAKE
 
     def page_in(self, now: Now) -> None:
         """Load a step's worth of the tasks whose turn or time has come, and delete old ones."""
         left, wall = TASKS_PER_STEP, now.wall_ns
         for lane in tuple(self._backlog.low):
             most = left if self._backlog.room(lane, 1) > 0 else min(left, self._ahead)
-            if most > 0 and self._may_fill():
+            if most > 0 and self._moves > 0 and self._may_fill():
                 count = self._fill(lane, most, now)
                 left, self._ahead = left - count, self._ahead - count
         if self._wall_due > wall or self._outbox.is_held(self._background):
@@ -290,7 +293,9 @@ class Pager:
             return None
         self._partitions.change(number).index.discard(entry)
         task = self._store.tasks.get(head)
-        return [] if task is None else list(members(task, self._store))
+        family = [] if task is None else list(members(task, self._store))
+        self._moves -= len(family)
+        return family
 
     # Paging out.
 
@@ -314,9 +319,12 @@ class Pager:
             if task.envelope.parent not in self._store.tasks:
                 self._page_out_idle(task, now)
         left = TASKS_PER_STEP + len(written)
+        newly_idle = sum([task in self._kept_in for task in written])
+        self._moves = min(self._moves + newly_idle, MOVES_PER_WAKE)
         for idle in self._idle:
-            while left > 0 and (oldest := idle.next(mono)) is not None:
-                left -= self._page_out_idle(oldest, now, idle)
+            while min(left, self._moves) > 0 and (oldest := idle.next(mono)) is not None:
+                count = self._page_out_idle(oldest, now, idle)
+                left, self._moves = left - count, self._moves - count
         while self._just_left and not self._outbox.is_held(self._just_left[0][0]):
             self._just_left.popleft()
         self._idle_due = min([idle.deadline() for idle in self._idle])
