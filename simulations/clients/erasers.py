@@ -1,7 +1,7 @@
 """People who have ended runs erased, and then look for them.
 
-They erase a replicated run once its clients have been told its end. Then they hand in its submission
-once more, as a peer does that was frozen with a copy of it.
+They erase a replicated run once its clients have been told its end. Then they hand in its
+submission once more, as a peer does that was frozen with a copy of it.
 
 Invariants:
     erased-is-gone: no lookup or list finds an erased run or its unshared descendants. In the end

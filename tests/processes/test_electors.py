@@ -96,7 +96,7 @@ async def test_who_signs_twice_is_shown_by_all_and_after_a_restart(tmp_path: Pat
             thread.start()
             until(lambda: marks.exists() and len(marks.read_text().split()) == 4, "all to begin")
             # If it heard of the other answer first, it would suspect its own disk and sign nothing.
-            Path(f"{gate}.{mesh.pid('peer-4')}").touch()
+            await trio.Path(f"{gate}.{mesh.pid('peer-4')}").touch()
             until(lambda: events(mesh, "peer-4", "voting.answer-cast"), "its own answer")
             # What it signs behind everybody's back; somebody passes it on to one peer.
             async with admitted(mesh, "peer-2") as intruder:

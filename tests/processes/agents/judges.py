@@ -17,7 +17,7 @@ def judge(text: str) -> Result[str]:
 
 @agent.skill(version="1", timeout=30, slots=4)
 def hold_judgement(path: str, gate: str) -> str:
-    """Says that it has begun, and answers once the gate, or that of its peer's process, is there."""
+    """Says that it has begun, and answers once the common gate or its own peer's is there."""
     with Path(path).open("a", encoding="utf-8") as marks:
         marks.write(f"{os.getpid()}\n")
     while not (Path(gate).exists() or Path(f"{gate}.{os.getppid()}").exists()):
