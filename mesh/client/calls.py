@@ -1068,7 +1068,8 @@ class Calls:
     ) -> dict[str, Any]:
         """Starts a new run that takes the steps before a place from the record of a workflow run.
 
-        The original is not changed. With ``options(key=…)``, each key forks a run only once.
+        The original is not changed. With ``options(key=…)``, each key forks a run only once,
+        whatever the place. No other option applies: the new run has those of the original.
 
         Args:
             task: The original's task id.

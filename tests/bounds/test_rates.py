@@ -32,6 +32,11 @@ async def ping(ctx: Context) -> None:
     ctx.log("begun")
 
 
+@agent.workflow
+async def fetch_below(ctx: Context) -> None:
+    await ctx.call(fetch)
+
+
 @pytest.fixture
 def mesh():
     with LocalMesh(peers=3, agents=agent, seed=2) as mesh:
@@ -70,6 +75,25 @@ def test_a_backlog_keeps_nobody_else_waiting(mesh, home):
     mesh.connect(home).options(principal="other").call(fetch)
     assert mesh.now < 12
     assert mesh.client.task(backlog[-1].id)["waits_for"] == "the rate limit of fetch"
+
+
+def test_a_higher_priority_gets_fifteen_of_sixteen_turns():
+    with LocalMesh(peers=1, agents=agent, seed=2) as mesh:
+        low = [mesh.client.submit(fetch) for _ in range(40)]
+        mesh.run(1)
+        high = [mesh.client.options(priority=10).submit(fetch) for _ in range(20)]
+        high[-1].result()
+        started = [each for each in low if mesh.client.task(each.id)["attempts"]]
+        # Six had started and one had booked its turn. The last window may start some more.
+        assert 6 + 1 + 1 <= len(started) <= 6 + 1 + 1 + 5
+
+
+def test_a_child_does_not_wait_behind_the_backlog_of_its_own_submitter():
+    with LocalMesh(peers=1, agents=agent, seed=2) as mesh:
+        for _ in range(60):
+            mesh.client.submit(fetch)
+        mesh.client.call(fetch_below)
+        assert mesh.now < 25
 
 
 def test_waiting_holds_no_slot(mesh):

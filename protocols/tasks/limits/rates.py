@@ -3,6 +3,7 @@
 A turn is the permission to use an amount at a certain time. It is booked at the earliest time at
 which it fits, after all turns that were booked before it. A custodian books only a small share of a
 window at a time and serves its submitters round-robin, so one backlog does not block everyone else.
+It applies priorities as the queue does.
 A turn that is not used in time is given back and booked again.
 
 Invariants:
@@ -23,6 +24,7 @@ from protocols.tasks.bounds import Amount, Rate, TurnWanted
 from protocols.tasks.limits.registers import Register, Registers, decoded
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
+from protocols.tasks.placement.queue import AGEING
 from protocols.tasks.state.steps import busy
 from protocols.tasks.state.task import Task
 from protocols.wire import encode
@@ -108,9 +110,15 @@ class _Turn(msgspec.Struct, eq=False):
 
     @property
     def lane(self) -> Hashable:
-        """The turn's lane. Turns of one submitter that need the same slots keep their order."""
+        """The turn's lane. Its turns keep their order, and children do not share their callers'."""
         envelope = self.task.envelope
-        return envelope.submitter, envelope.priority, self.task.pool, envelope.exclusive is None
+        slots = (self.task.pool, envelope.exclusive is None)
+        return envelope.submitter, envelope.priority, envelope.depth, slots
+
+    @property
+    def priority(self) -> int:
+        """That of a task. Running attempts are all equal, because their timeouts are running."""
+        return self.task.envelope.priority if self.request is None else 0
 
     @property
     def fresh_ns(self) -> int:
@@ -137,6 +145,8 @@ class _Line(Register):
         self.late: list[tuple[int, int]] = []
         """When late turns were actually used. The first `_moved` are in the pending swap."""
         self._proposed = self._returned = self._moved = self._proposed_ms = 0
+        self._passed = 0
+        """How many turns have been chosen while lower priorities were waiting."""
         self._took_ms = self._lead_ms = 0
         """`_lead_ms` is how far ahead turns are booked when swaps are slow."""
 
@@ -159,19 +169,28 @@ class _Line(Register):
         self.chosen = [turn for turn in self.chosen if self._rates.is_wanted(turn)]
         ahead = sum([turn.amount for turn in (*self.chosen, *self.booked)])
         blocked = {turn.lane for turn in self.slotless}
-        ready = deque(whose for whose in self.lanes if whose not in blocked)
+        ready: dict[int, deque[Hashable]] = {}
+        for whose, lane in self.lanes.items():
+            if whose not in blocked:
+                ready.setdefault(lane[0].priority, deque()).append(whose)
         while ready and len(self.chosen) + len(self.booked) < BOOKED_LIMIT:
-            whose = ready.popleft()
+            priority, *lower = sorted(ready, reverse=True)
+            if lower and self._passed % AGEING == AGEING - 1:
+                priority = lower[self._passed // AGEING % len(lower)]
+            whose = ready[priority].popleft()
             lane = self.lanes[whose]
             if ahead * SHARES >= lane[0].rate.most:
                 return
             turn = self.lanes.pop(whose).popleft()
             if lane:
                 self.lanes[whose] = lane
-                ready.append(whose)
+                ready[priority].append(whose)
+            elif not ready[priority]:
+                del ready[priority]
             if self._rates.is_wanted(turn):
                 self.chosen.append(turn)
                 ahead += turn.amount
+                self._passed += bool(lower)
 
     def agreed(self, now: int) -> None:
         turns, self.chosen = self.chosen[: self._proposed], self.chosen[self._proposed :]

@@ -36,14 +36,15 @@ class Queue:
         """The lanes by priority. No level is empty."""
         self._ranks: list[int] = []
         """The negated priorities in sorted order, so the highest comes first."""
-        self._below: Heap = []
+        self._below: dict[int, Heap] = {}
+        """The children by negated priority. No heap is empty."""
         self._order = 0
         self._count = 0
         self._stale = 0
         self._passed = 0
         """How many tasks have been taken while lower priorities were waiting."""
         self.children = 0
-        """How many queued tasks are children of other tasks. They are in the heap `_below`."""
+        """How many queued tasks are children of other tasks."""
 
     def __len__(self) -> int:
         return self._count
@@ -51,7 +52,8 @@ class Queue:
     @property
     def kept(self) -> int:
         """The number of tasks in memory, including those that have ended."""
-        return len(self._front) + len(self._below) + sum(map(len, self._levels.values()))
+        below, levels = self._below.values(), self._levels.values()
+        return len(self._front) + sum(map(len, below)) + sum(map(len, levels))
 
     def push(self, task: Task) -> None:
         """Add a task according to its priority, depth and submitter."""
@@ -59,8 +61,7 @@ class Queue:
         self._order += 1
         envelope = task.envelope
         if envelope.depth:
-            self.children += 1
-            heapq.heappush(self._below, (rank_of(task), self._order, task))
+            self._push_child(task, self._order)
             return
         level = self._levels.get(envelope.priority)
         if level is None:
@@ -87,8 +88,12 @@ class Queue:
 
     def _push_child_first(self, task: Task) -> None:
         self._order += 1
+        self._push_child(task, -self._order)
+
+    def _push_child(self, task: Task, order: int) -> None:
         self.children += 1
-        heapq.heappush(self._below, (rank_of(task), -self._order, task))
+        heap = self._below.setdefault(-task.envelope.priority, [])
+        heapq.heappush(heap, (rank_of(task), order, task))
 
     def forget(self, task: Task) -> None:
         """Stop counting a queued task that is about to end. It is removed lazily."""
@@ -108,7 +113,7 @@ class Queue:
         """Remove and return the next task, or None."""
         while self.children if only_children else self._count:
             passed = self._passed
-            task = heapq.heappop(self._below)[2] if only_children else self._pop_any()
+            task = self._pop_child(min(self._below)) if only_children else self._pop_any()
             if task.state == ACCEPTED:
                 self._leaves(task)
                 return task
@@ -120,7 +125,7 @@ class Queue:
         """Return the next task without removing it, or None if that would take a search."""
         heads = list(self._front)[:1]
         if self._below:
-            heads.append(self._below[0][2])
+            heads.append(self._below[min(self._below)][0][2])
         if self._ranks:
             heads.append(self._levels[-self._ranks[0]].head())
         return next((task for task in heads if task.state == ACCEPTED), None)
@@ -130,7 +135,7 @@ class Queue:
         copy = Queue()
         copy.__dict__.update(self.__dict__)
         copy._front = self._front.copy()
-        copy._below = self._below.copy()
+        copy._below = {rank: heap.copy() for rank, heap in self._below.items()}
         copy._ranks = self._ranks.copy()
         copy._levels = {priority: level.copy() for priority, level in self._levels.items()}
         return iter(copy.pop, None)
@@ -144,16 +149,22 @@ class Queue:
     def _pop_any(self) -> Task:
         if self._front:
             return self._front.popleft()
-        ranks = self._ranks
-        if not ranks:
-            return heapq.heappop(self._below)[2]
-        is_childs_turn = bool(self._below) and self._below[0][0][0] <= ranks[0]
-        waiting = ranks if is_childs_turn else ranks[1:]
+        if not self._below and len(self._ranks) == 1:
+            return self._pop_level(self._ranks[0])
+        # Each priority has up to two groups: its children, and then its top-level tasks.
+        groups = [(rank, False) for rank in self._below] + [(rank, True) for rank in self._ranks]
+        (rank, is_top_level), *waiting = sorted(groups)
         if waiting:
             self._passed += 1
             if self._passed % AGEING == 0:
-                return self._pop_level(waiting[self._passed // AGEING % len(waiting)])
-        return heapq.heappop(self._below)[2] if is_childs_turn else self._pop_level(ranks[0])
+                rank, is_top_level = waiting[self._passed // AGEING % len(waiting)]
+        return self._pop_level(rank) if is_top_level else self._pop_child(rank)
+
+    def _pop_child(self, rank: int) -> Task:
+        task = heapq.heappop(self._below[rank])[2]
+        if not self._below[rank]:
+            del self._below[rank]
+        return task
 
     def _pop_level(self, rank: int) -> Task:
         level = self._levels[-rank]
@@ -165,8 +176,11 @@ class Queue:
 
     def _sweep(self, is_wanted: Callable[[Task], bool]) -> None:
         self._front = deque(filter(is_wanted, self._front))
-        self._below = [entry for entry in self._below if is_wanted(entry[2])]
-        heapq.heapify(self._below)
+        for rank, heap in tuple(self._below.items()):
+            heap[:] = [entry for entry in heap if is_wanted(entry[2])]
+            heapq.heapify(heap)
+            if not heap:
+                del self._below[rank]
         kept = {priority: level.kept(is_wanted) for priority, level in self._levels.items()}
         self._levels = {priority: level for priority, level in kept.items() if level}
         self._ranks = sorted(-priority for priority in self._levels)

@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -101,6 +102,12 @@ def test_of_a_higher_and_a_lower_priority_the_lower_gets_one_in_so_many() -> Non
     )
     order = drained(queue)
     assert sorted([order.index("low"), order.index("middle")]) == [AGEING - 1, 2 * AGEING - 1]
+
+
+@pytest.mark.parametrize("depth", [0, 1])
+def test_a_higher_priority_does_not_starve_children(depth: int) -> None:
+    higher = [task(f"high-{number}", priority=5, depth=depth) for number in range(50)]
+    assert drained(filled(*higher, task("child", depth=1))).index("child") == AGEING - 1
 
 
 def test_children_do_not_starve_others_either() -> None:
