@@ -36,8 +36,8 @@ class _Loading:
         self.tasks: list[StoredTask] = []
         self.commits: dict[int, int] = {}
 
-    def read(self, most: int) -> None:
-        """Read at most this many further tasks."""
+    def read(self, most: int) -> int:
+        """Read at most this many further tasks, and return how many more could have been read."""
         rows: list[Row] = []
         size = 0
         while self.prefixes and most > 0 and size < PORTION_BYTES:
@@ -47,6 +47,7 @@ class _Loading:
         tasks, unreadable = self.partition.read(rows)
         self.tasks += tasks
         self.unreadable += unreadable
+        return most if size < PORTION_BYTES else 0
 
 
 class Failover:
@@ -60,6 +61,8 @@ class Failover:
         rows: RowsOf | None,
     ) -> None:
         self._portion = max(1, parameters.resident_tasks // 8)
+        self._left = self._portion
+        """What may be read until the next wake. Many leaderships can start in one step."""
         self._leaders = leaders
         self._custodian = custodian
         self._rows = rows
@@ -75,11 +78,12 @@ class Failover:
             self._advance(led.partition, now)
 
     def deadline(self) -> int:
-        """Return when to call `read_on`."""
+        """Return when `read_on` is wanted. It is called with every wake."""
         return 0 if self._loading and self._unread() else NEVER
 
     def read_on(self, now: Now) -> list[int]:
         """Read a further portion of one partition, and return it if it is led from now on."""
+        self._left = self._portion
         return [number for number in self._unread()[:1] if self._advance(number, now)]
 
     def load_postponed(self, now: Now) -> list[int]:
@@ -111,7 +115,7 @@ class Failover:
         if self._rows_of(number) is None:
             loading.prefixes, loading.commits = [], {}  # It only waits for `leadership_ended`.
             return False
-        loading.read(self._portion)
+        self._left = loading.read(self._left)
         if loading.prefixes:
             return False
         ids = [each.whole.accepted.task for each in loading.tasks]
