@@ -8,7 +8,7 @@ from mesh.limits import AMOUNT_LIMIT, UNITS
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.bounds import Terms
-from protocols.tasks.messages import AWAY, ExportWanted, MoveWanted
+from protocols.tasks.messages import AWAY, ExportWanted, MoveWanted, Results, ResultsAck
 from protocols.tasks.paging import families
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.state.task import LEFT, Task
@@ -222,3 +222,19 @@ def test_a_family_is_found_whole_if_one_row_cannot_name_all_members(monkeypatch)
     assert in_memory(made) == 0
     made["a"].tasks._custodian.partitions.page_in(children[3], 0, made.clock())  # noqa: SLF001
     assert in_memory(made) == 7
+
+
+def test_a_repeated_result_is_not_acknowledged_before_the_paged_out_end_is_committed():
+    made = founded(echo(SECOND_NS), parameters=little_memory())
+    made.run(10 * SECOND_NS)  # By now the leader is sure that no task has moved to another one.
+    tasks = made.submit("w", spec(), spec(), spec())
+    made.running(tasks[-1])
+    made.stall_disks()
+    sent = []
+    made.drop = lambda sender, to, message: sent.append(message)
+    made.run(4 * SECOND_NS)
+    assert any(is_paged_out(made, task) for task in tasks)
+    assert sum(isinstance(each, Results) for each in sent) > 1
+    assert not any(isinstance(each, ResultsAck) for each in sent)
+    made.release_disks()
+    assert [made.result(task) for task in tasks] == [("done", 1)] * 3
