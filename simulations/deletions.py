@@ -12,6 +12,7 @@ from protocols.machine import Instant
 from protocols.partitions.space import LAPSE_ANNOUNCEMENTS
 from protocols.tasks.events import TasksSettled
 from protocols.tasks.ids import keyed_id
+from protocols.tasks.state.task import CANCELLED
 from simulations.clock import SKEW_MOST_NS
 from simulations.observations import Asked, CancelAsked, JobFinished, QuotaMeasured
 from simulations.peer import SimulatedPeer
@@ -28,6 +29,7 @@ class Deletions:
 
     def __init__(self) -> None:
         self._keyed: set[str] = set()
+        self._cancelled: set[str] = set()
         self._ended_at: dict[str, Instant] = {}
         """The first sign that each task may have ended."""
         self._short_until: Instant = 0
@@ -47,6 +49,10 @@ class Deletions:
         error_ns = 2 * SKEW_MOST_NS + sum(peer.clocks.moved_ns for peer in world.peers)
         return age_ns + error_ns >= world.settings.tasks.least_age_ns
 
+    def may_be_replaced(self, world: "World", task: str) -> bool:
+        """Return whether a task is a cancelled child, which its key's next caller deletes."""
+        return task in self._cancelled and task in world.promises.shared
+
     def event(self, world: "World", peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Take note of keys, ends and quotas."""
         match event:
@@ -59,6 +65,9 @@ class Deletions:
             case TasksSettled():
                 for settled in event.settled:
                     self._ended_at.setdefault(settled.task, world.now)
+                    self._cancelled.discard(settled.task)
+                    if settled.state == CANCELLED:
+                        self._cancelled.add(settled.task)
             case QuotaMeasured():
                 lapse_ns = (LAPSE_ANNOUNCEMENTS + 1) * world.settings.partitions.announce_ns
                 self._short_until = world.now + lapse_ns

@@ -2,7 +2,7 @@
 
 Invariants:
     archived-once: after a whole pass, the archive has every replicated run that had ended before
-        it, unless the mesh may have deleted that run first. It never has a run twice.
+        it, unless the mesh may have deleted or replaced that run first. It never has a run twice.
     archived-as-ended: an archived run has an outcome that it really had, and in the end its newest
         row has the outcome that the mesh shows.
     missed-are-counted: the archive counts the runs that it lacks, and no others.
@@ -62,6 +62,8 @@ class RunsAreArchivedOnce:
             is_due = ended_at < begun and not world.promises.began_alone(task)
             if not is_due or task in tasks or _may_be_missed(world, task):
                 continue
+            if world.deletions.may_be_replaced(world, task):
+                continue  # `_check_absent` finds it if it is still stored in the end.
             heads = committed_heads(world.members, task)
             # A stand-in is no run, and it may end before any replica has applied it.
             if task in self._have_run or any(not each.envelope.stands_for for each in heads):

@@ -7,7 +7,7 @@ Invariants:
     erased-is-gone: no lookup or list finds an erased run or its unshared descendants. In the end
         no replica that is up to date has a row of them, and its log loses them when it is old.
     only-the-deleted-is-gone: every other acknowledged, replicated task is in those rows, unless it
-        may have expired.
+        may have expired, or is a cancelled child whose key may have been called again.
 """
 
 import random
@@ -189,7 +189,8 @@ class Erasers:
             if b"t/%s\0h" % task.encode() in keys or world.promises.began_alone(task):
                 continue
             world.coverage["a replicated task has been deleted"] += 1
-            if not (world.promises.may_be_denied(world, task) or world.may_have_expired()):
+            is_excused = world.deletions.may_be_replaced(world, task) or world.may_have_expired()
+            if not (is_excused or world.promises.may_be_denied(world, task)):
                 raise Violation(f"only-the-deleted-is-gone: no replica has {task}")
 
 
