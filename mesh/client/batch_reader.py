@@ -10,7 +10,7 @@ from mesh.local.messages import NIL, SettledTask
 from mesh.local.options import typed
 
 BATCH, BATCH_BYTES = 128, 256 * 1024
-"""The tasks and bytes of inputs in one batch. Larger batches are not accepted any faster, and a
+"""The tasks and bytes of inputs in one batch. Larger batches are accepted a little faster, but a
 peer needs more memory for them and answers others later."""
 FILL_S = 0.02
 """How long a batch waits for slow inputs before it is sent with those that it has."""
