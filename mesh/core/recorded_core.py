@@ -17,7 +17,7 @@ import msgspec
 from mesh.core.image import freeze, stand_in
 from mesh.core.outward import Outward
 from mesh.core.peer import PeerCore
-from mesh.core.recording import FIRST_LINK, Chain, Opening
+from mesh.core.recording import FIRST_LINK, Chain, Opening, steps_payload
 from mesh.core.records import StepRecord
 from protocols.blobs.commands import ChunkRead
 from protocols.errors import StorageCorrupt
@@ -349,7 +349,7 @@ class RecordedCore:
 
     def _close_block(self) -> None:
         tape = self._tape
-        payload = encode(("steps", self._chain.close(), tape.entries))
+        payload = steps_payload(self._chain.close(), tape.entries)
         tape.entries, tape.size = [], 0
         self._closed_at = self._now.monotonic_ns
         self._segment_bytes += len(payload)

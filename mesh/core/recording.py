@@ -14,11 +14,13 @@ link did the same things. A recording that was closed in order ends with an open
 and an image alone, which is the state that it came to.
 """
 
-import hashlib
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
+from typing import Annotated
 
+import lz4.block
 import msgspec
+import xxhash
 
 from mesh.core.commands import Announce, LinkClosed, LinkOpened, LinkUnanswered
 from mesh.core.outward import Outward
@@ -30,10 +32,12 @@ from protocols.wire import encode
 
 MAGIC = b"MESHREC\n"
 """Every segment begins with it."""
-FORMAT = 1
+FORMAT = 2
 HEAD_BYTES = 8
 LINK_BYTES = 16
 FIRST_LINK = bytes(LINK_BYTES)
+COMPRESSED_BYTES = range(32 * 1024, 64 * 1024 * 1024)
+"""Steps of such a size are compressed. That leaves more of the disk's speed to the store."""
 _IMAGE_START = b"\x92\xa5image\xc6"
 """An `Image` in MessagePack, up to the four bytes that give the length of its data."""
 
@@ -150,6 +154,13 @@ class Steps(msgspec.Struct, frozen=True, array_like=True, tag="steps"):
     entries: tuple[Entry, ...]
 
 
+class Compressed(msgspec.Struct, frozen=True, array_like=True, tag="compressed"):
+    """Encoded `Steps` of `size` bytes, as an LZ4 block."""
+
+    size: Annotated[int, msgspec.Meta(ge=COMPRESSED_BYTES.start, lt=COMPRESSED_BYTES.stop)]
+    data: bytes
+
+
 Block = Opening | Image | Steps
 
 
@@ -157,7 +168,8 @@ class RecordingDamaged(MeshError):
     """A recording that does not read; says where, and why."""
 
 
-_decode = msgspec.msgpack.Decoder(Block).decode
+_decode = msgspec.msgpack.Decoder(Block | Compressed).decode
+_decode_steps = msgspec.msgpack.Decoder(Steps).decode
 
 _COMMANDS: tuple[type[msgspec.Struct], ...] = (
     *COMMANDS,
@@ -168,6 +180,15 @@ _COMMANDS: tuple[type[msgspec.Struct], ...] = (
 )
 KINDS = {kind.__name__: kind for kind in _COMMANDS}
 """The commands that a recording may name."""
+
+
+def steps_payload(link: bytes, entries: object) -> bytes:
+    """Return the payload of a block of `Steps`, whose entries are given as plain tuples."""
+    plain = encode(("steps", link, entries))
+    if len(plain) not in COMPRESSED_BYTES:
+        return plain
+    short = encode(Compressed(len(plain), lz4.block.compress(plain, store_size=False)))
+    return min(plain, short, key=len)
 
 
 def framed(index: int, payload: bytes) -> bytes:
@@ -208,14 +229,16 @@ def read_blocks(data: memoryview) -> Iterator[Block]:
             raise RecordingDamaged(f"{where} is damaged: its checksum is wrong")
         try:
             block = _decode(payload)
-        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+            if isinstance(block, Compressed):
+                block = _decode_steps(lz4.block.decompress(block.data, block.size))
+        except (msgspec.MsgspecError, UnicodeDecodeError, lz4.block.LZ4BlockError) as error:
             raise RecordingDamaged(f"{where} does not decode: {error}") from None
         if index == 0 and not isinstance(block, Opening):
             raise RecordingDamaged(f"{where} is not the header with which a recording must begin")
-        if isinstance(block, Opening) and block.format != FORMAT:
+        if isinstance(block, Opening) and block.format > FORMAT:
             raise RecordingDamaged(
-                f"it has format {block.format}, and this release reads {FORMAT}: use the release "
-                f"that recorded it, {block.release}"
+                f"it has format {block.format}, and this release reads up to {FORMAT}: use the "
+                f"release that recorded it, {block.release}"
             )
         yield block
         at, index = at + HEAD_BYTES + size, index + 1
@@ -225,7 +248,8 @@ class Chain:
     """The hash chain over all that a core writes and sends.
 
     A block is hashed when it is closed. That is cheaper than hashing its parts one by one, and no
-    message has to wait for it.
+    message has to wait for it. The hash only has to notice that a replay went another way, so it
+    need not resist an attacker.
     """
 
     def __init__(self, link: bytes) -> None:
@@ -245,7 +269,7 @@ class Chain:
     def close(self) -> bytes:
         """Makes the next link, and gives it."""
         parts, self._parts = self._parts, []
-        digest = hashlib.blake2b(self.link, digest_size=LINK_BYTES)
+        digest = xxhash.xxh3_128(self.link)
         for part in parts:
             digest.update(part if isinstance(part, bytes) else encode(part))
         self.link = digest.digest()

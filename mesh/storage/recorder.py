@@ -53,6 +53,9 @@ IMAGE_SHARE = 4
 STRETCH_SHARE = 10
 """A limit is stretched to at most this part of the free space."""
 PIECE_BYTES = 4 * 1024 * 1024
+WRITE_BACK_BYTES = 1024 * 1024
+"""After this many bytes the system is asked to start writing them. Left to itself it writes a whole
+recording at once, and the syncs of the store then wait for up to a third of a second."""
 
 T = TypeVar("T")
 
@@ -106,7 +109,7 @@ class Recorder:
         self._given = 0
         self._written = 0
         self._file: int | None = None
-        self._index = 0
+        self._index = self._cached_bytes = 0
         self._thread = threading.Thread(target=self._run, name="recorder", daemon=True)
         self._thread.start()
 
@@ -223,6 +226,11 @@ class Recorder:
         view = memoryview(data)
         while view:
             view = view[os.write(self._file, view) :]
+        self._cached_bytes += len(data)
+        if self._cached_bytes >= WRITE_BACK_BYTES and hasattr(os, "posix_fadvise"):
+            self._cached_bytes = 0
+            with contextlib.suppress(OSError):  # It is only advice.
+                os.posix_fadvise(self._file, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def _size(item: _Segment | bytes) -> int:

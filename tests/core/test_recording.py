@@ -1,6 +1,7 @@
 """The flight recorder without I/O: what was recorded is replayed to the same state."""
 
 import contextlib
+import random
 from pathlib import Path
 
 import msgspec
@@ -21,6 +22,7 @@ from tests.core.flight import INPUT, Flight
 
 SMALL = 800_000
 """A limit that makes a few dozen tasks fill several segments."""
+NOISE = random.Random(1).randbytes(10_000)
 
 
 def segments(folder: Path) -> list[Path]:
@@ -36,6 +38,16 @@ def test_a_replay_comes_to_the_same_state(tmp_path: Path) -> None:
     assert replayed.state == state_digest(flight.inner)
     assert replayed.inputs > 40
     assert flight.told == []
+
+
+def test_large_blocks_are_compressed_and_replayed(tmp_path: Path) -> None:
+    flight = Flight(tmp_path)
+    for _ in range(20):
+        flight.core.receive(b"s" * 32, bytes(500_000), flight.now)
+        flight.run(1)
+    flight.core.close(in_order=True)
+    assert sum(path.stat().st_size for path in segments(tmp_path)) < 1_000_000
+    assert reexecute(tmp_path).state == state_digest(flight.inner)
 
 
 def test_a_replay_goes_on_from_segment_to_segment(tmp_path: Path) -> None:
@@ -63,7 +75,7 @@ def test_the_last_segments_are_enough(tmp_path: Path) -> None:
 def fill_a_segment(flight: Flight, folder: Path) -> None:
     """Record frames that leave no state behind, until the second segment has begun."""
     for _ in range(1000):
-        flight.core.receive(b"s" * 32, bytes(10_000), flight.now)
+        flight.core.receive(b"s" * 32, NOISE, flight.now)
         flight.round()
         if len(segments(folder)) > 1:
             return
@@ -192,7 +204,7 @@ def test_a_newer_format_is_told(tmp_path: Path) -> None:
     assert isinstance(opening, Opening)
     newer = msgspec.structs.replace(opening, format=FORMAT + 1)
     path.write_bytes(MAGIC + framed(0, encode(newer)))
-    with pytest.raises(NotReplayable, match=r"format 2, and this release reads 1.*1\.2\.3"):
+    with pytest.raises(NotReplayable, match=r"format 3, and this release reads up to 2.*1\.2\.3"):
         reexecute(path)
     assert flight.told == []
 

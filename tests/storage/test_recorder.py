@@ -1,6 +1,7 @@
 """Where a recording lies: private, bounded, and never in the peer's way."""
 
 import os
+import random
 import stat
 import threading
 from collections.abc import Iterator
@@ -82,7 +83,7 @@ def test_a_recording_with_large_images_replays_to_the_same_state(tmp_path: Path)
     fill_board(flight, keys=300, size=4000)
     for _ in range(3):  # Each makes a segment due, and more steps follow while it is imaged.
         until(lambda: recorder.is_idle, "the image to be written")
-        flight.core.receive(b"s" * 32, bytes(recorder.steps_bytes), flight.now)
+        flight.core.receive(b"s" * 32, random.Random(1).randbytes(recorder.steps_bytes), flight.now)
         flight.run(3)
     until(lambda: recorder.is_idle, "the image to be written")
     flight.core.close(in_order=False)
