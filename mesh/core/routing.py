@@ -4,6 +4,7 @@ The protocols know nothing of each other; this table is all that joins them.
 """
 
 from collections.abc import Callable
+from itertools import starmap
 from typing import Any
 
 import msgspec
@@ -139,7 +140,7 @@ def _disk_found_old(event: voting_events.DiskFoundOld) -> list[Routed]:
 
 
 def _rows_changed(event: RowsChanged) -> list[Routed]:
-    changes = tuple([Change(key, value) for key, value in event.changes])
+    changes = tuple(starmap(Change, event.changes))
     return [(PARTITIONS, Commit(event.partition, event.number, changes, is_throttled=True))]
 
 

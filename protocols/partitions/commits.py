@@ -40,11 +40,13 @@ class Pending(msgspec.Struct, gc=False):
 
     Attributes:
         size: What they count for in the backlog.
+        data: Their encoded changes, until further commits join them or they are proposed.
     """
 
     number: int
     changes: list[Change]
     size: int
+    data: bytes
     index: int = 0
     read_round: int = 0
 
@@ -89,13 +91,14 @@ class Commits:
                 f"a commit of {len(data)} bytes is over the limit of {COMMIT_BYTES_LIMIT}; "
                 "split it into smaller ones",
             )
-        if any(len(change.key) > KEY_LIMIT for change in commit.changes):
-            raise Refused("TooLarge", f"a key is longer than {KEY_LIMIT} bytes; use its hash")
         if data:
             try:
                 entry_decoder.decode(data)
             except msgspec.ValidationError as error:
                 # No replica could ever apply it.
+                if any(len(change.key) > KEY_LIMIT for change in commit.changes):
+                    text = f"a key is longer than {KEY_LIMIT} bytes; use its hash"
+                    raise Refused("TooLarge", text) from None
                 raise Refused("Invalid", f"keys and values must be bytes: {error}") from None
         is_full = self._backlog_bytes >= self._surroundings.parameters.backlog_bytes
         if is_full and not commit.is_throttled:
@@ -115,8 +118,9 @@ class Commits:
             pending.number = commit.number
             pending.changes += commit.changes
             pending.size += size
+            pending.data = b""
         else:
-            self._queued.append(Pending(commit.number, list(commit.changes), size))
+            self._queued.append(Pending(commit.number, list(commit.changes), size, data))
 
     def can_propose(self, now: Instant) -> bool:
         """Return whether commits are queued that need not wait for the report of earlier ones."""
@@ -128,7 +132,9 @@ class Commits:
         """Give the queued commits to Raft. They wait while leadership is being transferred."""
         while self._queued and self._raft.transfer_target is None:
             pending = self._queued[0]
-            data = encode(RowChanges(tuple(pending.changes))) if pending.changes else b""
+            data, pending.data = pending.data, b""
+            if pending.changes and not data:
+                data = encode(RowChanges(tuple(pending.changes)))
             taken = self._raft.propose(data) if data else self._raft.read_index()
             if isinstance(taken, Refusal):
                 return

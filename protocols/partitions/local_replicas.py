@@ -31,6 +31,8 @@ APPLY_DELAY_NS = 200 * MILLISECOND_NS
 """Committed entries are collected for this long, and then applied in one write. No commit waits
 for that, and applying each with the next write would make every sync slower. A write that is
 made anyway takes them along after half of this time."""
+APPLY_BYTES = 64 * 1024
+"""If a log holds more than this in memory, the next write takes its entries along at once."""
 SURVEY_BYTES = 8 * 1024 * 1024
 """About this much of the replicas is checked for damage with each survey."""
 
@@ -241,8 +243,7 @@ class LocalReplicas:
             if not should_propose and replica.can_propose(now):
                 self.propose_soon(partition, now)
             if replica.has_unapplied:
-                is_urgent = replica.must_apply_soon
-                self._apply_at = min(self._apply_at, now if is_urgent else now + APPLY_DELAY_NS)
+                self._apply_at = min(self._apply_at, now + _apply_delay_of(replica))
             if replica.leadership is not None and replica.leadership.route is not None:
                 routes.append(replica.leadership.route)
         return routes
@@ -314,3 +315,10 @@ class LocalReplicas:
         if self.stored.pop(stored.record.replica, None) is not None:
             self._stop(stored)
             stored.delete()
+
+
+def _apply_delay_of(replica: RunningReplica) -> int:
+    if replica.must_apply_soon:
+        return 0
+    is_bulky = replica.stored.log.cache_bytes > APPLY_BYTES
+    return APPLY_DELAY_NS // 2 if is_bulky else APPLY_DELAY_NS

@@ -235,6 +235,8 @@ class RunningReplica:
         # A snapshot may have overtaken the entries that were being applied.
         if applied > self.raft.applied_index:
             self.raft.applied(applied)
+            if self.leadership is None:  # A leader may still have to send them to its spare.
+                self.stored.log.uncache(applied)
         return bool(synced or applied)
 
     def checksum_computed(self, request: int, digest: bytes) -> None:

@@ -23,7 +23,11 @@ READ_ENTRIES = 1024
 
 
 class StoredLog:
-    """The entries of one log. It changes the `LogRecord` that it is given; its owner saves that."""
+    """The entries of one log. It changes the `LogRecord` that it is given; its owner saves that.
+
+    Attributes:
+        cache_bytes: The size of the entries that it keeps in memory.
+    """
 
     def __init__(self, record: LogRecord, surroundings: Surroundings) -> None:
         self._record = record
@@ -33,7 +37,7 @@ class StoredLog:
         self._space = surroundings.space
         self._last = record.start_index + sum(segment.entries for segment in record.segments)
         self._cache: deque[Entry] = deque()
-        self._cache_bytes = 0
+        self.cache_bytes = 0
 
     def first_index(self) -> int:
         """Return the index of the first entry that has not been compacted."""
@@ -94,11 +98,11 @@ class StoredLog:
             size = entry_size(entry)
             segments[-1].entries += 1
             segments[-1].size += size
-            self._cache_bytes += size
+            self.cache_bytes += size
         self._last = entries[-1].index
         self._cache += entries
-        while self._cache_bytes > CACHE_BYTES:
-            self._cache_bytes -= entry_size(self._cache.popleft())
+        while self.cache_bytes > CACHE_BYTES:
+            self.cache_bytes -= entry_size(self._cache.popleft())
         changes = tuple([Change(log_key(entry.index), encode(entry)) for entry in entries])
         self._writes.add(ChangeRows(self._record.space, changes))
 
@@ -110,7 +114,7 @@ class StoredLog:
         record.segments = []
         self._last = index
         self._cache.clear()
-        self._cache_bytes = 0
+        self.cache_bytes = 0
 
     def compact(self, applied: int, needed: int) -> None:
         """Delete old entries if the log is too long.
@@ -120,7 +124,7 @@ class StoredLog:
             needed: A follower needs the entries after this index. They are kept unless the log
                 has been stretched to its limit.
         """
-        self._uncache(applied)
+        self.uncache(applied)
         record, before = self._record, self._record.start_index
         while len(record.segments) > 1:
             end = record.start_index + record.segments[0].entries
@@ -139,13 +143,14 @@ class StoredLog:
         _shorten(segment, removed)
         if not segment.entries:
             del record.segments[0]
-        self._uncache(record.start_index)
+        self.uncache(record.start_index)
         self._delete_after(before)
         self._writes.overwrite()
 
-    def _uncache(self, index: int) -> None:
+    def uncache(self, index: int) -> None:
+        """Take the entries up to an index out of memory. The store must have them."""
         while self._cache and self._cache[0].index <= index:
-            self._cache_bytes -= entry_size(self._cache.popleft())
+            self.cache_bytes -= entry_size(self._cache.popleft())
 
     def _delete_after(self, before: int) -> None:
         """Delete the entries between the log's former start and its present one."""
@@ -177,7 +182,7 @@ class StoredLog:
             if not segment.entries:
                 segments.pop()
         while self._cache and self._cache[-1].index >= index:
-            self._cache_bytes -= entry_size(self._cache.pop())
+            self.cache_bytes -= entry_size(self._cache.pop())
         self._writes.add(DeleteRows(self._record.space, log_key(index), LAST_KEY))
 
 

@@ -1,6 +1,7 @@
 """Real peers near their disk quota: they warn, then refuse, lose nothing, and recover."""
 
 import contextlib
+import random
 from pathlib import Path
 
 import pytest
@@ -9,7 +10,7 @@ from mesh.local.errors import Refused
 from mesh.telemetry.prometheus import MeshCollector, text
 from tests.processes.rig import RUNNING, LocalMesh, until, until_done
 
-PAYLOAD = "x" * 200_000
+PAYLOAD = random.Random(1).randbytes(100_000).hex()  # The store cannot compress this.
 
 
 def submit_until_refused(client, most=2000):

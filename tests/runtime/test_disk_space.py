@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import random
 
 import pytest
 
@@ -60,7 +61,7 @@ def test_deleted_rows_stop_counting_although_the_file_keeps_its_size(tmp_path):
         contextlib.closing(StoreReader(path)) as reader,
     ):
         assert max(reader.sizes()) < MIB
-        change(bytes(MIB))
+        change(random.Random(1).randbytes(MIB))
         assert min(reader.sizes()) > 4 * MIB
         change(None)
         used, file = reader.sizes()

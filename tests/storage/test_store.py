@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import random
 import shutil
 import sqlite3
 import threading
@@ -60,8 +61,8 @@ def test_the_store_of_another_peer_or_a_newer_release_is_refused(path: Path) -> 
     with pytest.raises(ConfigurationError, match="is the partition store of peer"):
         StoreWriter(path, MESH, b"q" * 32)
     with contextlib.closing(sqlite3.connect(path, isolation_level=None)) as connection:
-        connection.execute("UPDATE meta SET value = 2 WHERE key = 'version'")
-    with pytest.raises(ConfigurationError, match="has version 2, and this release knows up to 1"):
+        connection.execute("UPDATE meta SET value = 3 WHERE key = 'version'")
+    with pytest.raises(ConfigurationError, match="has version 3, and this release knows up to 2"):
         StoreWriter(path, MESH, PEER)
 
 
@@ -165,7 +166,8 @@ def test_a_dropped_space_is_deleted_a_little_at_a_time_and_across_restarts(
     path: Path, count: int, size: int, at_a_time: int
 ) -> None:
     with without_threads(path) as (writer, reader):
-        writer.apply(put(2, {b"%d" % number: bytes(size) for number in range(count)}))
+        value = random.Random(1).randbytes(size)
+        writer.apply(put(2, {b"%d" % number: value for number in range(count)}))
         writer.apply(put(1, {b"\xff": b"before"}))
         writer.apply(put(3, {b"": b"after"}))
         writer.apply(Write((DropSpace(2),), sync=False))

@@ -157,7 +157,8 @@ def test_a_damaged_list_of_dropped_spaces_deletes_nothing(path: Path) -> None:
 
 def test_a_write_that_does_not_fit_is_not_reported_and_leaves_no_trace(path: Path) -> None:
     with contextlib.closing(OpenedStore(path, page_limit=40)) as store:
-        too_much = put(1, {b"key-000": None, b"large": bytes(1_000_000)}, sync=True)
+        large = random.Random(1).randbytes(1_000_000)
+        too_much = put(1, {b"key-000": None, b"large": large}, sync=True)
         with pytest.raises(StorageFailed, match="full: free some space") as caught:
             store.apply(too_much)
         assert str(path) in str(caught.value)

@@ -45,6 +45,16 @@ def test_only_a_small_write_of_rows_to_a_fast_disk_is_quick(store: OpenedStore) 
     assert not is_quick(SMALL)
 
 
+def test_after_a_heavy_write_no_write_is_quick(
+    store: OpenedStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(threads, "HEAVY_S", -1.0)
+    monkeypatch.setattr(threads, "LOADED_S", PATIENCE_S)
+    store.apply(SMALL)
+    store.writer.latest_syncs_s = [0.0]
+    assert not store.threads.is_quick(SMALL)
+
+
 def test_a_write_on_the_loop_is_synced_before_it_is_reported(
     store: OpenedStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:

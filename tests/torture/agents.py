@@ -7,6 +7,7 @@ so the results of two executions are never equal.
 import asyncio
 import json
 import os
+import random
 import time
 from pathlib import Path
 from typing import Any
@@ -143,7 +144,9 @@ async def tick(ctx: Context, operation: str) -> None:
 
 
 def result_of_backlog(number: int) -> str:
-    return str(number).rjust(LARGE_BYTES if number % LARGE_EVERY == 0 else 0, "x")
+    """The large ones are random, so that the store cannot compress them."""
+    noise_bytes = LARGE_BYTES // 2 if number % LARGE_EVERY == 0 else 0
+    return f"{random.Random(number).randbytes(noise_bytes).hex()} {number}"
 
 
 @agent.skill(slots=1, retries=RETRIES)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from mesh.storage.database import Database
 from mesh.storage.errors import StorageFailed
-from mesh.storage.store.tables import SPACE_BYTES, STORE, crc_of, prefix_of, space_of
+from mesh.storage.store.tables import SPACE_BYTES, STORE, prefix_of, space_of, value_in
 from mesh.storage.watchdog import Watchdog
 from protocols.errors import StorageCorrupt
 from protocols.partitions.store import SPACE_LIMIT, Row
@@ -158,10 +158,11 @@ class StoreReader:
     def _checked(self, key: object, crc: object, value: object) -> bytes:
         if not isinstance(key, bytes) or not isinstance(value, bytes):
             raise self._damaged("a row holds something other than bytes")
-        if crc != crc_of(key, value):
+        checked = value_in(key, crc, value)
+        if checked is None:
             row = f"the row {key[SPACE_BYTES:][:64].hex()} of space {space_of(key)}"
             raise self._damaged(f"{row} has a wrong checksum")
-        return value
+        return checked
 
     def _check_neighbours(self, start: bytes, end: bytes) -> None:
         """Check the last index entry before `start`, and the first one from `end` on."""

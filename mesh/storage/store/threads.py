@@ -44,6 +44,9 @@ STALL_S = 0.05
 STALL_PENALTY = 100
 """If a write held the event loop up for longer than `STALL_S`, the writes of this many times its
 duration are made on the writing thread."""
+HEAVY_S, LOADED_S = 0.01, 1.0
+"""After a write that took this much processor time, the thread makes all writes for this long. The
+disk is then under load, so even a small write may have to wait."""
 
 Answer = Written | ChecksumComputed
 _Snapshot = tuple[StoreReader, list[ComputeChecksum]]
@@ -167,7 +170,10 @@ class StoreThreads:
 
     def _write(self, write: Write, completes_retirement: bool) -> None:
         self._may_have_long_log = self._snapshots_opened > self._snapshots_closed
+        began_s = time.thread_time()
         self._writer.apply(write, completes_retirement)
+        if time.thread_time() - began_s > HEAVY_S:
+            self._on_thread_until = max(self._on_thread_until, time.monotonic() + LOADED_S)
         self._answer(Written())
         requests = [each for each in write.operations if isinstance(each, ComputeChecksum)]
         if requests:

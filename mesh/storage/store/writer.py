@@ -17,14 +17,16 @@ import os
 import sqlite3
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
+from itertools import chain, islice
 from pathlib import Path
 
 from mesh.storage.database import Database
 from mesh.storage.files import sync_folder
 from mesh.storage.schema import PUT_META, count_in, migrate, read_meta
 from mesh.storage.stamp import Stamp
-from mesh.storage.store.tables import STORE, crc_of, prefix_of, space_of
+from mesh.storage.store.tables import STORE, crc_of, long_row, prefix_of, space_of
 from mesh.storage.watchdog import Watchdog
 from protocols.partitions.store import KEY_LIMIT, ChangeRows, DeleteRows, DropSpace, Write
 
@@ -33,7 +35,8 @@ STATEMENT_ROWS = 128
 SMALL_STATEMENT_ROWS = 16
 """Up to this many rows always share one statement."""
 LARGE_BYTES = 32 * 1024
-"""A longer value is written by itself, so that only one statement keeps a copy of such a value."""
+"""A longer value is compressed, and is written by itself, so that only one statement keeps a copy
+of such a value."""
 CLEANUP_ROWS = 256
 """Rows of a dropped space that are deleted at a time."""
 CLEANUP_BYTES = 2 * 1024 * 1024
@@ -49,6 +52,7 @@ Statement = tuple[str, Sequence[object]]
 
 _sync_file = getattr(os, "fdatasync", os.fsync)
 
+_EMPTY = bytearray()
 _UPSERT = """
     INSERT INTO rows (key, crc, value) VALUES {}
     ON CONFLICT (key) DO UPDATE SET crc = excluded.crc, value = excluded.value
@@ -167,9 +171,9 @@ class StoreWriter:
             completes_retirement: The replicas that were found in a copy are all retired once this
                 write is there, so the same transaction clears `is_copy`.
         """
-        statements = list(_statements(write))
+        statements = _statements(write)
         if completes_retirement:
-            statements.append((PUT_META, ("is_copy", 0)))
+            statements = chain(statements, [(PUT_META, ("is_copy", 0))])
         if write.keeps_copy:
             with self._reporting("keep a copy of"):
                 self._keep_copy()
@@ -230,10 +234,12 @@ class StoreWriter:
             self._is_busy = is_busy
             self._database.secure_delete("FAST" if is_busy else "ON")
 
-    def _commit(self, statements: list[Statement], sync: bool) -> None:
+    def _commit(self, statements: Iterable[Statement], sync: bool) -> None:
         database, started = self._database, time.monotonic()
-        if len(statements) > 1:
-            statements = [("BEGIN IMMEDIATE", ()), *statements, ("COMMIT", ())]
+        rest = iter(statements)  # They are made one by one, because each has copies of its values.
+        statements = first = list(islice(rest, 2))
+        if len(first) > 1:
+            statements = chain([("BEGIN IMMEDIATE", ()), *first], rest, [("COMMIT", ())])
         for sql, parameters in statements:
             database.execute(sql, parameters)
         if sync:
@@ -270,7 +276,6 @@ def _statements(write: Write) -> Iterator[Statement]:
         if isinstance(operation, ChangeRows):
             changed = changes.setdefault(space, {})
             for change in operation.changes:
-                assert len(change.key) <= KEY_LIMIT, "a key is longer than the limit"
                 changed[change.key] = change.value
         elif isinstance(operation, DeleteRows):
             start, end = operation.start, operation.end
@@ -279,6 +284,8 @@ def _statements(write: Write) -> Iterator[Statement]:
             yield _DELETE_RANGE, (prefix_of(space) + start, prefix_of(space) + end)
         elif isinstance(operation, DropSpace):
             dropped.append(space)
+    for changed in changes.values():
+        assert max(map(len, changed), default=0) <= KEY_LIMIT, "a key is longer than the limit"
     yield from _change_statements(changes)
     for space in dropped:
         start = prefix_of(space)
@@ -286,22 +293,34 @@ def _statements(write: Write) -> Iterator[Statement]:
 
 
 def _change_statements(changes: dict[int, dict[bytes, bytes | None]]) -> Iterator[Statement]:
+    """Yield the statements for rows by space. They bind `bytearray`, which is much faster.
+
+    For each `bytes`, the `sqlite3` module first looks for an adapter, and fails to find one twice.
+    """
     deleted: list[object] = []
     columns: list[object] = []
     for space, changed in changes.items():
-        prefix = prefix_of(space)
+        prefix = bytearray(prefix_of(space))
         for key, value in changed.items():
             stored_key = prefix + key
             if value is None:
                 deleted.append(stored_key)
             elif len(value) > LARGE_BYTES:
-                yield _UPSERT.format("(?,?,?)"), (stored_key, crc_of(stored_key, value), value)
+                yield _upsert(1), long_row(bytes(stored_key), value)
             else:
-                columns += (stored_key, crc_of(stored_key, value), value)
+                columns += (stored_key, crc_of(stored_key, value), _EMPTY + value)
+                if len(columns) == 3 * STATEMENT_ROWS:
+                    yield _upsert(STATEMENT_ROWS), columns
+                    columns = []
     for start, end in _portions(len(deleted)):
         yield _DELETE_KEYS.format(",".join("?" * (end - start))), deleted[start:end]
     for start, end in _portions(len(columns) // 3):
-        yield _UPSERT.format(",".join(["(?,?,?)"] * (end - start))), columns[3 * start : 3 * end]
+        yield _upsert(end - start), columns[3 * start : 3 * end]
+
+
+@cache
+def _upsert(rows: int) -> str:
+    return _UPSERT.format(",".join(["(?,?,?)"] * rows))
 
 
 def _portions(count: int) -> Iterator[tuple[int, int]]:
