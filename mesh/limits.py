@@ -33,6 +33,8 @@ DRAWN_MARK = "/~p~"
 The hint is 3 to 9 characters of a-z and 2-7 that a peer gave to the client. The task's id
 ends with it, and so it chooses the task's partition.
 """
+NUMBER_MARK = "/#"
+"""Stands before the number in a drawn key, if its client numbers them. `DRAWN_MARK` follows."""
 VALUE_LIMIT = 8 * 1024 * 1024
 """Bytes of one task's encoded input or result."""
 DEPTH_LIMIT = 128

@@ -31,7 +31,7 @@ from typing import Any, NoReturn, Protocol
 import msgspec
 
 from mesh.client.outcome import PresumedExpired
-from mesh.limits import DRAWN_MARK
+from mesh.limits import DRAWN_MARK, NUMBER_MARK
 from mesh.local.codec import ProtocolError, encode_value, pack, withdrawal
 from mesh.local.errors import Refused
 from mesh.local.messages import (
@@ -372,7 +372,9 @@ class ClientCore:
         return self._drawn(next(self._numbers), self._hint)
 
     def _drawn(self, number: int, hint: str) -> str:
-        return f"{self._run}/{number}{DRAWN_MARK}{hint}" if hint else f"{self._run}/{number}"
+        if not hint:
+            return f"{self._run}/{number}"
+        return f"{self._run}{NUMBER_MARK}{number}{DRAWN_MARK}{hint}"
 
     def entry(self, order: Submission, index: int, input: msgspec.Raw, key: str = "") -> ClientTask:
         """A new task, not yet submitted; without a `key` it gets one when it is sent."""

@@ -102,8 +102,13 @@ class Forwarded:
             is_loading = partition in self._partitions.loading
             return Redirect(message.request, PENDING if is_loading else NOT_HERE)
         moved: list[tuple[int, int]] = []
+        led = self._partitions.by_number.get(partition)
+        must_load = led is None or led.index.may_have_any(ids)
         for index, task in enumerate(ids):
-            found = self._partitions.locate(task, partition, now, must_confirm=False)
+            if must_load:
+                found = self._partitions.locate(task, partition, now, must_confirm=False)
+            else:
+                found = self._partitions.look_for(task, partition, must_confirm=False)
             if isinstance(found, Task):
                 self._partitions.confirm(found.partition)
                 is_misdirected = partition not in (LOCAL, self._leaders.partition_of(task))

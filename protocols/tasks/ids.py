@@ -19,13 +19,16 @@ The last kind is a *local hint*, and an id that ends with one is a *local id*. L
 than all others, so no hash is one by chance. A local id therefore shows that its keeper exists or
 has existed, even to a peer that has never met it. It also shows in which boot of the keeper it was
 made, because a peer that was drained may come back and accept more work.
+
+A client that numbers its keys gets ids that sort in the same order, in blocks of `BLOCK_KEYS`. The
+rows of a batch then lie together on disk, instead of each changing another page of an index.
 """
 
 import hashlib
 import re
 from functools import lru_cache
 
-from mesh.limits import DRAWN_MARK
+from mesh.limits import DRAWN_MARK, NUMBER_MARK
 
 KEYS_REMEMBERED, REMEMBERED_LENGTH = 1024, 512
 """The id of a key is needed several times while its submission is on its way."""
@@ -38,15 +41,22 @@ HINT_LENGTH, LOCAL_HINT_LENGTH = 3, 9
 TAG_LENGTH = 2
 LOCAL_MARK = "77"
 """Stands before the hint of work that was accepted while no partition was reachable."""
+BLOCK_KEYS, BLOCK_START_LENGTH = 32**3, 8
+"""This many numbered keys get ids that begin with the same characters, and how many those are."""
+SERIES_LIMIT = 256
+"""A key with more characters before its number is hashed like any other."""
 LAST_BOOT = 1023
 """The highest boot number that a local hint can show. It also stands for all later ones."""
 
 _ALPHABET = "abcdefghijklmnopqrstuvwxyz234567"
 _BASE32 = bytes(ord(_ALPHABET[index & 31]) for index in range(256))
 _DIGITS = {letter: digit for digit, letter in enumerate(_ALPHABET)}
+_IN_ORDER = sorted(_ALPHABET)
+_PAIRS = [first + second for first in _IN_ORDER for second in _IN_ORDER]
 _LOCAL_HINT = rf"[a-z2-7]{{4}}{LOCAL_MARK}[a-z2-7]{{3}}"
 _LOCAL_ID = re.compile(rf"[a-z2-7]{{{LOCAL_ID_LENGTH - LOCAL_HINT_LENGTH}}}({_LOCAL_HINT})\Z")
 _HINT = re.compile(rf"[a-z2-7]{{3}}|[a-z2-7]{{5}}|[a-z2-7]{{7}}|{_LOCAL_HINT}")
+_NUMBERED_END = re.compile(rf"(0|[1-9][0-9]{{0,17}}){re.escape(DRAWN_MARK)}({_HINT.pattern})")
 _DRAWN_LENGTH = len(DRAWN_MARK) + LOCAL_HINT_LENGTH
 _UNKEYED = re.compile(rf"[a-z2-7]{{{UNKEYED_ID_LENGTH}}}\Z")
 
@@ -85,9 +95,31 @@ def keyed_id(space: str, key: str) -> str:
 
 @lru_cache(KEYS_REMEMBERED)
 def _id_of(space: str, key: str) -> str:
+    series, mark, end = key.rpartition(NUMBER_MARK)
+    found = _NUMBERED_END.fullmatch(end) if mark and len(series) <= SERIES_LIMIT else None
+    if found is None:
+        state = _hash_of_space(space).copy()
+        state.update(key.encode())
+        return with_hint(state.digest().translate(_BASE32).decode(), drawn_hint(key))
+    block, number = divmod(int(found[1]), BLOCK_KEYS)
+    start, first, check, rest = _block_of(space, series, block, found[2])
+    # Two ids of one block always differ, and two others are equal as rarely as two hashes are.
+    place = (first + number) % BLOCK_KEYS
+    # The last pair keeps a typing error from naming a neighbour.
+    check = (check + 341 * place) % 1021
+    return f"{start}{_PAIRS[place >> 5]}{_IN_ORDER[place & 31]}{_PAIRS[check]}{rest}"
+
+
+@lru_cache(HINTS_REMEMBERED)
+def _block_of(space: str, series: str, block: int, hint: str) -> tuple[str, int, int, str]:
+    """Return how the ids of a block begin, its first place and check, and how its ids end."""
     state = _hash_of_space(space).copy()
-    state.update(key.encode())
-    return with_hint(state.digest().translate(_BASE32).decode(), drawn_hint(key))
+    # No key is hashed like this, because UTF-8 does not have the byte 255.
+    state.update(b"%b\xff%d\xff%b" % (series.encode(), block, hint.encode()))
+    digest = state.digest()
+    whole = with_hint(digest.translate(_BASE32).decode(), hint)
+    first, check = int.from_bytes(digest[8:10], "big"), int.from_bytes(digest[10:13], "big")
+    return whole[:BLOCK_START_LENGTH], first, check, whole[13:]
 
 
 @lru_cache(HINTS_REMEMBERED)
@@ -183,10 +215,15 @@ def is_unkeyed_id(text: str) -> bool:
 
 def partition_of(task: str, count: int) -> int:
     """Return the partition that an id belongs to. Any text belongs to one."""
+    return _number_in(task[-HINT_LENGTH:]) % count
+
+
+@lru_cache(HINTS_REMEMBERED)
+def _number_in(end: str) -> int:
     number = 0
-    for letter in task[-HINT_LENGTH:]:
+    for letter in end:
         number = number << 5 | _DIGITS.get(letter, 0)
-    return number % count
+    return number
 
 
 def partition_of_name(name: str, count: int) -> int:

@@ -17,7 +17,7 @@ from typing import Literal
 
 import msgspec
 
-from mesh.limits import DRAWN_MARK
+from mesh.limits import DRAWN_MARK, NUMBER_MARK
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import AttachTasks, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
@@ -114,9 +114,12 @@ class Callers:
         self._send(world, submission)
 
     def _draw_keys(self, submission: _Submission, hint: str) -> None:
+        """Give the tasks new keys. Half of all submissions number them, as the clients do."""
+        drawn = self._rng.getrandbits(64)
+        series = f"{drawn:x}{NUMBER_MARK if drawn & 1 else '-'}"
         submission.specs = specs = tuple(
-            msgspec.structs.replace(spec, key=f"{self._rng.getrandbits(64):x}{DRAWN_MARK}{hint}")
-            for spec in submission.specs
+            msgspec.structs.replace(spec, key=f"{series}{number}{DRAWN_MARK}{hint}")
+            for number, spec in enumerate(submission.specs)
         )
         self._await(submission, [keyed_id(spec.space, spec.key) for spec in specs])
 

@@ -217,6 +217,8 @@ def test_ids_and_their_partitions_are_frozen():
     assert ids.keyed_id("default", "k") == "bnaykt34z7fw7m6t3kzf"
     assert ids.keyed_id("default", f"k{DRAWN_MARK}abc") == "rvqyifjmj5yoxxgnuabc"
     assert ids.keyed_id("default", f"k{DRAWN_MARK}bbccabc").endswith("bbccabc")
+    numbered = [ids.keyed_id("default", f"k/#{n}{DRAWN_MARK}abc") for n in (0, 1, 32768)]
+    assert numbered == ["cvyokjptub74q3vipabc", "cvyokjptubahf3vipabc", "zkrshxrfea45fgoipabc"]
     peer = bytes([0xFF, 0xBF]) + bytes(30)
     assert (ids.peer_tag(peer), ids.local_hint_of(peer)) == ("76", "aaaa77757")
     assert ids.local_hint_of(peer, boot=34) == "bcaa77757"

@@ -7,7 +7,13 @@ from contextlib import asynccontextmanager
 import trio
 import zmq
 
-from mesh.runtime.transport.handshake import Answer, Hello, decode_answer
+from mesh.runtime.transport.handshake import (
+    NEWEST_VERSION,
+    OLDEST_VERSION,
+    Answer,
+    Hello,
+    decode_answer,
+)
 from mesh.runtime.transport.monitor import LinkEvent, Monitor
 from mesh.runtime.transport.sockets import (
     Address,
@@ -129,6 +135,6 @@ async def newcomer(
         yield one
 
 
-def hello(credential: bytes, oldest: int = 2, newest: int = 2) -> bytes:
+def hello(credential: bytes, oldest: int = OLDEST_VERSION, newest: int = NEWEST_VERSION) -> bytes:
     """What is said at a door."""
     return encode(Hello(oldest, newest, (), credential))

@@ -54,9 +54,11 @@ HELLO_WINDOW_NS = 10 * SECOND_NS
 HELLO_KEYS_LIMIT = 4096
 FRAMES_PER_TURN = 64
 
-OLDEST_VERSION = 2
-"""Peers of version 1 keep their tasks in shards, and cannot work with partitions."""
-NEWEST_VERSION = 2
+SHARDS_VERSION = 1
+"""Peers of this version keep their tasks in shards, and cannot work with partitions."""
+OLDEST_VERSION = 3
+"""Peers of version 2 would give a numbered key another id."""
+NEWEST_VERSION = 3
 FEATURES: tuple[str, ...] = ()
 MIGRATE = ". For this upgrade, stop all peers of the mesh together and run `mesh migrate`"
 NO_ISSUER = "no-issuer"
@@ -343,7 +345,7 @@ class HandshakeServer:
                 "no-common-version",
                 f"it speaks versions {hello.oldest} to {hello.newest}, this peer {OLDEST_VERSION} "
                 f"to {NEWEST_VERSION}, as stigmesh {installed_version()} does: install the newer "
-                f"of the two releases on both{MIGRATE if hello.newest < OLDEST_VERSION else ''}",
+                f"of the two releases on both{MIGRATE if hello.newest <= SHARDS_VERSION else ''}",
             )
         if not self._let_in(credential, hello.credential, introduced=False):
             raise CredentialRefused("full", "this peer has reached its limit of connected peers")

@@ -7,7 +7,7 @@ from protocols.tasks.lifecycle.redrive_plan import has_undo_left
 from protocols.tasks.messages import NIL, OPEN
 from protocols.tasks.replication import index
 from protocols.tasks.replication.index import PagedOut, entry_key, listed_key
-from protocols.tasks.replication.kinds import Kind
+from protocols.tasks.replication.kinds import range_of_task
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.state.questions import ABOUT_LIMIT, Questions
 from protocols.tasks.state.store import TaskStore
@@ -21,45 +21,57 @@ OTHERS_LIMIT = 1024
 
 
 def describe(
-    family: list[Task], at: int, partition: Partition, store: TaskStore, questions: Questions
-) -> tuple[PagedOut, dict[bytes, bytes]]:
-    """Return the `PagedOut` of a member without its entries, and its entries with their values."""
+    family: list[Task],
+    at: int,
+    entries: dict[bytes, bytes],
+    partition: Partition,
+    store: TaskStore,
+    questions: Questions,
+) -> PagedOut:
+    """Add a member's entries with their values to `entries`, and return its `PagedOut`."""
     task = family[at]
     envelope, steps = task.envelope, task.steps
-    others = () if at % OTHERS_LIMIT else family[at + 1 : at + 1 + OTHERS_LIMIT]
-    ranges = [facet("tag", *tag) for tag in envelope.tags]
-    ranges.append(Kind.of_task(task).range())
-    if task.key and not drawn_hint(task.key):
-        ranges.append(facet("key", task.key))
-    if envelope.principal:
-        ranges.append(facet("principal", envelope.principal))
-    if steps is not None and steps.status.warnings:
-        ranges.append(facet("warned"))
-    listed = [listed_key(each, task.accepted_wall, task.id) for each in ranges]
-    entries = dict.fromkeys(() if envelope.stands_for else listed, b"")
     if not envelope.stands_for:
+        for range_ in _lists_of(task):
+            entries[listed_key(range_, task.accepted_wall, task.id)] = b""
         partition.text.add(task)
-    for parent in (envelope.parent, *[asker for asker, _ in store.askers.get(task.id, ())]):
-        if parent:
-            order = (task.accepted_wall, partition.rank_of(task.id))
-            entries[entry_key(children_range(parent), task.id, *order)] = b""
+    if envelope.parent or task.id in store.askers:
+        for parent in (envelope.parent, *[asker for asker, _ in store.askers.get(task.id, ())]):
+            if parent:
+                order = (task.accepted_wall, partition.rank_of(task.id))
+                entries[entry_key(children_range(parent), task.id, *order)] = b""
     if steps is not None:
         entries |= _questions_of(task, questions)
+    others = () if at % OTHERS_LIMIT else family[at + 1 : at + 1 + OTHERS_LIMIT]
     held_by = task.waits_for if task.state in UNDECIDED else ""
-    paged_out = PagedOut(
+    return PagedOut(
         task.state,
-        (),
+        tuple(entries),
         partition.let_go(task.id),
         family[0].id if at else "",
-        tuple([each.id for each in others]),
+        tuple([each.id for each in others]) if others else (),
         held_by or awaits(task),
         bool(held_by),
         task.progress,
         0 if steps is None else len(steps),
         0 if steps is None else steps.size,
-        has_undo_left(task),
+        steps is not None and has_undo_left(task),
     )
-    return paged_out, entries
+
+
+def _lists_of(task: Task) -> list[bytes]:
+    """Return the ranges in which a task is listed."""
+    envelope = task.envelope
+    ranges = [range_of_task(task)]
+    for tag in envelope.tags:
+        ranges.append(facet("tag", *tag))  # Most tasks have no tags.
+    if task.key and not drawn_hint(task.key):
+        ranges.append(facet("key", task.key))
+    if envelope.principal:
+        ranges.append(facet("principal", envelope.principal))
+    if task.steps is not None and task.steps.status.warnings:
+        ranges.append(facet("warned"))
+    return ranges
 
 
 def _questions_of(task: Task, questions: Questions) -> dict[bytes, bytes]:

@@ -19,6 +19,8 @@ from protocols.tasks.workflows.shared_children import REMOTE
 
 def idle_family(first: Task, store: TaskStore) -> tuple[list[Task], bool]:
     """Return a task's family and True if it is idle, or else some of its members and False."""
+    if _is_alone(first, store):
+        return [first], _is_idle(first, store)
     family: list[Task] = []
     for task in members(first, store):
         if task.partition != first.partition or not _is_idle(task, store):
@@ -30,8 +32,8 @@ def idle_family(first: Task, store: TaskStore) -> tuple[list[Task], bool]:
 def members(first: Task, store: TaskStore) -> Iterator[Task]:
     """Yield a task, and then the rest of its family."""
     yield first
-    if not (first.envelope.parent or first.id in store.askers or first.id in store.children):
-        return  # This shortcut handles nearly all tasks.
+    if _is_alone(first, store):
+        return
     seen = {first}
     left = [first]
     while left:
@@ -40,6 +42,11 @@ def members(first: Task, store: TaskStore) -> Iterator[Task]:
                 seen.add(other)
                 left.append(other)
                 yield other
+
+
+def _is_alone(task: Task, store: TaskStore) -> bool:
+    """Return whether a task certainly has no relatives. That is true of nearly all tasks."""
+    return not (task.envelope.parent or task.id in store.askers or task.id in store.children)
 
 
 def _relatives(task: Task, store: TaskStore) -> Iterator[Task | None]:
@@ -84,7 +91,10 @@ def _is_idle(task: Task, store: TaskStore) -> bool:
         or envelope.exclusive is not None
         or envelope.stands_for
         or envelope.skill == SCHEDULE
-        or any(asker.startswith(REMOTE) for asker, _ in store.askers.get(task.id, ()))
+        or (
+            task.id in store.askers
+            and any(asker.startswith(REMOTE) for asker, _ in store.askers[task.id])
+        )
     )
     return not is_tended and (task.state == WAITING or isinstance(task.window, Overflow))
 
@@ -114,15 +124,18 @@ def due_wall(family: list[Task]) -> int:
 
 def given_up_wall(family: list[Task]) -> int:
     """Return when the last attempt was given up that may still be running, or 0 if none was."""
-    attempts = [attempt for task in family for attempt in task.history]
-    return max([each.ended_wall for each in attempts if each.status in GIVEN_UP], default=0)
+    latest = 0
+    for task in family:
+        for attempt in task.history:
+            if attempt.status in GIVEN_UP:
+                latest = max(latest, attempt.ended_wall)
+    return latest
 
 
 def cached_until_wall(family: list[Task]) -> int:
     """Return until when the cache may hand out a result that a member has computed, or 0."""
-    times = [
-        task.settled_wall + task.bounds.skill.cache_ms * MILLISECOND_NS
-        for task in family
-        if task.state == DONE and task.bounds.skill.cache_ms and not task.account.is_cached
-    ]
-    return max(times, default=0)
+    latest = 0
+    for task in family:
+        if task.state == DONE and task.bounds.skill.cache_ms and not task.account.is_cached:
+            latest = max(latest, task.settled_wall + task.bounds.skill.cache_ms * MILLISECOND_NS)
+    return latest

@@ -357,7 +357,8 @@ class Pager:
             return 1
         is_forced = kept_in in (self._given_up, self._cached)
         family, is_idle = idle_family(task, self._store)
-        if not is_idle or self._must_stay(family, now):
+        due = due_wall(family) if is_idle else NEVER
+        if not is_idle or self._must_stay(family, due, now):
             self._keep(family, self._busy, now.monotonic_ns)
         elif not is_forced and self._is_abandoned(family, now):
             self._keep(family, self._given_up, now.monotonic_ns)
@@ -366,39 +367,39 @@ class Pager:
         elif _is_large(family) and not is_forced and kept_in is not self._resting:
             self._keep(family, self._resting, now.monotonic_ns)
         else:
-            self._page_out(family, now)
+            self._page_out(family, due, now)
         return len(family)
 
-    def _must_stay(self, family: list[Task], now: Now) -> bool:
+    def _must_stay(self, family: list[Task], due: int, now: Now) -> bool:
         """Return whether a family is about to change anyway, or is too large to wake often."""
         if _is_large(family):
             queued = sum([task.state == ACCEPTED for task in family])
             if len(family) > FAN_OUT_LIMIT or 2 * queued <= len(family):
                 return True
-        is_soon = due_wall(family) < now.wall_ns + self._parameters.page_out_ns
+        is_soon = due < now.wall_ns + self._parameters.page_out_ns
         return is_soon or (len(family) > 1 and bool(self._custodian.stopping.queue))
 
     def _is_abandoned(self, family: list[Task], now: Now) -> bool:
         return now.wall_ns < given_up_wall(family) + self._parameters.settled_age_ns
 
-    def _page_out(self, family: list[Task], now: Now) -> None:
+    def _page_out(self, family: list[Task], due: int, now: Now) -> None:
         head, number, custodian = family[0], family[0].partition, self._custodian
         partition = self._partitions.change(number)
         entries = queue_entries(family)
-        if all(task.state in SETTLED for task in family):
+        if head.state in SETTLED and all(task.state in SETTLED for task in family):
             entry, expires = self._expiry.entry_of(family)
             entries.append(entry)
             if self._leaders.is_short_of_space(number):
                 expires = now.wall_ns
             self._expiries[number] = min(expires, self._expiries.get(number, NEVER))
             self._wall_due = min(self._wall_due, expires)
-        elif (due := due_wall(family)) < NEVER:
+        elif due < NEVER:
             entries.append(entry_key(DUE, head.id, due))
             self._timers[number] = min(due, self._timers.get(number, NEVER))
             self._wall_due = min(self._wall_due, due)
         for at, task in enumerate(family):
-            paged_out, mine = describe(family, at, partition, self._store, custodian.questions)
-            mine |= dict.fromkeys(entries if task is head else (), b"")
+            mine = dict.fromkeys(() if at else entries, b"")
+            paged_out = describe(family, at, mine, partition, self._store, custodian.questions)
             partition.index.add(task.id, paged_out, mine)
         custodian.leave(family)
         for task in family:

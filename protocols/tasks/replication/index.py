@@ -21,11 +21,11 @@ Invariants:
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
-from msgspec.structs import replace
 
+from protocols.tasks.ids import BLOCK_START_LENGTH
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.rows import PartitionRows
 from protocols.wire import encode
@@ -76,12 +76,15 @@ _count = msgspec.msgpack.Decoder(int)
 
 def number_key(number: int) -> bytes:
     """Return text that sorts as the number does."""
-    return b"%016x" % min(max(number, 0), NUMBER_LIMIT)
+    return b"%016x" % (number if 0 <= number <= NUMBER_LIMIT else NUMBER_LIMIT * (number > 0))
 
 
 def entry_key(range_: bytes, name: str, *order: int) -> bytes:
     """Return the key of an entry, which is sorted within its range by these numbers."""
-    return range_ + b"\0" + b"".join(map(number_key, order)) + name.encode()
+    key = range_ + b"\0"
+    for number in order:
+        key += number_key(number)
+    return key + name.encode()
 
 
 def parsed(key: bytes, numbers: int = 1) -> tuple[int, str]:
@@ -95,7 +98,8 @@ def parsed(key: bytes, numbers: int = 1) -> tuple[int, str]:
 
 def listed_key(range_: bytes, accepted_wall: int, task: str) -> bytes:
     """Return the key of a task in a list, which is sorted by time and id, both descending."""
-    return entry_key(range_, "", NUMBER_LIMIT - accepted_wall) + task.encode().translate(_REVERSED)
+    order = number_key(NUMBER_LIMIT - accepted_wall)
+    return range_ + b"\0" + order + task.encode().translate(_REVERSED)
 
 
 def parsed_listed(key: bytes) -> Position:
@@ -151,6 +155,18 @@ class Index:
         except tables.UNREADABLE:
             return PagedOut("", ())
 
+    def may_have_any(self, tasks: Sequence[str]) -> bool:
+        """Return False if at most one read shows that none of these tasks is paged out.
+
+        The new ids of a client that numbers its keys are neighbours, and no row lies between them.
+        """
+        first, last = min(tasks, default=""), max(tasks, default="")
+        are_neighbours = first != last and last.startswith(first[:BLOCK_START_LENGTH])
+        if not (self.exists and are_neighbours):
+            return self.exists
+        start, end = tables.prefix_of(first), tables.end_of(tables.prefix_of(last))
+        return bool(self._rows.scan(start, end, 1))
+
     def first(self, range_: bytes, most: int) -> list[bytes]:
         """Return the keys of the first entries of a range."""
         return [key for key, _ in self._rows.first(range_ + b"\0", most)] if self.exists else []
@@ -172,9 +188,9 @@ class Index:
             changes[key] = b"" if is_resident else None
 
     def add(self, task: str, paged_out: PagedOut, entries: Mapping[bytes, bytes]) -> None:
-        """Write the rows which say that a task is paged out."""
-        changes, whole = self._rows.changes, replace(paged_out, entries=tuple(entries))
-        changes[tables.prefix_of(task) + tables.PAGED_OUT] = encode(whole)
+        """Write the rows which say that a task is paged out, and the entries that it lists."""
+        changes = self._rows.changes
+        changes[tables.prefix_of(task) + tables.PAGED_OUT] = encode(paged_out)
         changes.update(entries)
         for key in entries:
             self._recount(key, 1)

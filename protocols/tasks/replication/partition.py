@@ -234,7 +234,7 @@ class Partition:
             self.index.create(self._written)
         self.index.set_resident(task, False)
         written, prefix = self._written.pop(task), tables.prefix_of(task)
-        long = [key for key in self._pieces if key.startswith(prefix)]
+        long = [key for key in self._pieces if key.startswith(prefix)] if self._pieces else ()
         for key in long:
             del self._pieces[key]
         if long or written.ranks or written.values != NO_VALUES:

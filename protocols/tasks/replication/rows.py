@@ -169,6 +169,9 @@ class PartitionRows:
 
 def _parts_of(changes: Changes) -> list[RowChanges]:
     """Split changes into parts that each fit into a commit. There is at least one."""
+    values_bytes = sum(map(len, filter(None, changes.values())))
+    if sum(map(len, changes)) + values_bytes + ROW_BYTES * len(changes) <= COMMIT_BYTES:
+        return [tuple(changes.items())]
     parts: list[list[tuple[bytes, bytes | None]]] = [[]]
     size = 0
     for key, value in changes.items():

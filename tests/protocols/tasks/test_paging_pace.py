@@ -29,7 +29,7 @@ def moves(monkeypatch):
         counts[-1] += len(tasks) > FAN_OUT
 
     watch(Loader, "restore", lambda _, _partition, tasks, *_rest: count(tasks))
-    watch(pager.Pager, "_page_out", lambda _, family, _now: count(family))
+    watch(pager.Pager, "_page_out", lambda _, family, *_rest: count(family))
     watch(MeshWithPartitions, "_step_of", lambda *_: counts.append(0))
     return counts
 
