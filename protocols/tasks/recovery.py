@@ -269,7 +269,7 @@ class Recovery:
         attempt = Attempt(number, lot, peer, None, self._now.monotonic_ns, wall)
         # Never send it again: whether or not it was acknowledged, it could run twice.
         attempt.is_resent = attempt.is_restored = True
-        task.history.append(attempt)
+        task.history += (attempt,)
         task.attempts = max(task.attempts, number)
         task.current = attempt
         task.state = RUNNING
@@ -299,7 +299,7 @@ class Recovery:
         if end is not None:
             self._custodian.outcomes.restore_end(task, end, kept.settled_wall_ns, self._now)
         elif task.history and not task.history[-1].status:
-            last = task.history.pop()
+            last, task.history = task.history[-1], task.history[:-1]
             self._out(task, last.number, last.lot, last.peer, last.started_wall, last.token)
         elif is_between_steps(task) and task.history[-1].token:
             exclusion = self._custodian.exclusion

@@ -13,6 +13,7 @@ import trio
 
 from mesh.core.image import freeze
 from mesh.runtime.checkpoints import Checkpoints
+from mesh.runtime.process.prefork import calm_collector
 from mesh.storage.journal import Journal
 from mesh.storage.recorder import Recorder
 from tests.benchmarks.figures import Figure
@@ -30,6 +31,7 @@ PAUSE_S = 0.001
 def run() -> list[Figure]:
     """The longest pause of an otherwise idle event loop."""
     figures = []
+    calm_collector()  # As a peer does at its start.
     for name, fill in STATES.items():
         with tempfile.TemporaryDirectory() as folder:
             flight = Flight(Path(folder), limit=1)  # It is too small to record anything.

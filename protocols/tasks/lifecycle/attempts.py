@@ -158,7 +158,7 @@ class Attempts:
             task.attempts = number = task.attempts + 1
             attempt = Attempt(number, lot, peer, slots, mono, wall)
             attempt.patience, attempt.ticket = patience, ticket
-            task.history.append(attempt)
+            task.history += (attempt,)
             task.current = attempt
             task.move(RUNNING)
             self._exclusion.begun(task, attempt)

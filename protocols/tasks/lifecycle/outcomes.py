@@ -534,7 +534,7 @@ class Outcomes:
             return
         for attempt in task.history:
             if attempt.status in (AWAY, ANEW) and attempt is not newest:
-                task.history.remove(attempt)
+                task.history = tuple([each for each in task.history if each is not attempt])
                 # A peer must not be blamed for the result of an attempt that was forgotten.
                 task.is_fresh = False
                 return

@@ -86,7 +86,6 @@ class Planned(msgspec.Struct):
 
     task: str
     spec: TaskSpec
-    fingerprint: bytes
 
 
 class Group(msgspec.Struct):
@@ -234,9 +233,10 @@ class Submissions:
                 entry: Accepted | None
                 there = store.tasks.get(planned.task) if planned.task else None
                 if there is None or there.is_unasked:
+                    print_ = fingerprint(spec.skill, spec.input) if spec.key else b""
                     task = Task(
                         planned.task or self.ids.next(hint), envelope, pool, spec.input, spec.key,
-                        spec.weight_us, planned.fingerprint, now.wall_ns, by,
+                        spec.weight_us, print_, now.wall_ns, by,
                     )  # fmt: skip
                     # An id that a peer drew has run nowhere else, except on the fast path.
                     task.is_fresh = not planned.task or not (planned.spec.key or is_awaited)
@@ -357,15 +357,13 @@ class Checks:
         known = [self._existing(spec) for spec in specs] if command.again else [None] * len(specs)
         self._check_room([spec for spec, there in zip(specs, known, strict=True) if there is None])
         groups: list[Group] = []
-        batch: dict[str, bytes] = {}
+        batch: dict[str, TaskSpec] = {}
         likeness: tuple[object, ...] = ()
         for index, spec in enumerate(specs):
             there = known[index]
             if there is not None:
                 # An existing task needs no check, and its skill may not be hosted again yet.
-                planned = (
-                    self._keyed(index, spec, batch) if spec.key else Planned(spec.id, spec, b"")
-                )
+                planned = self._keyed(index, spec, batch) if spec.key else Planned(spec.id, spec)
                 envelope = msgspec.structs.replace(there.envelope, parent=spec.parent)
                 if not groups or groups[-1].known is not None or groups[-1].envelope != envelope:
                     groups.append(Group(envelope, None, []))
@@ -405,7 +403,7 @@ class Checks:
             if spec.key:
                 group.tasks.append(self._keyed(index, spec, batch))
             else:
-                group.tasks.append(Planned(spec.id, spec, b""))
+                group.tasks.append(Planned(spec.id, spec))
         return groups
 
     def _existing(self, spec: TaskSpec) -> Task | None:
@@ -434,19 +432,21 @@ class Checks:
             BUSY_RETRY_NS,
         )
 
-    def _keyed(self, index: int, spec: TaskSpec, batch: dict[str, bytes]) -> Planned:
+    def _keyed(self, index: int, spec: TaskSpec, batch: dict[str, TaskSpec]) -> Planned:
         task_id = spec.id or keyed_id(spec.space, spec.key)
-        print_ = fingerprint(spec.skill, spec.input)
         there = self._store.tasks.get(task_id)
         if there is None:
-            is_same = batch.setdefault(task_id, print_) == print_
+            first = batch.setdefault(task_id, spec)
+            is_same = first is spec or (
+                fingerprint(first.skill, first.input) == fingerprint(spec.skill, spec.input)
+            )
         else:
-            is_same = there.fingerprint == print_ or matches_unsorted(
+            is_same = there.fingerprint == fingerprint(spec.skill, spec.input) or matches_unsorted(
                 there.fingerprint, there.input, spec.skill, spec.input
             )
         if not is_same or len(spec.key) > KEY_LIMIT:
             raise key_conflict(index, spec.key)
-        return Planned(task_id, spec, print_)
+        return Planned(task_id, spec)
 
     def _group(self, index: int, spec: TaskSpec, now: Now) -> Group | bytes:
         parent = self._store.tasks.get(spec.parent)

@@ -241,7 +241,7 @@ class Task:
         """The peer at which its run was submitted."""
         self.state = ACCEPTED
         self.current: Attempt | None = None
-        self.history: list[Attempt] = []
+        self.history: tuple[Attempt, ...] = ()
         self.partition = LOCAL
         self.is_watched = False
         self.is_awaited = False
@@ -363,7 +363,7 @@ def restore_history(task: Task, kept: KeptTask) -> None:
         attempt = Attempt(one.number, one.lot, one.peer, None, 0, one.started_wall_ns)
         attempt.ended_wall, attempt.status = one.ended_wall_ns, one.status
         attempt.message, attempt.token = one.message, one.token
-        task.history.append(attempt)
+        task.history += (attempt,)
         task.attempts = max(task.attempts, one.number)
 
 
