@@ -6,7 +6,7 @@ limit, and then it is disconnected: a slow client costs the peer a buffer.
 
 import itertools
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Protocol
 
 import trio
@@ -221,7 +221,7 @@ class LocalConnection:
         trio.lowlevel.notify_closing(self._sock)
         self._sock.close()
 
-    async def serve(self, received: Callable[[bytes], None]) -> None:
+    async def serve(self, received: Callable[[bytes], Awaitable[None]]) -> None:
         """Reads until the other side closes, handing over whatever each read gives."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._write_when_blocked)
@@ -231,7 +231,7 @@ class LocalConnection:
             self.flush()
             self.close()
 
-    async def _read(self, received: Callable[[bytes], None]) -> None:
+    async def _read(self, received: Callable[[bytes], Awaitable[None]]) -> None:
         while not self.closed:
             try:
                 await trio.lowlevel.wait_readable(self._sock)
@@ -242,7 +242,7 @@ class LocalConnection:
                 return
             if not data:
                 return
-            received(data)
+            await received(data)
 
     async def _tell_the_rest(self) -> None:
         """Goes on until all that was asked is answered, and all tasks have ended."""

@@ -8,7 +8,8 @@ peer: bad bytes and slow readers are disconnected, refusals are answered.
 import contextlib
 import os
 import socket
-from collections.abc import Awaitable, Callable, Mapping
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
 from inspect import isawaitable
 from pathlib import Path
@@ -94,6 +95,8 @@ class Workers(Protocol):
 
 READING = frozenset({"board.sql", "board.search", "board.events", "board.changes", "outcome"})
 """Verbs that change nothing, and may take long."""
+TURN_S = 0.015
+"""After this long, the remaining messages of one read wait until other work has had its turn."""
 
 
 class LocalServer:
@@ -273,23 +276,14 @@ class LocalServer:
     async def _serve_connection(self, connection: LocalConnection) -> None:
         reader: Reader | None = None
 
-        def received(data: bytes) -> None:
+        async def received(data: bytes) -> None:
             nonlocal reader
             if reader is None:
                 reader, connection.pack = by_first_byte(data)
                 connection.waits_at_end = isinstance(reader, LineReader)
-            with self.flusher:
-                try:
-                    for message in reader.feed(data):
-                        if connection.waits_at_end:
-                            connection.asked(getattr(message, "request", 0))
-                        self._receive(connection, message)
-                        if connection.closed:
-                            break
-                except ProtocolError as error:
-                    self._expel(connection, "Malformed", str(error))
-                self._tasks.submit_merged()
-                self._driver.flush()
+            messages = iter(reader.feed(data))
+            while self._take_turn(connection, messages):
+                await trio.lowlevel.checkpoint()
 
         try:
             await connection.serve(received)
@@ -303,6 +297,24 @@ class LocalServer:
                 question.cancel()
             if connection.role == "worker":
                 self._workers.left(connection)
+
+    def _take_turn(self, connection: LocalConnection, messages: Iterator[LocalMessage]) -> bool:
+        """Handle messages until the turn is over. Return whether some may be left."""
+        ends, may_have_more = time.monotonic() + TURN_S, False
+        with self.flusher:
+            try:
+                while not (connection.closed or may_have_more):
+                    if (message := next(messages, None)) is None:
+                        break
+                    if connection.waits_at_end:
+                        connection.asked(getattr(message, "request", 0))
+                    self._receive(connection, message)
+                    may_have_more = time.monotonic() >= ends
+            except ProtocolError as error:
+                self._expel(connection, "Malformed", str(error))
+            self._tasks.submit_merged()
+            self._driver.flush()
+        return may_have_more
 
     def _expel(self, connection: LocalConnection, kind: str, message: str) -> None:
         self._log.warning("local-expelled", client=connection.name, kind=kind, message=message)
