@@ -24,6 +24,7 @@ from mesh.core.peer import PeerCore
 from mesh.core.recorded_core import ENTROPY, KEYRING, STORE
 from mesh.core.recording import (
     FIRST_LINK,
+    FORMAT,
     KINDS,
     MAGIC,
     Answer,
@@ -221,6 +222,11 @@ class _Replay:
                     self._steps(block)
 
     def _open(self, opening: Opening, path: Path) -> None:
+        if opening.format != FORMAT:
+            raise RecordingDamaged(
+                f"it has format {opening.format}, and this release replays {FORMAT}: use the "
+                f"release that recorded it, {opening.release}"
+            )
         if self._opening is None:
             self._begun = opening
         elif opening.link != self._chain.link:

@@ -197,14 +197,17 @@ def test_what_is_no_recording_is_told(tmp_path: Path) -> None:
         reexecute(tmp_path / "missing.rec")
 
 
-def test_a_newer_format_is_told(tmp_path: Path) -> None:
+@pytest.mark.parametrize("number", [FORMAT - 1, FORMAT + 1])
+def test_another_format_is_told(tmp_path: Path, number: int) -> None:
     flight = Flight(tmp_path)
     (path,) = segments(tmp_path)
     opening = next(read_blocks(memoryview(path.read_bytes())))
     assert isinstance(opening, Opening)
-    newer = msgspec.structs.replace(opening, format=FORMAT + 1)
-    path.write_bytes(MAGIC + framed(0, encode(newer)))
-    with pytest.raises(NotReplayable, match=r"format 3, and this release reads up to 2.*1\.2\.3"):
+    other = msgspec.structs.replace(opening, format=number)
+    path.write_bytes(MAGIC + framed(0, encode(other)))
+    with pytest.raises(
+        NotReplayable, match=rf"format {number}, and this release .* {FORMAT}.*1\.2\.3"
+    ):
         reexecute(path)
     assert flight.told == []
 

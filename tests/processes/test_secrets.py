@@ -1,16 +1,33 @@
 """Secrets reach handlers, and nothing that the mesh writes down."""
 
+import contextlib
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from mesh import Refused, TaskFailed
+from mesh.core.recording import read_blocks
+from mesh.storage.recorder import SUFFIX
+from mesh.storage.store.reader import StoreReader
+from protocols.wire import encode
 from tests.processes.rig import AGENTS, LocalMesh, local_mesh
+from tests.storage.opened_store import rows_of
 
 KEEPER = str(AGENTS / "keeper.py")
 TOKEN = "tk-51f0'\"8e/+a9"
 ENVIRON = "from-the-environment-77"
 FILED = "first line of the key\nsecond line of the key"
+
+
+def decompressed(path: Path) -> bytes:
+    """Return what a search of a file's own bytes might miss."""
+    if path.suffix == SUFFIX:
+        return encode(list(read_blocks(memoryview(path.read_bytes()))))
+    if path.name != "partitions.db":
+        return b""
+    with contextlib.closing(StoreReader(path)) as store:
+        return encode([rows_of(store, space) for space in store.spaces()])
 
 
 @pytest.fixture(scope="module")
@@ -69,7 +86,7 @@ def test_no_file_of_the_mesh_folder_holds_a_secret(mesh: LocalMesh) -> None:
     assert "complained" in logs
     assert len(files) > 10
     for path in files:
-        data = path.read_bytes()
+        data = path.read_bytes() + decompressed(path)
         for value in (
             TOKEN,
             TOKEN.replace('"', '\\"'),

@@ -3,14 +3,16 @@
 import contextlib
 import random
 import sqlite3
+from unittest import mock
 
 import pytest
 
+from mesh.storage.errors import StorageFailed
 from mesh.storage.store.tables import COMPRESSED
-from mesh.storage.store.writer import LARGE_BYTES
+from mesh.storage.store.writer import LARGE_BYTES, StoreWriter
 from protocols.errors import StorageCorrupt
 from protocols.partitions.store import LAST_KEY
-from tests.storage.opened_store import OpenedStore, put, rows_of
+from tests.storage.opened_store import MESH, PEER, OpenedStore, put, rows_of
 
 ROWS = {
     b"empty": b"",
@@ -70,3 +72,14 @@ def test_a_store_of_version_1_opens_whole(tmp_path, monkeypatch):
     with contextlib.closing(OpenedStore(path)) as store:
         assert rows_of(store, 1) == ROWS
     assert query(path, "SELECT value FROM meta WHERE key = 'version'") == [(2,)]
+
+
+def test_nothing_is_written_after_a_statement_could_not_be_made(path, monkeypatch):
+    monkeypatch.setattr("mesh.storage.store.writer.long_row", mock.Mock(side_effect=MemoryError))
+    short = {b"%d" % number: b"" for number in range(300)}
+    with contextlib.closing(StoreWriter(path, MESH, PEER)) as writer:
+        for rows in (short | ROWS, {b"later": b""}):
+            with pytest.raises(StorageFailed, match="memory"):
+                writer.apply(put(1, rows, sync=True))
+    with contextlib.closing(OpenedStore(path)) as store:
+        assert rows_of(store, 1) == ROWS

@@ -12,6 +12,7 @@ in ``meta`` until its replicas are retired, because the stamp is renewed before 
 """
 
 import contextlib
+import errno
 import math
 import os
 import sqlite3
@@ -240,8 +241,11 @@ class StoreWriter:
         statements = first = list(islice(rest, 2))
         if len(first) > 1:
             statements = chain([("BEGIN IMMEDIATE", ()), *first], rest, [("COMMIT", ())])
-        for sql, parameters in statements:
-            database.execute(sql, parameters)
+        try:
+            for sql, parameters in statements:
+                database.execute(sql, parameters)
+        except MemoryError as error:  # Making a statement may fail inside the transaction.
+            raise OSError(errno.ENOMEM, os.strerror(errno.ENOMEM)) from error
         if sync:
             database.watch()
             began = time.monotonic()
