@@ -113,7 +113,7 @@ class Queue:
         """Remove and return the next task, or None."""
         while self.children if only_children else self._count:
             passed = self._passed
-            task = self._pop_child(min(self._below)) if only_children else self._pop_any()
+            task = self._pop_among(()) if only_children else self._pop_any()
             if task.state == ACCEPTED:
                 self._leaves(task)
                 return task
@@ -151,8 +151,13 @@ class Queue:
             return self._front.popleft()
         if not self._below and len(self._ranks) == 1:
             return self._pop_level(self._ranks[0])
+        return self._pop_among(self._ranks)
+
+    def _pop_among(self, top_level_ranks: Collection[int]) -> Task:
+        """Take a child, or a top-level task of one of these priorities."""
         # Each priority has up to two groups: its children, and then its top-level tasks.
-        groups = [(rank, False) for rank in self._below] + [(rank, True) for rank in self._ranks]
+        groups = [(rank, False) for rank in self._below]
+        groups += [(rank, True) for rank in top_level_ranks]
         (rank, is_top_level), *waiting = sorted(groups)
         if waiting:
             self._passed += 1

@@ -110,6 +110,13 @@ def test_a_higher_priority_does_not_starve_children(depth: int) -> None:
     assert drained(filled(*higher, task("child", depth=1))).index("child") == AGEING - 1
 
 
+def test_a_saturated_pool_does_not_starve_the_children_of_a_lower_priority() -> None:
+    higher = [task(f"high-{number}", priority=5, depth=1) for number in range(50)]
+    queue = filled(*higher, task("plain"), task("child", depth=1))
+    order = [each.id for each in iter(lambda: queue.pop(only_children=True), None)]
+    assert (order.index("child"), len(order)) == (AGEING - 1, 51)
+
+
 def test_children_do_not_starve_others_either() -> None:
     queue = filled(*[task(f"child-{number}", depth=1) for number in range(50)], task("plain"))
     assert drained(queue).index("plain") == AGEING - 1
