@@ -171,7 +171,7 @@ class Imports:
     def _split(
         self, partition: int, tasks: list[Frozen], now: Now
     ) -> tuple[list[Frozen], list[Frozen]]:
-        """Return the new tasks, and those that the partition has or that are below such a one."""
+        """Return the new tasks, and those that the partition has or has erased, with children."""
         led = self._partitions.by_number[partition]
         known: set[str] = set()
         for each in sorted(tasks, key=lambda each: each.task.envelope.depth):
@@ -183,7 +183,9 @@ class Imports:
                 there.partition != LOCAL or each.task.accepted.is_awaited
             )
             is_foreign = self._leaders.partition_of(task) != partition or led.forward(task)
-            if has_it or is_in_doubt or is_foreign or each.task.envelope.parent in known:
+            parent = each.task.envelope.parent
+            is_erased = not parent and led.tombstones.has(task)
+            if has_it or is_in_doubt or is_foreign or is_erased or parent in known:
                 known.add(task)
         new = [each for each in tasks if each.task.accepted.task not in known]
         return new, [each for each in tasks if each.task.accepted.task in known]

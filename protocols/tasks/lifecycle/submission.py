@@ -126,7 +126,7 @@ class Submissions:
         self.ids = ids
         self._leaders = leaders
         self._store = store
-        self._partitions = partitions
+        self.partitions = partitions
         self._pools = pools
         self._gate = gate
         self._outcomes = outcomes
@@ -182,7 +182,7 @@ class Submissions:
 
     def page_in(self, parent: Task, task: str, now: Now) -> bool:
         """Load a task that a parent's partition has paged out. Return False if that has to wait."""
-        return parent.partition == LOCAL or self._partitions.page_in(task, parent.partition, now)
+        return parent.partition == LOCAL or self.partitions.page_in(task, parent.partition, now)
 
     def id_below(self, parent: Task, space: str, key: str) -> str:
         """Return the id for a key that is unique only in one partition, as for scheduled runs."""

@@ -1,6 +1,6 @@
 """The partitions that this peer leads: where a task is, and the rows that each step changes."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
@@ -71,6 +71,15 @@ class LedPartitions:
         """Return whether any of these partitions has paged a task out after it ended."""
         found = (led.index.paged_out(task_id) for led in self.by_number.values())
         return any(each is not None and each.state in SETTLED for each in found)
+
+    def has_erased_any(self, ids: Sequence[str]) -> bool:
+        """Return whether one of these partitions has the tombstone of one of these tasks."""
+        for led in self.by_number.values():
+            if led.tombstones.may_exist and any(
+                self.partition_of(task) == led.number and led.tombstones.has(task) for task in ids
+            ):
+                return True
+        return False
 
     def page_in(self, task_id: str, partition: int, now: Now) -> bool:
         """Load a task if that partition has paged it out. Return False if it has to wait."""

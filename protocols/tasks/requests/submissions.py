@@ -268,6 +268,8 @@ class ClientSubmissions:
         store = self._store
         if not (store.tasks.keys().isdisjoint(ids) and store.frozen.keys().isdisjoint(ids)):
             return None
+        if self._submissions.partitions.has_erased_any(ids):
+            return None  # Its partition refuses it.
         if command.is_local:
             # Nobody would wait for this peer if a client's key is from before it was drained.
             return None if any(map(leaders.has_drained_keeper, ids)) else leaders.local_hint()

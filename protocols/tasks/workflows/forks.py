@@ -95,6 +95,12 @@ class Forks:
             return ForkTold(task_id, there.envelope.version)
         if there == PENDING:
             return None
+        if self._partitions.has_erased_any([task_id]):
+            raise Refused(
+                "KeyConflict",
+                "this fork was made already and has been erased, and its key stays blocked for 24 "
+                "hours after that; use another key for a new fork",
+            )
         envelope = envelope_for()
         inherited, others = split_history(original, wanted.place)
         told = self._told(original, envelope, inherited, others)

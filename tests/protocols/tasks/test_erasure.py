@@ -194,6 +194,30 @@ def test_a_late_copy_of_its_submission_does_not_bring_an_erased_run_back(paramet
     assert made.submit("w", submitted) == [task]
 
 
+@pytest.mark.parametrize("home", "abw")
+def test_a_late_copy_of_a_call_does_not_run_on_the_fast_path(home):
+    made = founded()
+    call = spec(key=made.drawn_key(home))
+    (task,) = made.submit("c", call, is_awaited=True, again=True)
+    made.run(3 * SECOND_NS)
+    assert erase(made, task).refusal == ""
+    assert made.answer(home, made.offer(home, call, is_awaited=True)).kind == "KeyConflict"
+    assert (known(made), made.starts(task)) == (set(), 1)
+
+
+def test_a_peer_that_was_cut_off_does_not_hand_an_erased_run_in_again():
+    made = founded(workers="cw")
+    submitted = spec(key=made.drawn_key("c", is_local=True))
+    (task,) = made.submit("c", submitted, is_local=True)
+    made.run(10 * SECOND_NS)
+    assert erase(made, task).refusal == ""
+    made.isolate("c")
+    assert made.submit("c", submitted, is_local=True) == [task]
+    made.heal()
+    made.run(20 * SECOND_NS)
+    assert known(made) == set()
+
+
 def test_a_key_is_freed_only_when_no_worker_would_answer_with_the_erased_result():
     made = founded(parameters=TaskParameters(keys_age_ns=SECOND_NS))
     (task,) = made.submit("w", spec(value="old", key="k"))

@@ -5,7 +5,7 @@ import pytest
 from protocols.machine import SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.bounds import Terms
-from protocols.tasks.messages import ForkWanted, RunAnswer
+from protocols.tasks.messages import EraseWanted, ForkWanted, RunAnswer
 from protocols.tasks.records import KeptStep
 from protocols.tasks.workflows import forks
 from protocols.tasks.workflows.fork_plan import is_repeatable
@@ -74,6 +74,17 @@ def test_a_message_that_a_fork_has_inherited_is_not_delivered_to_it_again():
     forked = Attempt(made, fork(made, original.task).fork.task)
     give(forked.task)
     assert not forked.has_ended(forked.begin(timed("2", "receive", 0, "m")))
+
+
+def test_a_repeated_request_does_not_bring_an_erased_fork_back():
+    made, original = ended_run()
+    task = fork(made, original).fork.task
+    Attempt(made, task).end()
+    made.run(61 * SECOND_NS)
+    accepted = answered(made, EraseWanted(0, task, is_dry_run=True), "d").answer.erased
+    assert not answered(made, EraseWanted(0, task, accepted.accepted_wall_ns), "d").answer.refusal
+    assert (fork(made, original).refusal, made.starts(task)) == ("KeyConflict", 1)
+    assert fork(made, original, key="another").refusal == ""
 
 
 def test_a_dry_run_starts_nothing():
