@@ -371,10 +371,11 @@ class ClientCore:
         """An idempotency key that nobody has used, in a partition that the home peer reaches."""
         return self._drawn(next(self._numbers), self._hint)
 
-    def _drawn(self, number: int, hint: str) -> str:
+    def _drawn(self, number: int, hint: str, is_deep: bool = False) -> str:
+        """Return a key. Only those of a deep queue get neighbouring ids, which look alike."""
         if not hint:
             return f"{self._run}/{number}"
-        return f"{self._run}{NUMBER_MARK}{number}{DRAWN_MARK}{hint}"
+        return f"{self._run}{NUMBER_MARK if is_deep else '/'}{number}{DRAWN_MARK}{hint}"
 
     def entry(self, order: Submission, index: int, input: msgspec.Raw, key: str = "") -> ClientTask:
         """A new task, not yet submitted; without a `key` it gets one when it is sent."""
@@ -902,10 +903,11 @@ class ClientCore:
         self._submitted[request] = entries
         weights = [entry.weight_us for entry in entries] if entries[0].weight_us else []
         again, is_local = entries[0].is_elsewhere, entries[0].local_at is not None
+        is_detached = self._should_detach(entries)
         if _is_unbound(entries[0]):
             hint = self._local_hint if is_local else self._hint_for(entries[0])
             for entry in entries:
-                entry.key = self._drawn(entry.number, hint)
+                entry.key = self._drawn(entry.number, hint, is_detached)
         for entry in entries:
             entry.is_sent = True
         self._send(
@@ -924,7 +926,7 @@ class ClientCore:
                 awaited=order.is_awaited,
                 local=is_local,
                 wait_ms=self._wait_ms(entries[0]),
-                detached=self._should_detach(entries),
+                detached=is_detached,
                 **order.options.fields(),
             )
         )

@@ -32,6 +32,7 @@ BENCHMARKS = (
     "workflows",
     "replication",
     "backlog",
+    "batches",
     "text_search",
     "growth",
     "page",
@@ -46,7 +47,7 @@ OPTIONS = (
     ("rivals", Path, "rivals: the folder of the harness that measures other systems"),
     ("takeovers", int, "replication: how often a leader is killed, and how often one is stopped"),
     ("peers", int, "page: how many peers, else 20"),
-    ("tasks", int, "page, backlog, text_search: how many tasks they keep, else 100,000"),
+    ("tasks", int, "page, backlog, batches, text_search: how many tasks they keep, else 100,000"),
     ("workflows", int, "backlog: how many suspended workflows there are, else none"),
     ("minutes", int, "steady: how long it runs, else 60"),
 )

@@ -7,7 +7,7 @@ import pytest
 
 from mesh.client.core import GRACE_S, ClientCore, ClientTask
 from mesh.client.outcome import error_of
-from mesh.limits import DRAWN_MARK
+from mesh.limits import DRAWN_MARK, NUMBER_MARK
 from mesh.local.codec import encode_value, for_peer
 from mesh.local.errors import Refused
 from mesh.local.messages import Accepted, Answer, Ask, SettledTask, Submit
@@ -77,6 +77,15 @@ def test_drawn_keys_end_with_the_newest_hint_and_a_callers_key_stays_as_it_is() 
     assert talk.core.new_key().endswith(f"{DRAWN_MARK}bbb")
     talk.submit(key="order-7")
     assert talk.said().keys == ["order-7"]
+
+
+def test_only_the_keys_of_a_deep_queue_are_numbered() -> None:
+    talk = Talk()
+    for is_bulk in (False, True):
+        order = talk.core.order("echo", Options(), collect=False, awaited=False)
+        order.is_bulk = is_bulk
+        talk.core.submit([talk.core.entry(order, 0, encode_inputs({}))])
+        assert (NUMBER_MARK in talk.said().keys[0]) == is_bulk
 
 
 def test_a_peer_that_gives_no_hint_gets_keys_without_a_mark() -> None:

@@ -31,7 +31,7 @@ from protocols.wire import FRAME_LIMIT
 SOCKET_MESSAGE_LIMIT = FRAME_LIMIT + 64
 """What the socket lets pass: a frame and CURVE's envelope around it."""
 FRAMES_PER_TURN = 256
-TURN_S = 0.025
+TURN_S = 0.015
 """After this long, other work has its turn even if more frames are waiting."""
 NOBLOCK = int(zmq.NOBLOCK)
 SRCFD = int(zmq.SRCFD)
