@@ -12,6 +12,8 @@ from mesh.local.options import typed
 BATCH, BATCH_BYTES = 128, 256 * 1024
 """The tasks and bytes of inputs in one batch. Larger batches are accepted a little faster, but a
 peer needs more memory for them and answers others later."""
+KEYED_SCALE = 2
+"""A batch with a caller's keys is this many times larger, because it spans all partitions."""
 FILL_S = 0.02
 """How long a batch waits for slow inputs before it is sent with those that it has."""
 
@@ -47,6 +49,7 @@ class BatchReader:
         self._order = order
         self._inputs = enumerate(inputs)
         self._keys: Iterator[str] | None = None if keys is None else iter(keys)
+        self._scale = KEYED_SCALE if keys is not None or order.options.key else 1
         self.entries: list[ClientTask] = []
         self.is_over = self.is_slow = False
         self.error: Exception | None = None
@@ -64,7 +67,8 @@ class BatchReader:
                 if entry.outcome is not None:
                     break
                 self.is_slow = self._core.clock() > until
-                if len(batch) == BATCH or size >= BATCH_BYTES or self.is_slow:
+                is_full = len(batch) == self._scale * BATCH or size >= self._scale * BATCH_BYTES
+                if is_full or self.is_slow:
                     return batch
         except Exception as error:  # noqa: BLE001  # It is raised once all batches are answered.
             self.error = error
