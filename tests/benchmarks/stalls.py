@@ -35,6 +35,7 @@ def run() -> list[Figure]:
     for name, fill in STATES.items():
         with tempfile.TemporaryDirectory() as folder:
             flight = Flight(Path(folder), limit=1)  # It is too small to record anything.
+            gc.collect()  # Freeing the previous state would count as part of a pause.
             settle(flight)
             fill(flight)
             figures += trio.run(_measure, name, flight, Path(folder))
