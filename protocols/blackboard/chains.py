@@ -39,8 +39,11 @@ class ChainState:
 
         The same object, while there are none of them.
         """
-        self.segments: dict[int, list[Segment]] = {}
-        """Segments with ops that are kept, by the first number; several after a fork."""
+        self.segments: dict[int, tuple[Segment, ...]] = {}
+        """Segments with ops that are kept, by the first number; several after a fork.
+
+        The garbage collector stops visiting tuples, which keeps its pauses short on a large board.
+        """
         self._firsts: list[int] = []
         self._reach = 0
         """How many numbers the longest has of those that overlap; 0 without a fork."""
@@ -107,17 +110,19 @@ class ChainState:
         header = segment.header
         for other in self._overlapping(header.first, header.last):
             self._reach = max(self._reach, header.count, other.header.count)
-        beside = self.segments.setdefault(header.first, [])
+        beside = self.segments.get(header.first, ())
         if not beside:
             insort(self._firsts, header.first)
-        beside.append(segment)
+        self.segments[header.first] = (*beside, segment)
 
     def remove(self, segment: Segment) -> None:
         """Drops a segment of which no op is kept any more."""
         first = segment.header.first
         beside = self.segments[first]
-        beside.remove(segment)
-        if not beside:
+        at = beside.index(segment)
+        if len(beside) > 1:
+            self.segments[first] = beside[:at] + beside[at + 1 :]
+        else:
             del self.segments[first]
             del self._firsts[bisect_left(self._firsts, first)]
 

@@ -14,9 +14,9 @@ def tracked_objects() -> int:
     return len(gc.get_objects())
 
 
-def test_the_collector_tracks_at_most_one_object_for_each_key(tmp_path):
+def test_the_collector_tracks_no_object_for_each_key(tmp_path):
     flight = Flight(tmp_path, limit=1)
     settle(flight)
     before = tracked_objects()
     fill_board(flight, keys=KEYS, size=10, together=1)
-    assert tracked_objects() - before < 1.5 * KEYS
+    assert tracked_objects() - before < 0.5 * KEYS
