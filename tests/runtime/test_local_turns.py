@@ -1,4 +1,4 @@
-"""One connection with many messages does not hold up the others."""
+"""One connection with many messages does not hold up the others, and loses none if it has gone."""
 
 import socket
 from unittest import mock
@@ -6,7 +6,7 @@ from unittest import mock
 import trio
 
 from mesh.local.codec import pack
-from mesh.local.messages import Ping
+from mesh.local.messages import Ping, Refused
 from mesh.runtime.local_server import server
 from mesh.runtime.local_server.connection import LocalConnection
 
@@ -20,7 +20,12 @@ async def test_the_messages_of_one_read_are_handled_in_order_over_several_turns(
         any_part, any_part, welcome=any_part, answers={}, lookups={}, find_peer=any_part,
         name_of=any_part,
     )  # fmt: skip
-    monkeypatch.setattr(local, "_receive", lambda _, message: handled.append(message.request))
+
+    def answer(connection, message):
+        handled.append(message.request)
+        connection.send(Refused(request=message.request, kind="Busy", message="nobody reads this"))
+
+    monkeypatch.setattr(local, "_receive", answer)
     async with trio.open_nursery() as nursery:
         for first in (0, COUNT):
             ours, theirs = socket.socketpair()

@@ -138,7 +138,7 @@ class LocalConnection:
         self._outgoing = bytearray()
         self._marked = False
         self._blocked = trio.Event()
-        self.closed = False
+        self.closed = self._is_receiving = self._is_broken = False
         self._number = next(_numbers)
         self.user = user_behind(sock)
         """The system user on the other side."""
@@ -203,7 +203,11 @@ class LocalConnection:
         except BlockingIOError:
             sent = 0
         except OSError:
-            self.close()
+            # What the other side said before it went away is still handled, as far as it was read.
+            self._outgoing.clear()
+            self._is_broken = True
+            if not self._is_receiving:
+                self.close()
             return
         del self._outgoing[:sent]
         if self._outgoing:
@@ -242,7 +246,11 @@ class LocalConnection:
                 return
             if not data:
                 return
+            self._is_receiving = True
             await received(data)
+            self._is_receiving = False
+            if self._is_broken:
+                self.close()
 
     async def _tell_the_rest(self) -> None:
         """Goes on until all that was asked is answered, and all tasks have ended."""
