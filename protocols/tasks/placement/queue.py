@@ -41,8 +41,11 @@ class Queue:
         self._order = 0
         self._count = 0
         self._stale = 0
-        self._passed = 0
-        """How many tasks have been taken while lower priorities were waiting."""
+        self._passed = {False: 0, True: 0}
+        """How many tasks have been taken while lower priorities were waiting, by `only_children`.
+
+        With one count, all turns of the top-level tasks could come when only children are taken.
+        """
         self.children = 0
         """How many queued tasks are children of other tasks."""
 
@@ -112,13 +115,14 @@ class Queue:
     def pop(self, only_children: bool = False) -> Task | None:
         """Remove and return the next task, or None."""
         while self.children if only_children else self._count:
-            passed = self._passed
-            task = self._pop_among(()) if only_children else self._pop_any()
+            passed = self._passed[only_children]
+            task = self._pop_in_turn(only_children=True) if only_children else self._pop_any()
             if task.state == ACCEPTED:
                 self._leaves(task)
                 return task
             self._stale -= 1
-            self._passed = passed  # A task that has ended does not use up its priority's turn.
+            # A task that has ended does not use up its priority's turn.
+            self._passed[only_children] = passed
         return None
 
     def first(self) -> Task | None:
@@ -134,6 +138,7 @@ class Queue:
         """Iterate over all queued tasks in order. This copies the queue, so it suits short ones."""
         copy = Queue()
         copy.__dict__.update(self.__dict__)
+        copy._passed = self._passed.copy()
         copy._front = self._front.copy()
         copy._below = {rank: heap.copy() for rank, heap in self._below.items()}
         copy._ranks = self._ranks.copy()
@@ -151,18 +156,17 @@ class Queue:
             return self._front.popleft()
         if not self._below and len(self._ranks) == 1:
             return self._pop_level(self._ranks[0])
-        return self._pop_among(self._ranks)
+        return self._pop_in_turn(only_children=False)
 
-    def _pop_among(self, top_level_ranks: Collection[int]) -> Task:
-        """Take a child, or a top-level task of one of these priorities."""
+    def _pop_in_turn(self, only_children: bool) -> Task:
         # Each priority has up to two groups: its children, and then its top-level tasks.
         groups = [(rank, False) for rank in self._below]
-        groups += [(rank, True) for rank in top_level_ranks]
+        groups += [] if only_children else [(rank, True) for rank in self._ranks]
         (rank, is_top_level), *waiting = sorted(groups)
         if waiting:
-            self._passed += 1
-            if self._passed % AGEING == 0:
-                rank, is_top_level = waiting[self._passed // AGEING % len(waiting)]
+            passed = self._passed[only_children] = self._passed[only_children] + 1
+            if passed % AGEING == 0:
+                rank, is_top_level = waiting[passed // AGEING % len(waiting)]
         return self._pop_level(rank) if is_top_level else self._pop_child(rank)
 
     def _pop_child(self, rank: int) -> Task:

@@ -117,6 +117,14 @@ def test_a_saturated_pool_does_not_starve_the_children_of_a_lower_priority() -> 
     assert (order.index("child"), len(order)) == (AGEING - 1, 51)
 
 
+@pytest.mark.parametrize("phase", [0, 1])
+def test_a_pool_that_is_saturated_every_other_time_starves_nobody(phase: int) -> None:
+    children = [task(f"child-{number}", priority=number % 2, depth=1) for number in range(400)]
+    queue = filled(*children, task("plain"))
+    taken = [queue.pop(only_children=number % 2 == phase) for number in range(4 * AGEING)]
+    assert "plain" in [each.id for each in taken]
+
+
 def test_children_do_not_starve_others_either() -> None:
     queue = filled(*[task(f"child-{number}", depth=1) for number in range(50)], task("plain"))
     assert drained(queue).index("plain") == AGEING - 1
