@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from mesh.client.core import GRACE_S, ClientCore, ClientTask
+from mesh.client.core import FOLLOWED_LIMIT, GRACE_S, ClientCore, ClientTask
 from mesh.client.outcome import error_of
 from mesh.limits import DRAWN_MARK, NUMBER_MARK
 from mesh.local.codec import encode_value, for_peer
@@ -86,6 +86,18 @@ def test_only_the_keys_of_a_deep_queue_are_numbered() -> None:
         order.is_bulk = is_bulk
         talk.core.submit([talk.core.entry(order, 0, encode_inputs({}))])
         assert (NUMBER_MARK in talk.said().keys[0]) == is_bulk
+
+
+def test_single_submissions_are_numbered_once_many_are_unfinished() -> None:
+    talk, numbered = Talk(), []
+    for _ in range(FOLLOWED_LIMIT + 1):
+        order = talk.core.order("echo", Options(), collect=False, awaited=False)
+        order.may_detach = True
+        talk.core.submit([talk.core.entry(order, 0, encode_inputs({}))])
+        said = talk.said()
+        numbered.append(NUMBER_MARK in said.keys[0])
+        talk.core.receive(Accepted(request=said.request, tasks=[f"t{said.request}"]))
+    assert numbered == [False] * FOLLOWED_LIMIT + [True]
 
 
 def test_a_peer_that_gives_no_hint_gets_keys_without_a_mark() -> None:

@@ -93,7 +93,7 @@ def test_giving_up_a_handle_leaves_the_task_running_and_cancelling_stops_it(mesh
 
 
 def test_a_handle_for_an_unknown_task_is_refused(mesh):
-    with pytest.raises(Refused, match="UnknownTask"):
+    with pytest.raises(Refused, match=r"UnknownTask.*may have expired"):
         mesh.client.handle("nosuchtask").result(1)
     for wrong in ("", "x" * 65, None):
         with pytest.raises((TypeError, ValueError), match="task"):
