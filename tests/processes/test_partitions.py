@@ -173,7 +173,8 @@ def test_a_write_that_fails_stops_the_peer_and_is_not_acknowledged(tmp_path: Pat
     with partitioned_mesh(tmp_path, 1, 1) as mesh:
         mesh.commit(0, b"small", b"1")
         psutil.Process(mesh.pid("peer-1")).rlimit(psutil.RLIMIT_FSIZE, (2_000_000, 2_000_000))
-        assert mesh.ask("peer-1", "commit", [0, [[b"large", bytes(3_000_000)]]]) is None
+        large = random.Random(1).randbytes(3_000_000)
+        assert mesh.ask("peer-1", "commit", [0, [[b"large", large]]]) is None
         until(lambda: not mesh.pid("peer-1"), "the peer to stop")
         assert "peer-1 stops: cannot write to the partition store" in mesh.log("peer-1")
         mesh.start("peer-1")
