@@ -10,7 +10,7 @@ from collections import OrderedDict, deque
 from collections.abc import Container
 from typing import TYPE_CHECKING
 
-from protocols.machine import Now
+from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import NIL
@@ -26,7 +26,7 @@ from protocols.tasks.paging.families import (
     queue_entries,
 )
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
-from protocols.tasks.replication.index import DUE, QUEUED, entry_key, parsed
+from protocols.tasks.replication.index import BACKING_OFF, DUE, QUEUED, entry_key, parsed
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.state.task import ACCEPTED, SETTLED, WAITING, Task
 
@@ -49,6 +49,8 @@ FAN_OUT_LIMIT = 1024
 """A family may have this many members instead, if most of them are queued."""
 FAN_OUT_REST = 5
 """Such a family leaves only after this many times `page_out_ns`, so requests load it rarely."""
+SKEW_NS = SECOND_NS
+"""A backoff is timed anew if it was paged out by a clock that was further ahead than this."""
 QUEUE_NUMBERS = 3
 """A lane is sorted by weight, time of acceptance and rank."""
 
@@ -142,6 +144,7 @@ class Pager:
         """By partition: the wall-clock times of its first timer and of its first expiry."""
         self._wall_due = self._look_at = NEVER
         """The earliest of these times, and when to look at the wall clock next."""
+        self._latest_wall = 0
         self._ahead, self._moves = AHEAD_PER_WAKE, MOVES_PER_WAKE
         self._background = self._stalled = 0
         """The tickets of the last step that served timers, and of the last that had to wait."""
@@ -157,7 +160,12 @@ class Pager:
         return min(self._idle_due, self._look_at)
 
     def is_due(self, now: Now) -> bool:
-        """Return whether `page_in` or `page_out` may have anything to do."""
+        """Follow the wall clock, and return whether `page_in` or `page_out` may have work."""
+        if now.wall_ns > self._latest_wall:
+            self._latest_wall = now.wall_ns
+        elif now.wall_ns < self._latest_wall - SKEW_NS:
+            self._latest_wall = now.wall_ns
+            self.look_again()  # The clock was set back.
         is_time = min(self._idle_due, self._look_at) <= now.monotonic_ns
         return is_time or bool(self._backlog.low) or self._wall_due <= now.wall_ns
 
@@ -269,11 +277,13 @@ class Pager:
     def _wake(self, partition: Partition, most: int, now: Now) -> int:
         """Load the families of a partition whose timers have ended, and return how many tasks."""
         number, count = partition.number, 0
-        keys = partition.index.first(DUE, most)
+        # Loading a task shortens what is left of its backoff to the whole length, by this clock.
+        skewed = partition.index.from_number(BACKING_OFF, now.wall_ns + SKEW_NS, most)
+        keys = skewed or partition.index.first(DUE, most)
         self._timers[number] = now.wall_ns if keys else NEVER
         for key in keys:
             due, head = parsed(key)
-            if due > now.wall_ns:
+            if due > now.wall_ns and not skewed:
                 self._timers[number] = due
                 break
             self._background = self._ticket_in(number)
@@ -395,6 +405,8 @@ class Pager:
             self._wall_due = min(self._wall_due, expires)
         elif due < NEVER:
             entries.append(entry_key(DUE, head.id, due))
+            if any(task.due_wall for task in family):
+                entries.append(entry_key(BACKING_OFF, head.id, now.wall_ns))
             self._timers[number] = min(due, self._timers.get(number, NEVER))
             self._wall_due = min(self._wall_due, due)
         for at, task in enumerate(family):

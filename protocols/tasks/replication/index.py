@@ -3,6 +3,7 @@ r"""The rows by which a partition finds its paged-out tasks; see docs/reference/
     t/ID\0z              a `PagedOut`: the task is not in its leader's memory
     a/ID                 the task is in its leader's memory, so a new leader loads it
     d/\0TIME ID          a family that has to be loaded at that time
+    b/\0TIME ID          a family that was paged out at that time, during a backoff
     q/LANE\0ORDER ID     the first task of a family that waits in a lane
     e/POLICY\0TIME ID    a family that ended at that time
     l/FACET\0ORDER ID    a task in a list, the newest first
@@ -32,9 +33,10 @@ from protocols.wire import encode
 
 RESIDENT, DUE, QUEUED, ENDED, LISTED, CHILDREN = b"a/", b"d/", b"q/", b"e/", b"l/", b"c/"
 QUESTIONS, OPEN_QUESTIONS, UNTOLD, COUNTS = b"k/", b"o/", b"u/", b"n/"
+BACKING_OFF = b"b/"
 BY_STATE = LISTED + b"s"
 """The facet that every listed task has: its state, its kind and its skill."""
-ENTRIES = (DUE, QUEUED, ENDED, LISTED, CHILDREN, QUESTIONS, OPEN_QUESTIONS, UNTOLD)
+ENTRIES = (DUE, BACKING_OFF, QUEUED, ENDED, LISTED, CHILDREN, QUESTIONS, OPEN_QUESTIONS, UNTOLD)
 COUNTED = (QUEUED, ENDED, BY_STATE, OPEN_QUESTIONS)
 """The tables whose ranges are counted. The counts also tell a new leader which ranges exist."""
 NUMBER_LENGTH = 16
@@ -170,6 +172,11 @@ class Index:
     def first(self, range_: bytes, most: int) -> list[bytes]:
         """Return the keys of the first entries of a range."""
         return [key for key, _ in self._rows.first(range_ + b"\0", most)] if self.exists else []
+
+    def from_number(self, range_: bytes, number: int, most: int) -> list[bytes]:
+        """Return the keys of the first entries of a range whose number is at least this one."""
+        start, end = entry_key(range_, "", number), tables.end_of(range_ + b"\0")
+        return [key for key, _ in self._rows.scan(start, end, most)] if self.exists else []
 
     def ranges(self, table: bytes) -> list[bytes]:
         """Return the counted ranges of a table that have entries."""

@@ -88,6 +88,23 @@ def test_a_retry_waits_on_disk():
     assert [made.view(task).attempts for task in tasks] == [2] * 4
 
 
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_a_backoff_that_was_paged_out_by_a_fast_clock_does_not_get_longer(fails_over):
+    made = mesh(failing())
+    made.wall_ahead_ns = 3600 * SECOND_NS
+    tasks = made.submit("w", *[spec(backoff=(5000, 1000, 5000))] * 4)
+    made.run(2 * SECOND_NS)
+    assert sum(is_paged_out(made, task) for task in tasks) >= 3
+    made.run_with(echo())
+    if fails_over:
+        made.crash("a")
+    made.wall_ahead_ns = 0
+    if fails_over:
+        made.elect()
+    made.run(12 * SECOND_NS)
+    assert list(map(made.starts, tasks)) == [2] * 4
+
+
 def test_a_paged_out_task_can_be_cancelled():
     made = mesh()
     tasks = made.submit("w", *[spec(terms=Terms(delay_ms=3000))] * 3)
