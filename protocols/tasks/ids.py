@@ -105,7 +105,8 @@ def _id_of(space: str, key: str) -> str:
     start, first, check, rest = _block_of(space, series, block, found[2])
     # Two ids of one block always differ, and two others are equal as rarely as two hashes are.
     place = (first + number) % BLOCK_KEYS
-    # The last pair keeps a typing error from naming a neighbour.
+    # Two check characters keep a typing error from naming a neighbour. 1021 is the largest prime
+    # that fits into them, so changing one character of the place always changes the check.
     check = (check + 341 * place) % 1021
     return f"{start}{_PAIRS[place >> 5]}{_IN_ORDER[place & 31]}{_PAIRS[check]}{rest}"
 

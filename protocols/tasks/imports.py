@@ -171,7 +171,7 @@ class Imports:
     def _split(
         self, partition: int, tasks: list[Frozen], now: Now
     ) -> tuple[list[Frozen], list[Frozen]]:
-        """Return the new tasks, and those that the partition has or has erased, with children."""
+        """Return the new tasks, and the rest: those that are known or erased, or below such."""
         led = self._partitions.by_number[partition]
         known: set[str] = set()
         for each in sorted(tasks, key=lambda each: each.task.envelope.depth):

@@ -64,7 +64,7 @@ def _lists_of(task: Task) -> list[bytes]:
     envelope = task.envelope
     ranges = [range_of_task(task)]
     for tag in envelope.tags:
-        ranges.append(facet("tag", *tag))  # Most tasks have no tags.
+        ranges.append(facet("tag", *tag))
     if task.key and not drawn_hint(task.key):
         ranges.append(facet("key", task.key))
     if envelope.principal:

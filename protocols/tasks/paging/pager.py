@@ -277,7 +277,8 @@ class Pager:
     def _wake(self, partition: Partition, most: int, now: Now) -> int:
         """Load the families of a partition whose timers have ended, and return how many tasks."""
         number, count = partition.number, 0
-        # Loading a task shortens what is left of its backoff to the whole length, by this clock.
+        # A faster clock has paged these out, so their timers would end late. Loading a task times
+        # its backoff again by this peer's clock.
         skewed = partition.index.from_number(BACKING_OFF, now.wall_ns + SKEW_NS, most)
         keys = skewed or partition.index.first(DUE, most)
         self._timers[number] = now.wall_ns if keys else NEVER

@@ -78,7 +78,9 @@ _count = msgspec.msgpack.Decoder(int)
 
 def number_key(number: int) -> bytes:
     """Return text that sorts as the number does."""
-    return b"%016x" % (number if 0 <= number <= NUMBER_LIMIT else NUMBER_LIMIT * (number > 0))
+    if not 0 <= number <= NUMBER_LIMIT:
+        number = 0 if number < 0 else NUMBER_LIMIT
+    return b"%016x" % number
 
 
 def entry_key(range_: bytes, name: str, *order: int) -> bytes:
