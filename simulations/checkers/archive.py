@@ -5,7 +5,8 @@ Invariants:
         it, unless the mesh may have deleted or replaced that run first. It never has a run twice.
     archived-as-ended: an archived run has an outcome that it really had, and in the end its newest
         row has the outcome that the mesh shows.
-    missed-are-counted: the archive counts the runs that it lacks, and no others.
+    missed-are-counted: the archive counts the runs that it lacks, and no others. A cancelled
+        child is such a run if its key was used again before a pass had read it.
 """
 
 from collections import Counter
@@ -16,7 +17,7 @@ import msgspec
 from protocols.machine import Instant
 from protocols.tasks.events import TasksSettled
 from protocols.tasks.replication.feeds import FIRST, LATER
-from protocols.tasks.state.task import DONE, SETTLED
+from protocols.tasks.state.task import CANCELLED, DONE, SETTLED
 from simulations.clients.archivers import Archivers
 from simulations.peer import SimulatedPeer
 from simulations.replica_disks import committed_heads
@@ -123,8 +124,21 @@ class RunsAreArchivedOnce:
         lost = [t for t in lost if not (world.promises.began_alone(t) or _may_be_reused(world, t))]
         if missed < len(lost):
             raise Violation(f"missed-are-counted: {missed} are counted, but it lacks {lost[:5]}")
-        if missed and not any(_may_be_missed(world, task) for task in self._ended_at):
-            raise Violation(f"missed-are-counted: {missed} are counted, but none was deleted")
+        replaced = self._replaced_unread(world)
+        if missed > replaced and not any(_may_be_missed(world, task) for task in self._ended_at):
+            raise Violation(f"missed-are-counted: {missed} are counted, and {replaced} are gone")
+
+    def _replaced_unread(self, world: World) -> int:
+        """Return how many cancellations of children with a key were told and are not archived."""
+        unread = Counter(
+            task
+            for task in world.promises.shared
+            for state, _ in self._outcomes.get(task, ())
+            if state == CANCELLED
+        )
+        runs = self._archivers.bucket.runs(FIRST)
+        unread -= Counter(run["task"] for run in runs if run["state"] == CANCELLED)
+        return unread.total()
 
 
 def _may_be_reused(world: World, task: str) -> bool:

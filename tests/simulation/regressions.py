@@ -209,5 +209,7 @@ BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     ("revoked", 4229073862),
     # A slow fast-path call overtakes an assignment that waits for its commit, and holds it up.
     ("mixed-durations", 935677178),
+    # The key of a cancelled child is used again before the archive has read that run.
+    ("disk-space", 629537659),
 )
 """Those that failed in the brief runs of fresh seeds."""
