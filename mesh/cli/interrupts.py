@@ -72,14 +72,16 @@ def many_go_on(key: str, left: int, folder: Path | None) -> str:
         left: how many there may be, where no peer says it.
         folder: the mesh folder that was named.
     """
-    from mesh.cli.local_peers import open_tasks
+    from mesh.cli.local_peers import ids_under_key, unfinished_tasks
     from mesh.local.errors import NoPeer
 
     try:
-        ids = open_tasks(folder, key)
+        # The user wants to leave, and should not have to wait for all pages of a deep queue.
+        page = next(unfinished_tasks(folder).pages())
+        ids, is_whole = ids_under_key(page, key), page.next is None
     except NoPeer:
-        ids = []
-    count = len(ids) or left
+        ids, is_whole = [], False
+    count = (len(ids) or left) if is_whole else max(len(ids), left)
     if not count:
         return "no tasks are still running"
     named = f" ({', '.join(ids[:NAMED])}{', …' if len(ids) > NAMED else ''})" if ids else ""

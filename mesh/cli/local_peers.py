@@ -1,9 +1,13 @@
 """Helpers for querying the peers of a mesh folder on this machine."""
 
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from mesh.cli.output import FAILED, NO_PEER, fail, say
+
+if TYPE_CHECKING:
+    from mesh.local.searching import TaskPage
 
 LISTED_LIMIT = 10_000
 """The most that a peer lists at once."""
@@ -111,6 +115,56 @@ def tasks_of_all(folder: Path | None, arguments: dict[str, Any]) -> list[dict[st
     return merged_tasks(told_everywhere(folder, "tasks", arguments))
 
 
+class TaskListing:
+    """The tasks of the whole mesh that match a query, newest first, read a page at a time.
+
+    Attributes:
+        unavailable: The partitions whose tasks are missing from the pages that were read.
+    """
+
+    def __init__(self, folder: Path | None, wanted: dict[str, Any]) -> None:
+        """`wanted` has the arguments of the command ``tasks``, whose ``limit`` is for one page."""
+        self._folder = folder
+        self._wanted = wanted
+        self.unavailable: set[int] = set()
+
+    def __iter__(self) -> Iterator[dict[str, Any]]:
+        """Yield the tasks of all pages."""
+        for page in self.pages():
+            yield from page
+
+    def pages(self) -> Iterator["TaskPage"]:
+        """Yield each page, and say whose tasks it lacks.
+
+        Raises:
+            NoPeer: No local peer answers.
+        """
+        from mesh.local.searching import selection
+
+        only = self._wanted.get("only", {})
+        while True:
+            page = self._page(only)
+            yield page
+            if page.next is None:
+                return
+            only = only | selection(before=page.next)
+
+    def _page(self, only: dict[str, Any]) -> "TaskPage":
+        from mesh.local.searching import cursor_of, page_of
+
+        limit = self._wanted["limit"]
+        answers = told_everywhere(self._folder, "tasks", self._wanted | {"only": only})
+        if isinstance(answers[0], dict):
+            self.unavailable.update(answers[0].get("unavailable", ()))
+        page, rows = page_of(answers[0], only), merged_tasks(answers)
+        # Peers that were asked one by one may have added tasks.
+        page[:] = rows[:limit]
+        if len(rows) > limit and "accepted_ns" in page[-1]:
+            page.next = cursor_of(page[-1]["accepted_ns"], page[-1]["task"])
+            page.is_cut_short = False
+        return page
+
+
 def merged_tasks(told: list[Any]) -> list[dict[str, Any]]:
     """Return the tasks in several peers' answers, newest first, and say whose are missing."""
     rows: dict[str, dict[str, Any]] = {}
@@ -178,16 +232,16 @@ def say_silent(answers: list[Any], so: str) -> None:
             say(f"mesh: {name} did not answer: {so}")
 
 
-def open_tasks(folder: Path | None, key: str) -> list[str]:
-    """The ids of tasks that have not ended, under a key or its numbers.
+def unfinished_tasks(folder: Path | None) -> TaskListing:
+    """Return the listing of all tasks that have not ended."""
+    return TaskListing(folder, {"states": list(UNSETTLED), "limit": LISTED_LIMIT})
 
-    Raises:
-        NoPeer: no local peer answers.
-    """
+
+def ids_under_key(rows: list[dict[str, Any]], key: str) -> list[str]:
+    """Return the ids of the tasks that have this key, with or without a number after it."""
     from mesh.limits import DRAWN_MARK
 
     def is_under_key(whole: str) -> bool:
         return key in (whole, whole.partition(DRAWN_MARK)[0].rpartition("/")[0])
 
-    rows = tasks_of_all(folder, {"states": list(UNSETTLED), "limit": LISTED_LIMIT})
     return [row["task"] for row in rows if row["key"] and is_under_key(row["key"])]

@@ -1,6 +1,7 @@
 """The commands that make a peer leave: drain (the mesh) and remove (also the mesh folder)."""
 
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -122,6 +123,17 @@ def _note_revocations(folder: Any, stopped: list[Any], leaving: list[str]) -> No
             write_atomically(place.revoked, f"this peer, {entry.id}, was revoked".encode())
 
 
+def _dead_letters(entry: Any) -> Iterator[dict[str, Any]]:
+    """Yield all dead letters that a peer lists. A peer of an earlier release has only one page."""
+    wanted: dict[str, Any] = {"states": ["dead"], "limit": DEAD_LISTED}
+    while True:
+        rows = ask_peer(entry, "tasks", wanted)
+        yield from rows
+        if len(rows) < DEAD_LISTED or "accepted_ns" not in rows[-1]:
+            return
+        wanted["only"] = {"before": (rows[-1]["accepted_ns"], rows[-1]["task"])}
+
+
 def _refuse_unfit(entry: Any, runs: bool) -> None:
     """Nothing that a peer keeps for others is lost without a word."""
     if not runs:
@@ -130,8 +142,7 @@ def _refuse_unfit(entry: Any, runs: bool) -> None:
             "or use --force to remove it anyway",
             FAILED,
         )
-    dead = ask_peer(entry, "tasks", {"states": ["dead"], "limit": DEAD_LISTED})
-    dead = [row for row in dead if row.get("copies", 1) < 2]
+    dead = [row for row in _dead_letters(entry) if row.get("copies", 1) < 2]
     if dead:
         fail(
             f"{entry.name} keeps {len(dead)} dead letters: `mesh redrive` runs them again; --force "

@@ -6,7 +6,7 @@ import typer
 
 from mesh.cli.budgets import BudgetOption, PrincipalOption, budget_given
 from mesh.cli.inputs import parse_inputs, tags_given
-from mesh.cli.local_peers import tasks_of_all
+from mesh.cli.local_peers import TaskListing
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import USAGE, fail, print_json, print_table, print_value
 from mesh.cli.work import (
@@ -84,7 +84,7 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
     """List the schedules of the whole mesh."""
     from mesh.local.schedules import LISTED, schedule_row
 
-    rows = [schedule_row(task) for task in tasks_of_all(folder, LISTED) if task.get("schedule")]
+    rows = [schedule_row(task) for task in TaskListing(folder, LISTED) if task.get("schedule")]
     _print_rows(sorted(rows, key=lambda row: row["name"]), as_json)
 
 

@@ -1,19 +1,15 @@
 """The command `tasks`, which lists and searches the tasks of the mesh, a page at a time."""
 
 import time
-from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
 from mesh.cli.inputs import tags_given
-from mesh.cli.local_peers import LISTED_LIMIT, merged_tasks, told_everywhere
+from mesh.cli.local_peers import LISTED_LIMIT, TaskListing
 from mesh.cli.options import LARGEST, DirOption, JsonOption
 from mesh.cli.output import USAGE, fail, print_json, print_table, say
 from mesh.cli.tasks import STATES, age
-
-if TYPE_CHECKING:
-    from mesh.local.searching import TaskPage
 
 PAGE = 50
 """How many tasks are listed by default."""
@@ -94,13 +90,12 @@ def tasks(
         fail(str(error), USAGE)
     limit = limit or (LONG_PAGE if every else PAGE)
     rows: list[dict[str, Any]] = []
-    while True:
-        page = _page(folder, state or [], limit, only)
+    listing = TaskListing(folder, {"states": state or [], "limit": limit, "only": only})
+    for page in listing.pages():
         for row in page:
             (print_json if as_json else rows.append)(row)
-        if not every or page.next is None:
+        if not every:
             break
-        only |= selection(before=page.next)
     if not as_json:
         _print_rows(rows)
     if page.next is not None:
@@ -127,18 +122,6 @@ def _moment(given: str | None, option: str) -> str | float | None:
         raise typer.BadParameter(f"{given!r} is not {WHEN}", param_hint=option) from None
     # No duration is this long, so it is a time as --json prints it.
     return seconds if seconds > LARGEST else time.time() - seconds
-
-
-def _page(folder: Path | None, states: list[str], limit: int, only: dict[str, Any]) -> "TaskPage":
-    from mesh.local.searching import cursor_of, page_of
-
-    answers = told_everywhere(folder, "tasks", {"states": states, "limit": limit, "only": only})
-    page, rows = page_of(answers[0], only), merged_tasks(answers)
-    # Peers that were asked one by one may have added tasks.
-    page[:] = rows[:limit]
-    if len(rows) > limit and "accepted_ns" in page[-1]:
-        page.next, page.is_cut_short = cursor_of(page[-1]["accepted_ns"], page[-1]["task"]), False
-    return page
 
 
 def _print_rows(rows: list[dict[str, Any]]) -> None:

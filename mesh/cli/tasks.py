@@ -10,15 +10,17 @@ from mesh.cli.bounds import bounds_lines, target_lines
 from mesh.cli.interrupts import on_interrupt, one_goes_on
 from mesh.cli.local_peers import (
     UNSETTLED,
-    open_tasks,
+    ids_under_key,
     say_silent,
     told_everywhere,
+    unfinished_tasks,
 )
 from mesh.cli.options import DirOption, JsonOption, duration_option
 from mesh.cli.output import (
     FAILED,
     TIMED_OUT,
     USAGE,
+    Progress,
     fail,
     fail_refused,
     line_of,
@@ -142,21 +144,29 @@ def cancel(
     The tasks of one `mesh map` share a key, each with its own number added, so --key cancels all of
     them. A workflow with undo steps ends once they have run; this command does not wait for that.
 
-    Exits with status 1 if a task is unknown or had already ended.
+    Exits with status 1 if a task is unknown or had already ended, and 4 if a partition that may
+    have some of the tasks is unavailable.
     """
     from mesh.client import Client, Refused
     from mesh.client.calls import COMPENSATING
+    from mesh.local.replication import named
 
     if bool(task_ids) == bool(key):
         fail("give the ids of tasks, or --key", USAGE)
-    wanted = task_ids or open_tasks(folder, key)
-    if not wanted:
+    wanted, unlisted = (task_ids, []) if task_ids else _unfinished_under(key, folder)
+    if not (wanted or unlisted):
         fail(f"there is no unfinished task with the key {key!r}")
     faults = []
     undoing = []
     unavailable = []
-    with Client(dir=folder) as client:
+    with (
+        Client(dir=folder) as client,
+        on_interrupt(lambda: "interrupted: run this again to cancel the remaining tasks"),
+        Progress("tasks", len(wanted)) as shown,
+    ):
         for task_id in wanted:
+            if len(wanted) > 1:
+                shown.advance()
             try:
                 state = client.cancel(task_id, force=force)
             except Refused as error:
@@ -172,6 +182,7 @@ def cancel(
                 )
                 continue
             if as_json:
+                shown.clear()
                 print_json(client.task(task_id))
             if state == COMPENSATING:
                 undoing.append(task_id)
@@ -185,10 +196,23 @@ def cancel(
             f"task {task_id} ends once its undo steps have run: `mesh task {task_id} --wait` "
             f"waits for that, and `mesh cancel {task_id} --force` skips them"
         )
+    if unlisted:
+        unavailable.append(f"{named(unlisted)} may have more tasks with this key: run this again")
     if unavailable:
         fail_refused("Unavailable", "\n".join(unavailable if key else faults + unavailable))
     if faults and not key:
         fail("\n".join(faults))
+
+
+def _unfinished_under(key: str, folder: Path | None) -> tuple[list[str], list[int]]:
+    """Return the unfinished tasks under a key, and the partitions that could not be searched."""
+    listing = unfinished_tasks(folder)
+    ids: list[str] = []
+    with Progress("unfinished tasks searched") as shown:
+        for page in listing.pages():
+            ids += ids_under_key(page, key)
+            shown.advance(count=len(page))
+    return ids, sorted(listing.unavailable)
 
 
 def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = False) -> None:

@@ -779,7 +779,8 @@ class AsyncCalls:
         Its keys include ``name``, ``next`` (when the schedule fires next, in seconds since 1970)
         and ``fired`` (how often it has fired).
         """
-        rows = [schedule_row(task) for task in await self._listed(LISTED) if task["schedule"]]
+        told = await self._all_schedules()
+        rows = [schedule_row(task) for task in told["tasks"] if task["schedule"]]
         return sorted(rows, key=lambda row: row["name"])
 
     async def unschedule(self, name: str) -> None:
@@ -888,7 +889,7 @@ class AsyncCalls:
 
     async def _scheduled(self, name: str) -> list[dict[str, Any]]:
         """The tasks that are a schedule of this name, newest first."""
-        told = await self.ask("tasks", LISTED)
+        told = await self._all_schedules()
         found = [t for t in told["tasks"] if t["schedule"] and t["schedule"]["name"] == name]
         if told.get("unavailable") and not found:
             text = f"a partition that may have a schedule {name!r} has not answered: try again"
@@ -897,6 +898,17 @@ class AsyncCalls:
             text = f"{', '.join(told['silent'])} may have a schedule {name!r}, but did not answer"
             raise Refused("Unreachable", f"{text}: try again")
         return found
+
+    async def _all_schedules(self) -> dict[str, Any]:
+        """Returns the answer to a request for the schedules' tasks, with all its pages joined."""
+        page = await self.ask("tasks", LISTED)
+        told = {name: list(page.get(name, ())) for name in ("tasks", "silent", "unavailable")}
+        while page.get("next"):
+            page = await self.ask("tasks", LISTED | {"only": {"before": page["next"]}})
+            told["tasks"] += page["tasks"]
+            for name in ("silent", "unavailable"):
+                told[name] += [each for each in page[name] if each not in told[name]]
+        return told
 
     # Questions.
 

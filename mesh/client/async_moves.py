@@ -75,11 +75,9 @@ class AsyncMove:
                 version = row["skill"].partition("@")[2]
                 if version != self._version and source in ("", version):
                     runs[row["task"]] = None
-            if not (page["left"] and page["tasks"]):
+            before = page.get("next")
+            if before is None or before == only.get("before"):  # A peer may repeat a page.
                 return list(reversed(runs))
-            before = [page["tasks"][-1]["accepted_ns"], page["tasks"][-1]["task"]]
-            if before >= only.get("before", [before[0] + 1]):
-                return list(reversed(runs))  # A peer sends the same page again.
             only["before"] = before
 
     async def _move(self, task: str, source: str) -> None:

@@ -53,12 +53,15 @@ def test_a_second_ctrl_c_leaves_at_once():
     assert (process.returncode, err) == (130, "")
 
 
-ROWS = [{"task": f"t{number}", "key": f"map-1/{number}"} for number in range(7)]
-OTHERS = [{"task": "x", "key": "map-11/0"}, {"task": "y", "key": None}, {"task": "z", "key": "m"}]
+ROWS = [{"task": f"t{number}", "key": f"map-1/{number}", "accepted": 1} for number in range(7)]
+OTHERS = [
+    {"task": task, "key": key, "accepted": 1}
+    for task, key in (("x", "map-11/0"), ("y", None), ("z", "m"))
+]
 
 
 def test_the_tasks_of_a_map_are_counted_and_stopped_by_their_key(monkeypatch):
-    monkeypatch.setattr(local_peers, "tasks_of_all", lambda folder, wanted: [*OTHERS, *ROWS])
+    monkeypatch.setattr(local_peers, "told_everywhere", lambda *_: [[*OTHERS, *ROWS]])
     assert many_go_on("map-1", 9, None) == (
         "7 tasks go on (t0, t1, t2, t3, t4, …): `mesh cancel --key map-1` stops what has not ended"
     )
@@ -66,9 +69,9 @@ def test_the_tasks_of_a_map_are_counted_and_stopped_by_their_key(monkeypatch):
 
 
 def test_where_no_peer_answers_they_are_counted_as_they_were_given(monkeypatch):
-    def nobody(folder, wanted):
+    def nobody(*_):
         raise NoPeer("nobody")
 
-    monkeypatch.setattr(local_peers, "tasks_of_all", nobody)
+    monkeypatch.setattr(local_peers, "told_everywhere", nobody)
     assert many_go_on("map-1", 9, None).startswith("9 tasks go on: `mesh cancel --key map-1`")
     assert many_go_on("map-1", 0, None) == "no tasks are still running"

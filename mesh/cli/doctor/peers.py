@@ -469,7 +469,7 @@ def dead_letters(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
     sockets = {entry.name: Path(entry.socket) for entry in folder.peers()}
     wanted = {"states": ["dead"], "limit": DEAD_LISTED, "everywhere": True}
     by_leader: dict[str, list[dict[str, Any]]] = {}
-    found = "none"
+    found, at_least = "none", ""
     for peer in peers:
         try:
             told = ask(sockets[peer.name], "tasks", wanted, REACH_S)
@@ -479,11 +479,14 @@ def dead_letters(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
             by_leader.setdefault(row["custodian"], []).append(row)
         if isinstance(told, dict) and told.get("unavailable"):
             found = f"none, but {named(told['unavailable'])} did not answer"
+        if isinstance(told, dict) and told.get("next"):
+            at_least = "at least "
         break
     for leader, rows in sorted(by_leader.items()):
         skills = ", ".join(sorted({str(row["skill"]) for row in rows})[:3])
         yield Finding(
-            "dead-letters", leader, "warning", f"{counted(len(rows), 'task')}, of {skills}",
+            "dead-letters", leader, "warning",
+            f"{at_least}{counted(len(rows), 'task')}, of {skills}",
             "their retries are used up, and nobody has looked at them",
             f"`mesh tasks --state dead`, then `mesh why {rows[0]['task']}`",
         )  # fmt: skip
