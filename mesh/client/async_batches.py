@@ -14,7 +14,7 @@ import anyio.lowlevel
 from mesh.client.async_waiting import AsyncCarrier, wait_for_end
 from mesh.client.batch_reader import Batch, BatchReader, Inputs
 from mesh.client.core import ClientTask, Submission
-from mesh.local.errors import NoPeer, Refused, counted
+from mesh.local.errors import BatchRefused, NoPeer, Refused, counted
 
 BATCHES_LIMIT = 4
 """The most batches that wait for an answer at one time."""
@@ -26,6 +26,7 @@ async def submit_all(
     inputs: Iterable[Inputs],
     keys: Iterable[str] | None,
     progress: Callable[[int], object] | None,
+    resume: BatchRefused | None,
 ) -> list[ClientTask]:
     """Submits a task for each input, and returns the tasks once all have been accepted.
 
@@ -33,7 +34,7 @@ async def submit_all(
         BatchRefused: Some were not accepted.
     """
     core = carrier.core
-    reader = BatchReader(core, order, inputs, keys)
+    reader = BatchReader(core, order, inputs, keys, resume)
     in_flight: deque[Batch] = deque()
     unaccepted: Batch = []
     accepted = 0

@@ -30,6 +30,7 @@ from mesh.local.codec import encode_arguments
 from mesh.local.deciding import Decision, decision_of, wanted
 from mesh.local.errors import (
     UNREACHABLE,
+    BatchRefused,
     ConnectionLost,
     NoPeer,
     Refused,
@@ -454,6 +455,7 @@ class AsyncCalls:
             *,
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
+            resume: BatchRefused | None = None,
         ) -> list[AsyncHandle[T]]: ...
 
         @overload
@@ -464,6 +466,7 @@ class AsyncCalls:
             *,
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
+            resume: BatchRefused | None = None,
         ) -> list[AsyncHandle[T]]: ...
 
         @overload
@@ -474,6 +477,7 @@ class AsyncCalls:
             *,
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
+            resume: BatchRefused | None = None,
         ) -> list[AsyncHandle[T]]: ...
 
         @overload
@@ -484,6 +488,7 @@ class AsyncCalls:
             *,
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
+            resume: BatchRefused | None = None,
         ) -> list[AsyncHandle[Any]]: ...
 
     async def submit_many(
@@ -493,6 +498,7 @@ class AsyncCalls:
         *,
         keys: Iterable[str] | None = None,
         progress: "Callable[[int], object] | None" = None,
+        resume: BatchRefused | None = None,
     ) -> list[AsyncHandle[Any]]:
         """Submits a task for each dict of inputs, and returns their handles once all are accepted.
 
@@ -507,6 +513,9 @@ class AsyncCalls:
                 the keys ``key/0``, ``key/1`` and so on.
             progress: A function that is called after each batch, with the number of tasks that have
                 been accepted so far.
+            resume: The error of the call to continue. Its `inputs` are submitted first, under its
+                `keys`. The arguments `inputs` and `keys` are then what that call has not read, and
+                the option `key` numbers them from where it stopped.
 
         Raises:
             BatchRefused: An input was not accepted, or no peer can be reached any more. The error
@@ -515,7 +524,7 @@ class AsyncCalls:
         carrier = self._transport.usable()
         order = carrier.core.order(skill, self._options, collect=False)
         order.is_bulk = True
-        entries = await submit_all(carrier, order, inputs, keys, progress)
+        entries = await submit_all(carrier, order, inputs, keys, progress, resume)
         client = self._over(carrier)
         return [AsyncHandle(client, entry) for entry in entries]
 

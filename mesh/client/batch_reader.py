@@ -1,5 +1,6 @@
 """Reads the inputs of `submit_many` in batches, and accounts for them if it is refused."""
 
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
@@ -37,6 +38,7 @@ class BatchReader:
         order: Submission,
         inputs: Iterable[Inputs],
         keys: Iterable[str] | None,
+        resume: BatchRefused | None,
     ) -> None:
         if isinstance(inputs, Mapping | str) and inputs:
             raise TypeError(
@@ -47,7 +49,11 @@ class BatchReader:
             raise TypeError("keys= takes one key for each input; for a prefix use options(key=…)")
         self._core = core
         self._order = order
-        self._inputs = enumerate(inputs)
+        self._left_over = _left_over(resume)
+        self._was_unknown = resume is not None and resume.outcome_unknown
+        self._resumed = len(self._left_over)
+        self._inputs = iter(inputs)
+        self._read = 0 if resume is None else resume.read
         self._keys: Iterator[str] | None = None if keys is None else iter(keys)
         self._scale = KEYED_SCALE if keys is not None or order.options.key else 1
         self.entries: list[ClientTask] = []
@@ -58,10 +64,11 @@ class BatchReader:
         """Returns the next tasks with their inputs. The last may have been refused already."""
         batch: Batch = []
         size, until = 0, self._core.clock() + FILL_S
+        # Inputs that are left over have keys and the others may not, so they share no batch.
+        is_resuming = bool(self._left_over)
         try:
-            for index, inputs in self._inputs:
-                entry = self._entry(index, inputs)
-                self.entries.append(entry)
+            for inputs, key in self._resumed_inputs() if is_resuming else self._new_inputs():
+                entry = self._entry(inputs, key)
                 batch.append((entry, inputs))
                 size += entry.size
                 if entry.outcome is not None:
@@ -69,6 +76,9 @@ class BatchReader:
                 self.is_slow = self._core.clock() > until
                 is_full = len(batch) == self._scale * BATCH or size >= self._scale * BATCH_BYTES
                 if is_full or self.is_slow:
+                    return batch
+            else:
+                if is_resuming:
                     return batch
         except Exception as error:  # noqa: BLE001  # It is raised once all batches are answered.
             self.error = error
@@ -78,25 +88,39 @@ class BatchReader:
     def refusal(self, unaccepted: Batch) -> BatchRefused:
         """Returns the error for the inputs that were read, of which these were not accepted."""
         reasons = [_reason(entry) for entry, _ in unaccepted]
-        first, tasks = reasons[0], [entry.id for entry in self.entries]
+        first, start, unsent = reasons[0], unaccepted[0][0].index, self._left_over
+        is_unknown = any(reason.outcome_unknown for reason in reasons)
+        is_unknown = is_unknown or (self._was_unknown and start < self._resumed)
         return BatchRefused(
             Refused(
-                first.kind, first.message, unaccepted[0][0].index, first.retry_after,
-                outcome_unknown=any(reason.outcome_unknown for reason in reasons),
+                first.kind, first.message, start, first.retry_after, outcome_unknown=is_unknown
             ),
-            tasks,
-            [inputs for _, inputs in unaccepted],
-            [entry.key or self._core.new_key() for entry, _ in unaccepted],
-        )  # fmt: skip
+            [entry.id for entry in self.entries] + [""] * len(unsent),
+            [inputs for _, inputs in unaccepted] + [inputs for inputs, _ in unsent],
+            [entry.key or self._core.new_key() for entry, _ in unaccepted]
+            + [key for _, key in unsent],
+            self._read,
+        )
 
-    def _entry(self, index: int, inputs: Inputs) -> ClientTask:
-        key = self._key(index)
+    def _resumed_inputs(self) -> Iterator[tuple[Inputs, str]]:
+        while self._left_over:
+            yield self._left_over.popleft()
+
+    def _new_inputs(self) -> Iterator[tuple[Inputs, str]]:
+        for inputs in self._inputs:
+            key = self._key(self._read)
+            self._read += 1
+            yield inputs, key
+
+    def _entry(self, inputs: Inputs, key: str) -> ClientTask:
+        index = len(self.entries)
         try:
-            return self._core.mapped(self._order, index, inputs, key)
+            entry = self._core.mapped(self._order, index, inputs, key)
         except TypeError as error:
             entry = self._core.entry(self._order, index, NIL, key)
             entry.outcome = Refused("InvalidInput", str(error))
-            return entry
+        self.entries.append(entry)
+        return entry
 
     def _key(self, index: int) -> str:
         if self._keys is None:
@@ -106,6 +130,17 @@ class BatchReader:
         if key == "":
             raise ValueError(f"keys= has no key for input {index}: give one for each input")
         return typed("key", key, str)
+
+
+def _left_over(error: BatchRefused | None) -> deque[tuple[Inputs, str]]:
+    """Returns the inputs that a refused call had read but not submitted, with their keys."""
+    if error is None:
+        return deque()
+    if not isinstance(error, BatchRefused):
+        raise TypeError("resume= takes the BatchRefused that an earlier call has raised")
+    if len(error.inputs) != len(error.keys):
+        raise ValueError("to leave an input out, delete it from both error.inputs and error.keys")
+    return deque(zip(error.inputs, error.keys, strict=True))
 
 
 def _reason(entry: ClientTask) -> Refused:

@@ -13,7 +13,7 @@ from functools import partial
 from mesh.client.batch_reader import Batch, BatchReader, Inputs
 from mesh.client.core import ClientTask, Submission
 from mesh.client.waiting import Carrier, wait_for_end
-from mesh.local.errors import NoPeer, Refused, counted
+from mesh.local.errors import BatchRefused, NoPeer, Refused, counted
 
 BATCHES_LIMIT = 4
 """The most batches that wait for an answer at one time."""
@@ -25,6 +25,7 @@ def submit_all(
     inputs: Iterable[Inputs],
     keys: Iterable[str] | None,
     progress: Callable[[int], object] | None,
+    resume: BatchRefused | None,
 ) -> list[ClientTask]:
     """Submits a task for each input, and returns the tasks once all have been accepted.
 
@@ -32,7 +33,7 @@ def submit_all(
         BatchRefused: Some were not accepted.
     """
     core = carrier.core
-    reader = BatchReader(core, order, inputs, keys)
+    reader = BatchReader(core, order, inputs, keys, resume)
     in_flight: deque[Batch] = deque()
     unaccepted: Batch = []
     accepted = 0

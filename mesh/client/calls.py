@@ -31,6 +31,7 @@ from mesh.local.codec import encode_arguments
 from mesh.local.deciding import Decision, decision_of, wanted
 from mesh.local.errors import (
     UNREACHABLE,
+    BatchRefused,
     ConnectionLost,
     NoPeer,
     Refused,
@@ -451,6 +452,7 @@ class Calls:
             *,
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
+            resume: BatchRefused | None = None,
         ) -> list[Handle[T]]: ...
 
         @overload
@@ -461,6 +463,7 @@ class Calls:
             *,
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
+            resume: BatchRefused | None = None,
         ) -> list[Handle[T]]: ...
 
         @overload
@@ -471,6 +474,7 @@ class Calls:
             *,
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
+            resume: BatchRefused | None = None,
         ) -> list[Handle[T]]: ...
 
         @overload
@@ -481,6 +485,7 @@ class Calls:
             *,
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
+            resume: BatchRefused | None = None,
         ) -> list[Handle[Any]]: ...
 
     def submit_many(
@@ -490,6 +495,7 @@ class Calls:
         *,
         keys: Iterable[str] | None = None,
         progress: "Callable[[int], object] | None" = None,
+        resume: BatchRefused | None = None,
     ) -> list[Handle[Any]]:
         """Submits a task for each dict of inputs, and returns their handles once all are accepted.
 
@@ -504,6 +510,9 @@ class Calls:
                 the keys ``key/0``, ``key/1`` and so on.
             progress: A function that is called after each batch, with the number of tasks that have
                 been accepted so far.
+            resume: The error of the call to continue. Its `inputs` are submitted first, under its
+                `keys`. The arguments `inputs` and `keys` are then what that call has not read, and
+                the option `key` numbers them from where it stopped.
 
         Raises:
             BatchRefused: An input was not accepted, or no peer can be reached any more. The error
@@ -512,7 +521,7 @@ class Calls:
         carrier = self._transport.usable()
         order = carrier.core.order(skill, self._options, collect=False)
         order.is_bulk = True
-        entries = submit_all(carrier, order, inputs, keys, progress)
+        entries = submit_all(carrier, order, inputs, keys, progress, resume)
         client = self._over(carrier)
         return [Handle(client, entry) for entry in entries]
 

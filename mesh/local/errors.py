@@ -114,7 +114,8 @@ class BatchRefused(Refused):
 
     `index` is the position of the first such input, and `kind` says why. All inputs before it were
     accepted, and some later ones may have been. To submit the others without submitting any twice,
-    pass `inputs` and `keys` to `submit_many`, followed by the inputs that it has not read.
+    call `submit_many` with the inputs that it has not read, and with this error as `resume`. Before
+    that you can replace an item of `inputs`, or delete it from both `inputs` and `keys`.
 
     Attributes:
         reason: Why that input was not accepted. `message` adds its position and the count.
@@ -122,11 +123,19 @@ class BatchRefused(Refused):
         tasks: For each input that was read, its task's id, or "" if it was not accepted.
         inputs: The inputs that were read but not accepted, starting with the one at `index`.
         keys: Their idempotency keys, which make a retry safe even if `outcome_unknown` is true.
+        read: The number of inputs that were taken from the iterable, including those taken by the
+            calls that this one resumed.
     """
 
     def __init__(
-        self, first: Refused, tasks: list[str], inputs: list[Mapping[str, Any]], keys: list[str]
+        self,
+        first: Refused,
+        tasks: list[str],
+        inputs: list[Mapping[str, Any]],
+        keys: list[str],
+        read: int | None = None,
     ) -> None:
+        self.read = len(tasks) if read is None else read
         self.reason = first.message
         self.accepted = len(tasks) - len(inputs)
         self.tasks = tasks

@@ -86,9 +86,30 @@ def test_after_a_refusal_the_rest_is_submitted_exactly_once(mesh, wrong, key):
     assert all(error.tasks[:19])
     assert submitted(mesh) == [n for n, task in enumerate(error.tasks) if task]
     assert error.accepted == len(submitted(mesh))
-    mesh.client.submit_many(double, [{"n": 19}, *error.inputs[1:]], keys=error.keys)
-    mesh.client.submit_many(double, inputs)
+    error.inputs[0] = {"n": 19}
+    handles = mesh.client.options(key=key).submit_many(double, inputs, resume=error)
+    assert len(handles) == 100 - error.accepted
     assert submitted(mesh) == list(range(100))
+
+
+@pytest.mark.parametrize("how", ["no keys", "the option", "own keys"])
+def test_equal_inputs_keep_their_keys_however_often_a_call_is_resumed(mesh, how):
+    wrong = {19: "text", 20: object(), 23: "text", 90: "text", 149: "text"}
+    inputs = ({"n": wrong.get(n, 1)} for n in range(150))
+    keys = (f"job/{n}" for n in range(150)) if how == "own keys" else None
+    client, error = mesh.client.options(key="job" if how == "the option" else None), None
+    for _ in wrong:
+        with pytest.raises(BatchRefused) as caught:
+            client.submit_many(double, inputs, keys=keys, resume=error)
+        error = caught.value
+        del error.inputs[0]
+        with pytest.raises(ValueError, match="delete it from both"):
+            client.submit_many(double, inputs, keys=keys, resume=error)
+        del error.keys[0]
+    client.submit_many(double, inputs, keys=keys, resume=error)
+    found = {task["key"] for task in mesh.client.tasks(limit=999)}
+    assert (error.read, len(found)) == (150, 145)
+    assert how == "no keys" or found == {f"job/{n}" for n in range(150) if n not in wrong}
 
 
 def test_an_unknown_skill_is_refused_with_the_first_batch(mesh):
@@ -127,8 +148,7 @@ def test_a_retry_after_an_unknown_outcome_submits_each_input_once(mesh, dead):
     for name in dead:
         mesh.restart(name)
     mesh.run(30)
-    mesh.client.submit_many(double, caught.value.inputs, keys=caught.value.keys)
-    mesh.client.submit_many(double, inputs)
+    mesh.client.submit_many(double, inputs, resume=caught.value)
     mesh.run(30)
     assert submitted(mesh) == list(range(100))
     assert len(mesh.client.tasks("done")) == 100
