@@ -1,7 +1,8 @@
 """`mesh submit --from FILE`: submits a task for each input in a file, and prints their ids.
 
 Every task gets the idempotency key ``KEY/INDEX``, with a random ``KEY`` unless the user gives one.
-So however the command ends, running it again with that key submits only what is missing.
+So however the command ends, running it again with that key submits only what is missing. An
+input whose task has been erased is skipped, because it has run and must not run again.
 """
 
 import os
@@ -9,7 +10,7 @@ import shlex
 import sys
 from collections.abc import Iterator
 from itertools import count, islice
-from typing import Any
+from typing import Any, NoReturn
 
 from mesh.cli.input_files import InputFile
 from mesh.cli.interrupts import on_interrupt
@@ -29,6 +30,11 @@ from mesh.local.errors import counted
 
 SEGMENT = 10_000
 """The most tasks that are kept in memory before their ids are printed."""
+PREFIX_LIMIT = 240
+"""The most characters of ``KEY``, so that a key with any index is within the limit for keys."""
+CORRECT_IT = "correct that line, and "
+REMEDIES = {"InvalidInput": CORRECT_IT, "TooLarge": CORRECT_IT, "NoSpace": "make room, and "}
+"""What has to be done after a refusal of each kind, before running the command again can help."""
 
 
 class FileSubmission:
@@ -40,7 +46,7 @@ class FileSubmission:
         self._skill = skill
         self._key = key or os.urandom(8).hex()
         self._as_json = as_json
-        self._accepted = 0
+        self._accepted = self._skipped = 0
         self._progress = Progress("tasks accepted")
 
     def run(self, file: InputFile) -> None:
@@ -49,60 +55,96 @@ class FileSubmission:
         Raises:
             SystemExit: Not all of them were submitted.
         """
+        if len(self._key) > PREFIX_LIMIT:
+            fail(f"with --from, --key can have at most {PREFIX_LIMIT} characters", USAGE)
         inputs = file.until_fault()
         with on_interrupt(lambda: f"interrupted\n{self._how_to_go_on()}"), self._progress:
             while self._submit_segment(file, inputs) == SEGMENT:
                 pass
         if file.fault:
-            fail(f"{file.fault}\n{self._how_to_go_on(may_be_more=False)}", USAGE)
+            fail(f"{file.fault}\n{self._how_to_go_on(CORRECT_IT, may_be_more=False)}", USAGE)
         if not self._as_json:
-            say(f"{counted(self._accepted, 'task')} accepted, with the key {self._key!r}")
+            skipped = f", and {self._skipped} skipped as erased" if self._skipped else ""
+            say(f"{counted(self._accepted, 'task')} accepted, with the key {self._key!r}{skipped}")
 
     def _submit_segment(self, file: InputFile, inputs: Iterator[dict[str, Any]]) -> int:
-        """Submits the next inputs, prints their tasks, and returns how many there were."""
-        first = self._accepted
-        lines: list[int] = []
+        """Submits the next inputs, prints their tasks, and returns how many inputs there were."""
+        first, before = file.taken, self._accepted
+        lines: dict[int, int] = {}
+        tasks: dict[int, str] = {}
+        indexes: list[int] = []  # For each input of the current call, its index in the file.
 
         def segment() -> Iterator[dict[str, Any]]:
-            for each in islice(inputs, SEGMENT):
-                lines.append(file.line)
+            for index, each in enumerate(islice(inputs, SEGMENT), first):
+                lines[index] = file.line
+                indexes.append(index)
                 yield each
 
         def advance(accepted: int) -> None:
-            self._progress.advance(count=first + accepted - self._accepted)
-            self._accepted = first + accepted
+            self._progress.advance(count=before + len(tasks) + accepted - self._accepted)
+            self._accepted = before + len(tasks) + accepted
 
-        keys = map(self._key_of, count(first))
-        try:
-            handles = self._client.submit_many(self._skill, segment(), keys=keys, progress=advance)
-        except BatchRefused as error:
-            self._accepted = first + error.accepted
-            self._print(first, error.tasks)
-            why = f"line {lines[error.index]}: {error.kind}: {error.reason}"
-            status = TIMED_OUT if error.kind == "Busy" else FAILED
-            if isinstance(error.__cause__, NoPeer):
-                why, status = str(error.__cause__), NO_PEER
-            advice = self._how_to_go_on(may_be_more=error.outcome_unknown)
-            fail_refused(error.kind, f"{why}\n{advice}", status)
-        self._print(first, [handle.id for handle in handles])
-        return len(handles)
+        unread, keys, refused = segment(), map(self._key_of, count(first)), None
+        while True:
+            try:
+                handles = self._client.submit_many(
+                    self._skill, unread, keys=keys, progress=advance, resume=refused
+                )
+            except BatchRefused as error:
+                tasks |= {i: task for i, task in zip(indexes, error.tasks, strict=True) if task}
+                self._accepted = before + len(tasks)
+                index, *others = (index for index in indexes if index not in tasks)
+                if not _is_erased(error):
+                    self._print(tasks)
+                    self._fail(error, lines[index])
+                self._progress.clear()
+                say(f"mesh: line {lines[index]} is skipped: its task has run, and was erased")
+                self._skipped += 1
+                del error.inputs[0], error.keys[0]
+                indexes[:], refused = others, error
+            else:
+                tasks.update(zip(indexes, [handle.id for handle in handles], strict=True))
+                self._print(tasks)
+                return len(lines)
+
+    def _fail(self, error: BatchRefused, line: int) -> NoReturn:
+        why = f"line {line}: {error.kind}: {error.reason}"
+        status = TIMED_OUT if error.kind == "Busy" else FAILED
+        if isinstance(error.__cause__, NoPeer):
+            why, status = str(error.__cause__), NO_PEER
+        if error.kind == "KeyConflict":
+            advice = (
+                f"an earlier submission with `--key {shlex.quote(self._key)}` had another skill, "
+                "or another input in this place. To continue that one, restore its inputs and "
+                "their order. With another key, every input is submitted as a new task"
+            )
+        else:
+            remedy = REMEDIES.get(error.kind, "")
+            advice = self._how_to_go_on(remedy, may_be_more=error.outcome_unknown)
+        fail_refused(error.kind, f"{why}\n{advice}", status)
 
     def _key_of(self, index: int) -> str:
         return f"{self._key}/{index}"
 
-    def _print(self, first: int, tasks: list[str]) -> None:
+    def _print(self, tasks: dict[int, str]) -> None:
         self._progress.clear()
-        for index, task in enumerate(tasks, first):
-            if task:
-                row = {"index": index, "task": task, "key": self._key_of(index)}
-                print(json_text(row) if self._as_json else task)
+        for index, task in sorted(tasks.items()):
+            row = {"index": index, "task": task, "key": self._key_of(index)}
+            print(json_text(row) if self._as_json else task)
         sys.stdout.flush()
 
-    def _how_to_go_on(self, *, may_be_more: bool = True) -> str:
+    def _how_to_go_on(self, remedy: str = "", *, may_be_more: bool = True) -> str:
         if not (self._accepted or may_be_more):
             return "nothing was submitted"
         return (
-            f"accepted so far: {counted(self._accepted, 'task')}. To submit the rest, run this "
-            f"again with `--key {shlex.quote(self._key)}` and the inputs in the same order: "
+            f"accepted so far: {counted(self._accepted, 'task')}. To submit the rest, {remedy}run "
+            f"this again with `--key {shlex.quote(self._key)}` and the inputs in the same order: "
             "nothing is submitted twice"
         )
+
+
+def _is_erased(error: BatchRefused) -> bool:
+    """Returns whether an input was refused because its key belongs to a run that was erased."""
+    from protocols.tasks.forwarded import ERASED_KEY
+
+    return error.kind == "KeyConflict" and error.reason.endswith(ERASED_KEY)

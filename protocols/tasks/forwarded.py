@@ -28,6 +28,11 @@ from protocols.tasks.state.task import Task
 from protocols.tasks.workflows.key_claims import KeyClaims
 from protocols.wire import TEXT_LIMIT
 
+ERASED_KEY = (
+    "belongs to a run that was erased, and stays blocked for 24 hours after that; use another key "
+    "for a new run"
+)
+"""How the refusal of an erased run's key ends. `mesh submit --from` recognises it by this."""
 _decoder = msgspec.msgpack.Decoder(tuple[TaskSpec, ...])
 
 
@@ -164,10 +169,7 @@ class Forwarded:
             task = spec.id or keyed_id(spec.space, spec.key)
             if task not in self._store.tasks and led.tombstones.has(task):
                 raise InputRefused(
-                    index,
-                    "KeyConflict",
-                    f"the key {(spec.key or task)[:64]!r} belongs to a run that was erased, and "
-                    "stays blocked for 24 hours after that; use another key for a new run",
+                    index, "KeyConflict", f"the key {(spec.key or task)[:64]!r} {ERASED_KEY}"
                 )
 
 

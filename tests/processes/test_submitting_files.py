@@ -53,7 +53,7 @@ def test_a_pipe_that_was_refused_halfway_is_continued_with_its_key(
     key = first.row["key"].removesuffix("/1")
     assert (first.status, len(first.rows)) == (1, 2)
     assert "line 4: InvalidInput" in first.err
-    assert f"2 tasks. To submit the rest, run this again with `--key {key}`" in first.err
+    assert f"correct that line, and run this again with `--key {key}`" in first.err
     file = tmp_path / "mended.jsonl"
     file.write_text(json_lines(0, 0, 0, 0))
     assert probes.cli(*words, str(file), "--key", key).rows[:2] == first.rows
