@@ -413,14 +413,30 @@ def _checked_file(
     return inputs
 
 
-def _check_of(schema: dict[str, Any] | None) -> Callable[[object], str | None]:
-    """What tells the faults of inputs; nothing where the schema is not known, or of no use."""
+def _check_of(schema: dict[str, Any] | None) -> Callable[[Any], str | None]:
+    """Returns a function that says why an input would be refused, by the client or by a peer."""
     from mesh.cli.input_formats import check_with_formats
+    from mesh.limits import TooMuchWork
+    from mesh.local.errors import Refused
+    from mesh.local.values import encode_inputs
 
     try:
-        return check_with_formats(schema or {})
+        check = check_with_formats(schema or {})
     except ValueError:
-        return lambda _: None
+        check = None  # The schema is of no use, so only the encoding is checked.
+
+    def fault_of(inputs: Any) -> str | None:
+        try:
+            encode_inputs(inputs)
+            return None if check is None else check(inputs)
+        except TooMuchWork:
+            return None  # A peer accepts it too, and leaves the check to the worker.
+        except Refused as error:
+            return error.message
+        except TypeError as error:
+            return str(error)
+
+    return fault_of
 
 
 def _tell_faults(faults: list[str], skill: str, is_strict: bool) -> None:

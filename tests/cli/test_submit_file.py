@@ -84,3 +84,14 @@ def test_a_key_that_leaves_no_room_for_the_indexes_submits_nothing(mesh, submit)
     assert (status, keys(mesh)) == (USAGE, {})
     assert "at most 240 characters" in said
     assert submit(numbers(20), key="k" * submit_file.PREFIX_LIMIT)[0] == 0
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [{"n": 2**70}, {"n": 1, "note": "\ud800"}, {"n": 1, "note": "x" * 9_000_000}],
+    ids=["beyond 64 bits", "a lone surrogate", "too large"],
+)
+def test_an_input_that_cannot_be_sent_is_found_before_anything_is_submitted(mesh, submit, wrong):
+    status, _, said = submit([{"n": 1}, wrong])
+    assert (status, keys(mesh)) == (USAGE, {})
+    assert "line 2: " in said
