@@ -167,6 +167,7 @@ class Transport:
         try:
             with self._lock:
                 self._refuse_closed()
+                self._change(self._notice_hang_up)
                 self._change(act)
                 self._change(self._send)
                 sock = self._sock
@@ -279,6 +280,19 @@ class Transport:
         except BaseException:
             self._drop()
             raise
+
+    def _notice_hang_up(self) -> None:
+        """Gives up a connection that the peer has closed while nobody was reading from it.
+
+        Whatever was written to it now would count as sent, and its outcome as unknown.
+        """
+        sock = self._sock
+        if sock is None or self._is_reading:
+            return
+        poll = select.poll()
+        poll.register(sock, select.POLLHUP)
+        while sock is self._sock and poll.poll(0):
+            self._listen()
 
     def _speak(self) -> None:
         now = time.monotonic()
