@@ -553,6 +553,9 @@ class ClientCore:
         if busy is not None and not entry.id:
             # A retry with the keys of a `BatchRefused` must not find a cancelled task.
             entry.is_unwanted = not (entry.is_shared or entry.order.is_bulk)
+            if busy.kind == UNCONFIRMED and not (entry.is_sent or entry.is_elsewhere):
+                text = "it was not accepted, and others that were sent with it are unconfirmed"
+                busy = Refused(UNAVAILABLE, text, busy.index, busy.retry_after)
             why = "no peer had room for it" if busy.kind == BUSY else "no peer took it"
             text = f"{busy.message}; {why} in time"
             self._fail(entry, Refused(busy.kind, text, busy.index, busy.retry_after))
@@ -776,9 +779,11 @@ class ClientCore:
     def _refused_entries(
         self, entries: list[ClientTask], message: RefusedMessage, error: Refused
     ) -> None:
-        for entry in entries:
+        unaccepted = set(message.unaccepted)
+        for index, entry in enumerate(entries):
             entry.is_sent = False
-            entry.is_elsewhere = entry.is_elsewhere or message.kind == UNCONFIRMED
+            if message.kind == UNCONFIRMED and index not in unaccepted:
+                entry.is_elsewhere = True
         if message.kind == DRAINING:
             before = self._turned_away[0] if self._turned_away is not None else []
             self._turned_away = ([*before, *entries], error)
@@ -787,7 +792,8 @@ class ClientCore:
         elif error.retry_after is not None:
             self._delay(entries, error, error.retry_after)
         elif 0 <= message.index < len(entries) and entries[0].order.is_bulk:
-            self._refuse_for_good(entries[message.index :], error)
+            self._refuse_for_good([entries[message.index]], error)
+            self._refuse_for_good(entries[message.index + 1 :], error, is_its_own=False)
             self._submit_chunk(entries[: message.index])
         elif 0 <= message.index < len(entries) and len(entries) > 1:
             # All or none were accepted; without the offender the others may be.
@@ -827,18 +833,24 @@ class ClientCore:
             entry.is_crowded_out = is_crowded and not entry.id and entry.local_at is None
             ring(entry)
 
-    def _refuse_for_good(self, entries: list[ClientTask], error: Refused) -> None:
+    def _refuse_for_good(
+        self, entries: list[ClientTask], error: Refused, *, is_its_own: bool = True
+    ) -> None:
         """Ends tasks that the home peer will not take; those that were acknowledged go on."""
         for entry in entries:
             if entry.outcome is None and entry.id and not entry.order.is_awaited:
                 entry.is_followed = True
                 self._ask_outcomes([entry])
             else:
-                self._fail(entry, error)
+                self._fail(entry, error, is_its_own=is_its_own)
 
-    def _fail(self, entry: ClientTask, error: Refused) -> None:
-        """Ends a task with a refusal if nothing has happened, and else as `OUTCOME_UNKNOWN`."""
-        if (entry.is_sent or entry.is_elsewhere) and error.kind != KEY_CONFLICT:
+    def _fail(self, entry: ClientTask, error: Refused, *, is_its_own: bool = True) -> None:
+        """Ends a task with a refusal if nothing has happened, and else as `OUTCOME_UNKNOWN`.
+
+        A key conflict rules out an earlier try only if it is the task's own, not a neighbour's.
+        """
+        is_ruled_out = is_its_own and error.kind == KEY_CONFLICT
+        if (entry.is_sent or entry.is_elsewhere) and not is_ruled_out:
             error = Refused(OUTCOME_UNKNOWN, f"{advice_for(entry)} ({error})", error.index)
         self._end(entry, error)
 

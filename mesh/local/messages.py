@@ -81,6 +81,8 @@ class Refused(LocalMessage, frozen=True, tag="refused"):
     """With ``Unavailable``: the connection's hint, for a partition that the peer reaches if any."""
     local_hint: str = ""
     """With ``Unavailable``: the hint for keys that are submitted with `Submit.local`."""
+    unaccepted: tuple[int, ...] = ()
+    """With ``Unconfirmed``: the indexes of the inputs on which this submission had no effect."""
 
 
 # Work: from clients, and from handlers that call other skills.

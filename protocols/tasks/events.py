@@ -41,7 +41,8 @@ class TasksAccepted(msgspec.Struct, frozen=True, tag="tasks.accepted"):
 class SubmissionRefused(msgspec.Struct, frozen=True, tag="tasks.submission-refused"):
     """A submission that has waited for its skill's spec, or for leaders, is refused after all.
 
-    The fields are those of `Refused`; `index` names the offending task, or is -1.
+    The fields are those of `Refused`; `index` names the offending task, or is -1. With the kind
+    ``Unconfirmed``, `unaccepted` has the indexes of the tasks that were certainly not accepted.
     """
 
     request: int
@@ -49,6 +50,7 @@ class SubmissionRefused(msgspec.Struct, frozen=True, tag="tasks.submission-refus
     message: str
     retry_after_ns: int = 0
     index: int = -1
+    unaccepted: tuple[int, ...] = ()
 
 
 class Settled(msgspec.Struct, frozen=True):

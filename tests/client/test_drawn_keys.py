@@ -293,3 +293,37 @@ def test_a_full_home_is_left_with_a_callers_key_too() -> None:
     talk.wait(1)
     talk.refuse("Busy")
     assert talk.core.rejection is not None
+
+
+def batch_of_two(talk: Talk) -> list[ClientTask]:
+    order = talk.core.order("echo", Options(patience=5), collect=False)
+    order.is_bulk = True
+    entries = [talk.core.entry(order, n, encode_inputs({}), f"job/{n}") for n in range(2)]
+    talk.core.submit(entries)
+    return entries
+
+
+def test_only_the_inputs_that_a_leader_may_have_end_with_an_unknown_outcome() -> None:
+    talk = Talk()
+    entries = batch_of_two(talk)
+    talk.refuse("Unconfirmed", unaccepted=(1,))
+    talk.wait(1)
+    for said in for_peer().feed(talk.core.take_outgoing()):
+        talk.core.receive(RefusedMessage(request=said.request, kind="NoSpace", message="full"))
+    assert [entry.outcome.kind for entry in entries] == ["OutcomeUnknown", "NoSpace"]
+
+
+def test_a_key_conflict_does_not_rule_out_the_earlier_try_of_another_input() -> None:
+    talk = Talk()
+    entries = batch_of_two(talk)
+    talk.refuse("Unconfirmed")
+    talk.wait(1)
+    talk.refuse("KeyConflict", -1, index=0)
+    assert [entry.outcome.kind for entry in entries] == ["KeyConflict", "OutcomeUnknown"]
+
+
+def test_an_input_that_no_leader_has_is_unavailable_when_its_patience_ends() -> None:
+    talk = Talk()
+    entries = batch_of_two(talk)
+    talk.refuse("Unconfirmed", unaccepted=(1,))
+    assert [talk.expire(entry).kind for entry in entries] == ["OutcomeUnknown", "Unavailable"]

@@ -520,17 +520,20 @@ class TaskService:
             message=event.message,
             retry_after_ms=event.retry_after_ns // MILLISECOND_NS or -1,
             index=event.index,
+            unaccepted=event.unaccepted,
         )
         self._group_refused(event.request, refusal)
 
     def _group_refused(self, number: int, refusal: RefusedMessage) -> None:
         group = self._submissions.pop(number, [])
-        for submission in group:
+        for at, submission in enumerate(group):
             if len(group) > 1 and refusal.kind not in (UNAVAILABLE, UNCONFIRMED):
                 self._give([submission])  # The refusal may concern only one of the others.
                 continue
             submission.connection.unanswered -= 1
             own = msgspec.structs.replace(refusal, request=submission.request)
+            if len(group) > 1:
+                own = msgspec.structs.replace(own, unaccepted=(0,) if at in own.unaccepted else ())
             self._refuse_submission(submission.connection, own)
 
     def _refuse_submission(self, connection: Link, refusal: RefusedMessage) -> None:

@@ -5,10 +5,12 @@ reachable, is then accepted in the local store. Everything else is split by part
 the leaders, again and again until they answer, which is safe because the ids are fixed beforehand.
 
 A refusal must mean that nothing has happened. So a submission of several parts, or for a leader
-that has not been heard lately, starts with a dry run. Once a real one has gone unanswered, or one
-part has been accepted, the only refusal is `Unconfirmed`. A client that repeats a submission is in
-doubt already, and has to learn which task is refused. So it gets the plain refusal whenever no
-other part of this submission can have been accepted.
+that has not been heard lately, starts with a dry run. If a real part is refused all the same,
+nothing more is sent, and the answers to the other parts are awaited. If a real one has gone
+unanswered, or one part has been accepted, the only refusal is `Unconfirmed`, which names the tasks
+that no leader can have accepted. A client that repeats a submission is in doubt already, and has
+to learn which task is refused. So it gets the plain refusal whenever no other part of this
+submission can have been accepted.
 
 Invariants:
     answered-once: a submission is answered once, and then nothing of it is left here.
@@ -47,6 +49,8 @@ DRAWN_PATIENCE_NS = 2 * SECOND_NS
 """How long work without a caller's key waits for a leader before it may start locally."""
 OVERTIME_NS = 500 * MILLISECOND_NS
 """How long a submission waits for its leaders beyond its deadline. A client waits for longer."""
+OTHER_ANSWERS_NS = 2 * SECOND_NS
+"""How long a submission waits for its other answers after a part of it was refused."""
 LAGGING = ("UnknownSkill", "UnknownPeer", "MissingLabel")
 """Refusals of a leader that may only mean that gossip has not reached it yet."""
 
@@ -74,15 +78,18 @@ class _Order:
             are real.
         since: When it began to wait for its present leaders.
         due: When it is looked at next.
-        answer_by: When it is given up at the latest, because all its deadlines have passed.
+        answer_by: When it is given up at the latest, because all its deadlines have passed or a
+            part of it was refused.
         may_exist: Some of its tasks have been accepted, or may have been before it came here.
         has_callers_keys: Others may submit the same tasks.
         lacks_host: This peer knows no host for it, so only tasks that exist already are wanted.
+        taken: The indexes of the tasks that a leader has reported as accepted.
+        refusal: The refusal of one part, while the answers to other messages are awaited.
     """
 
     __slots__ = (
         "answer_by", "begun", "command", "due", "has_callers_keys", "ids", "is_dry_run", "is_fast",
-        "lacks_host", "may_exist", "parts", "sent", "since", "size", "specs",
+        "lacks_host", "may_exist", "parts", "refusal", "sent", "since", "size", "specs", "taken",
     )  # fmt: skip
 
     def __init__(self, command: SubmitTasks, begun: int) -> None:
@@ -99,12 +106,19 @@ class _Order:
         self.sent: dict[tuple[bytes, int], tuple[_Part, bool]] = {}
         self.is_dry_run = self.is_fast = self.lacks_host = False
         self.may_exist = command.again
+        self.taken: set[int] = set()
+        self.refusal: SubmissionRefused | None = None
         self.has_callers_keys = any(spec.key and not drawn_hint(spec.key) for spec in command.tasks)
 
     @property
     def is_in_doubt(self) -> bool:
         """Whether a leader has some of its tasks, or may have."""
         return self.may_exist or any(is_real for _, is_real in self.sent.values())
+
+    @property
+    def unanswered(self) -> set[int]:
+        """The indexes of the tasks in real messages that have no answer."""
+        return {index for part, is_real in self.sent.values() if is_real for index in part.indexes}
 
 
 class ClientSubmissions:
@@ -359,12 +373,20 @@ class ClientSubmissions:
 
     # From the leaders.
 
-    def _answered(self, link: bytes, number: int) -> tuple[_Order, _Part] | None:
+    def _answered(
+        self, link: bytes, number: int, *, is_accepted: bool = False
+    ) -> tuple[_Order, _Part] | None:
         """Return the part that an answer is for, unless it was dealt with or sent elsewhere."""
         order = self._by_number.pop((link, number), None)
         if order is None:
             return None
         part, is_real = order.sent.pop((link, number))
+        if is_real and is_accepted:
+            order.taken.update(part.indexes)
+        if order.refusal is not None:
+            if not order.unanswered:
+                self._conclude(order, order.refusal)
+            return None
         is_current = is_real != order.is_dry_run and part in order.parts and not part.copies
         return (order, part) if is_current else None
 
@@ -381,7 +403,8 @@ class ClientSubmissions:
 
     def answered(self, link: bytes, message: SubmitAnswer, now: Now) -> None:
         """Take a leader's answer."""
-        found = self._answered(link, message.request)
+        is_accepted = not (message.refusal or message.moved)
+        found = self._answered(link, message.request, is_accepted=is_accepted)
         if found is None:
             return
         (order, part), mono = found, now.monotonic_ns
@@ -429,15 +452,28 @@ class ClientSubmissions:
         if (is_lagging and not order.lacks_host) or (is_passing and order.is_in_doubt):
             part.due, part.pause = now + max(RETRY_NS, answer.retry_ms * MILLISECOND_NS), 0
             self._look_by(order, part.due)
-        elif order.is_in_doubt and (has_sent_others or not order.command.again):
+            return
+        index = part.indexes[answer.index] if 0 <= answer.index < len(part.indexes) else -1
+        retry_ns = max(1, answer.retry_ms) * MILLISECOND_NS if is_passing else 0
+        request = order.command.request
+        refusal = SubmissionRefused(request, answer.refusal, answer.message, retry_ns, index)
+        if order.command.again and has_sent_others:
             self._unconfirmed(order, f"a part of it was refused: {answer.message}")
+        elif order.command.again:
+            self._refuse(order, refusal)
+        elif order.unanswered:
+            order.refusal = refusal
+            order.answer_by = min(order.answer_by, now + OTHER_ANSWERS_NS)
+            self._look_by(order, order.answer_by)
         else:
-            index = part.indexes[answer.index] if 0 <= answer.index < len(part.indexes) else -1
-            retry_ns = max(1, answer.retry_ms) * MILLISECOND_NS if is_passing else 0
-            request = order.command.request
-            self._refuse(
-                order, SubmissionRefused(request, answer.refusal, answer.message, retry_ns, index)
-            )
+            self._conclude(order, refusal)
+
+    def _conclude(self, order: _Order, refusal: SubmissionRefused) -> None:
+        """Answer a first try of which a part was refused."""
+        if order.taken or order.unanswered:
+            self._unconfirmed(order, f"a part of it was refused: {refusal.message}")
+        else:
+            self._refuse(order, refusal)
 
     def _unconfirmed(self, order: _Order, why: str) -> None:
         text = f"it may or may not have been accepted, because {why}"
@@ -447,9 +483,11 @@ class ClientSubmissions:
             if is_safe
             else ("check `mesh tasks` before you submit it again")
         )
+        unaccepted = set(range(len(order.ids))) - order.taken - order.unanswered
         refusal = SubmissionRefused(
-            order.command.request, UNCONFIRMED, f"{text}; {advice}", RETRY_NS if is_safe else 0
-        )
+            order.command.request, UNCONFIRMED, f"{text}; {advice}", RETRY_NS if is_safe else 0,
+            unaccepted=() if order.command.again else tuple(sorted(unaccepted)),
+        )  # fmt: skip
         self._refuse(order, refusal)
 
     def _refuse(self, order: _Order, refusal: SubmissionRefused) -> None:
@@ -503,6 +541,12 @@ class ClientSubmissions:
 
     def _look_at(self, order: _Order, now: Now) -> None:
         mono = now.monotonic_ns
+        if order.refusal is not None:
+            if mono >= order.answer_by:
+                self._conclude(order, order.refusal)
+            else:
+                self._look_by(order, order.answer_by)
+            return
         if order.is_dry_run and mono >= self._patience_ends(order):
             for part, _ in order.sent.values():
                 self._leaders.silent(part.leader, mono)

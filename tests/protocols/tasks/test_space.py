@@ -9,6 +9,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.commands import SpaceMeasured
 from protocols.tasks import commands
 from protocols.tasks.ids import LOCAL
+from protocols.tasks.messages import SubmitBatch
 from protocols.tasks.state.schedule import SCHEDULE, Schedule
 from protocols.wire import encode
 from tests.protocols.tasks.attempt import Attempt
@@ -94,6 +95,41 @@ def test_a_batch_is_refused_whole_and_other_partitions_go_on():
     made.run(SECOND_NS)
     assert not made["w"].started
     assert made.submit("w", *[spec(key=key) for key in free]) == list(map(id_of, free))
+
+
+def batch_that_meets_a_full_peer(first_part):
+    """Submit to two partitions, and fill a peer between the dry run and the second real part."""
+    made = founded(partitions=2)
+    made.lead("a", 0)
+    made.lead("b", 1)
+    held = []
+
+    def hold(sender, to, message):
+        is_real = isinstance(message, SubmitBatch) and not message.is_dry_run
+        if is_real and not (first_part == "accepted" and to.name == "a"):
+            held.append((sender, to, message))
+            return True
+        return False
+
+    made.drop = hold
+    request = made.offer("w", spec(key=made.key_in(0)), spec(key=made.key_in(1)))
+    made.run_until(lambda: bool(held))
+    made.run(20 * MILLISECOND_NS)
+    fill(made, "c", 99)
+    for sender, to, message in held:
+        if not (first_part == "lost" and to.name == "a"):
+            to.receive(sender, message)
+    return made.answer("w", request)
+
+
+def test_a_batch_whose_parts_are_all_refused_after_its_dry_run_is_refused_plainly():
+    assert batch_that_meets_a_full_peer("refused").kind == "NoSpace"
+
+
+@pytest.mark.parametrize("first_part", ["accepted", "lost"])
+def test_an_unconfirmed_batch_names_the_tasks_that_no_leader_can_have(first_part):
+    answer = batch_that_meets_a_full_peer(first_part)
+    assert (answer.kind, answer.unaccepted) == ("Unconfirmed", (1,))
 
 
 def test_a_new_leader_refuses_too():
