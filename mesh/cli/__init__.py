@@ -5,6 +5,7 @@ Exit status: 0 done; 1 the task or check failed; 2 usage; 3 no peer reachable;
 """
 
 import atexit
+import errno
 import functools
 import gc
 import io
@@ -21,7 +22,15 @@ def main() -> None:
     import typer
 
     from mesh.cli.commands import command_line
-    from mesh.cli.output import FAILED, NO_PEER, TIMED_OUT, USAGE, fail, fail_refused
+    from mesh.cli.output import (
+        FAILED,
+        NO_PEER,
+        TIMED_OUT,
+        USAGE,
+        discard_output,
+        fail,
+        fail_refused,
+    )
 
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
@@ -29,6 +38,8 @@ def main() -> None:
             stream.reconfigure(encoding="utf-8", errors="backslashreplace")
     try:
         status = command_line()(standalone_mode=False)
+        if sys.stdout is not None:
+            sys.stdout.flush()
     except typer.Abort:
         raise SystemExit(FAILED) from None
     except typer.Exit as end:
@@ -37,6 +48,7 @@ def main() -> None:
         raise SystemExit(130) from None
     except BrokenPipeError:
         # The reader of our output is gone (`mesh map … | head`): nothing is left to say.
+        discard_output()
         sys.stderr.close()
         raise SystemExit(FAILED) from None
     except Exception as error:
@@ -58,6 +70,9 @@ def main() -> None:
                 fail(f"timed out: {error}", TIMED_OUT)
             case LocalError() | MeshError():
                 fail(str(error), FAILED)
+            case OSError(errno=errno.ENOSPC | errno.EDQUOT):
+                discard_output()
+                fail(f"cannot write {error.filename or 'the data'}: {error.strerror}", FAILED)
         usage = getattr(error, "exit_code", None)
         show = getattr(error, "show", None)
         if usage is not None and show is not None:

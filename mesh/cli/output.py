@@ -5,6 +5,7 @@ results only.
 """
 
 import json
+import os
 import shlex
 import sys
 import threading
@@ -62,6 +63,15 @@ def print_value(value: Any) -> None:
     """
     text = value if isinstance(value, str) else json_text(value, indent=2)
     print(plain(text) if sys.stdout.isatty() else text)
+
+
+def discard_output() -> None:
+    """Drop what stdout cannot take, so that Python does not fail to write it again at the exit."""
+    try:
+        sys.stdout.flush()
+    except OSError:
+        with Path(os.devnull).open("wb") as nowhere:
+            os.dup2(nowhere.fileno(), sys.stdout.fileno())
 
 
 def say(text: str) -> None:

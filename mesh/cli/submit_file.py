@@ -20,6 +20,7 @@ from mesh.cli.output import (
     TIMED_OUT,
     USAGE,
     Progress,
+    discard_output,
     fail,
     fail_refused,
     json_text,
@@ -47,6 +48,8 @@ class FileSubmission:
         self._key = key or os.urandom(8).hex()
         self._as_json = as_json
         self._accepted = self._skipped = 0
+        self._unprinted: dict[int, str] = {}
+        """The ids of accepted tasks that have yet to be printed, by their indexes."""
         self._progress = Progress("tasks accepted")
 
     def run(self, file: InputFile) -> None:
@@ -59,8 +62,12 @@ class FileSubmission:
             fail(f"with --from, --key can have at most {PREFIX_LIMIT} characters", USAGE)
         inputs = file.until_fault()
         with on_interrupt(lambda: f"interrupted\n{self._how_to_go_on()}"), self._progress:
-            while self._submit_segment(file, inputs) == SEGMENT:
-                pass
+            is_over = False
+            while not is_over:
+                try:
+                    is_over = self._submit_segment(file, inputs) < SEGMENT
+                finally:
+                    self._print()
         if file.fault:
             fail(f"{file.fault}\n{self._how_to_go_on(CORRECT_IT, may_be_more=False)}", USAGE)
         if not self._as_json:
@@ -68,10 +75,9 @@ class FileSubmission:
             say(f"{counted(self._accepted, 'task')} accepted, with the key {self._key!r}{skipped}")
 
     def _submit_segment(self, file: InputFile, inputs: Iterator[dict[str, Any]]) -> int:
-        """Submits the next inputs, prints their tasks, and returns how many inputs there were."""
-        first, before = file.taken, self._accepted
+        """Submits the next inputs, and returns how many there were."""
+        first = file.taken
         lines: dict[int, int] = {}
-        tasks: dict[int, str] = {}
         indexes: list[int] = []  # For each input of the current call, its index in the file.
 
         def segment() -> Iterator[dict[str, Any]]:
@@ -80,31 +86,28 @@ class FileSubmission:
                 indexes.append(index)
                 yield each
 
-        def advance(accepted: int) -> None:
-            self._progress.advance(count=before + len(tasks) + accepted - self._accepted)
-            self._accepted = before + len(tasks) + accepted
+        def note(position: int, task: str) -> None:
+            self._unprinted[indexes[position]] = task
+            self._accepted += 1
+            self._progress.advance()
 
         unread, keys, refused = segment(), map(self._key_of, count(first)), None
         while True:
             try:
-                handles = self._client.submit_many(
-                    self._skill, unread, keys=keys, progress=advance, resume=refused
+                self._client.submit_many(
+                    self._skill, unread, keys=keys, resume=refused, on_accepted=note
                 )
             except BatchRefused as error:
-                tasks |= {i: task for i, task in zip(indexes, error.tasks, strict=True) if task}
-                self._accepted = before + len(tasks)
-                index, *others = (index for index in indexes if index not in tasks)
-                if not _is_erased(error):
-                    self._print(tasks)
-                    self._fail(error, lines[index])
+                index, *others = (index for index in indexes if index not in self._unprinted)
                 self._progress.clear()
+                if not _is_erased(error):
+                    self._print()
+                    self._fail(error, lines[index])
                 say(f"mesh: line {lines[index]} is skipped: its task has run, and was erased")
                 self._skipped += 1
                 del error.inputs[0], error.keys[0]
                 indexes[:], refused = others, error
             else:
-                tasks.update(zip(indexes, [handle.id for handle in handles], strict=True))
-                self._print(tasks)
                 return len(lines)
 
     def _fail(self, error: BatchRefused, line: int) -> NoReturn:
@@ -126,20 +129,28 @@ class FileSubmission:
     def _key_of(self, index: int) -> str:
         return f"{self._key}/{index}"
 
-    def _print(self, tasks: dict[int, str]) -> None:
+    def _print(self) -> None:
+        """Prints the ids that have not been printed, in the order of their inputs."""
         self._progress.clear()
-        for index, task in sorted(tasks.items()):
-            row = {"index": index, "task": task, "key": self._key_of(index)}
-            print(json_text(row) if self._as_json else task)
-        sys.stdout.flush()
+        try:
+            for index in sorted(self._unprinted):
+                task = self._unprinted.pop(index)
+                row = {"index": index, "task": task, "key": self._key_of(index)}
+                print(json_text(row) if self._as_json else task)
+            sys.stdout.flush()
+        except OSError as error:
+            self._unprinted.clear()
+            discard_output()
+            fail(f"the ids cannot be printed: {error.strerror}\n{self._how_to_go_on()}")
 
     def _how_to_go_on(self, remedy: str = "", *, may_be_more: bool = True) -> str:
         if not (self._accepted or may_be_more):
             return "nothing was submitted"
+        more = ", and more may have been accepted" if may_be_more else ""
         return (
-            f"accepted so far: {counted(self._accepted, 'task')}. To submit the rest, {remedy}run "
-            f"this again with `--key {shlex.quote(self._key)}` and the inputs in the same order: "
-            "nothing is submitted twice"
+            f"accepted so far: {counted(self._accepted, 'task')}{more}. To submit the rest, "
+            f"{remedy}run this again with `--key {shlex.quote(self._key)}` and the inputs in the "
+            "same order: nothing is submitted twice"
         )
 
 

@@ -456,6 +456,7 @@ class AsyncCalls:
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
             resume: BatchRefused | None = None,
+            on_accepted: Callable[[int, str], object] | None = None,
         ) -> list[AsyncHandle[T]]: ...
 
         @overload
@@ -467,6 +468,7 @@ class AsyncCalls:
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
             resume: BatchRefused | None = None,
+            on_accepted: Callable[[int, str], object] | None = None,
         ) -> list[AsyncHandle[T]]: ...
 
         @overload
@@ -478,6 +480,7 @@ class AsyncCalls:
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
             resume: BatchRefused | None = None,
+            on_accepted: Callable[[int, str], object] | None = None,
         ) -> list[AsyncHandle[T]]: ...
 
         @overload
@@ -489,6 +492,7 @@ class AsyncCalls:
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
             resume: BatchRefused | None = None,
+            on_accepted: Callable[[int, str], object] | None = None,
         ) -> list[AsyncHandle[Any]]: ...
 
     async def submit_many(
@@ -499,6 +503,7 @@ class AsyncCalls:
         keys: Iterable[str] | None = None,
         progress: "Callable[[int], object] | None" = None,
         resume: BatchRefused | None = None,
+        on_accepted: "Callable[[int, str], object] | None" = None,
     ) -> list[AsyncHandle[Any]]:
         """Submits a task for each dict of inputs, and returns their handles once all are accepted.
 
@@ -516,6 +521,8 @@ class AsyncCalls:
             resume: The error of the call to continue. Its `inputs` are submitted first, under its
                 `keys`. The arguments `inputs` and `keys` are then what that call has not read, and
                 the option `key` numbers them from where it stopped.
+            on_accepted: A function that is called with the position and the id of each task that
+                was accepted, so that you have the ids even if the call is interrupted.
 
         Raises:
             BatchRefused: An input was not accepted, or no peer can be reached any more. The error
@@ -524,7 +531,7 @@ class AsyncCalls:
         carrier = self._transport.usable()
         order = carrier.core.order(skill, self._options, collect=False)
         order.is_bulk = True
-        entries = await submit_all(carrier, order, inputs, keys, progress, resume)
+        entries = await submit_all(carrier, order, inputs, keys, progress, resume, on_accepted)
         client = self._over(carrier)
         return [AsyncHandle(client, entry) for entry in entries]
 

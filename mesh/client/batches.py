@@ -26,6 +26,7 @@ def submit_all(
     keys: Iterable[str] | None,
     progress: Callable[[int], object] | None,
     resume: BatchRefused | None,
+    on_accepted: Callable[[int, str], object] | None,
 ) -> list[ClientTask]:
     """Submits a task for each input, and returns the tasks once all have been accepted.
 
@@ -47,6 +48,7 @@ def submit_all(
             for entry, _ in in_flight[0]:
                 wait_for_end(carrier, entry, None, lambda each: each.id)
             batch = in_flight.popleft()
+            _report([batch], on_accepted)
             unaccepted += [pair for pair in batch if not pair[0].id]
             if newly := sum(bool(entry.id) for entry, _ in batch):
                 accepted += newly
@@ -56,6 +58,8 @@ def submit_all(
         waiting = [pair for batch in in_flight for pair in batch if not pair[0].id]
         gone = Refused(type(error).__name__, str(error))
         carrier.note(partial(core.abandon, [entry for entry, _ in waiting], gone))
+        if isinstance(error, NoPeer | KeyboardInterrupt):
+            _report(in_flight, on_accepted)
         if isinstance(error, NoPeer) and waiting:
             raise reader.refusal(unaccepted + waiting) from error
         raise
@@ -65,3 +69,10 @@ def submit_all(
         reader.error.add_note(f"submit_many had submitted {counted(accepted, 'input')} before this")
         raise reader.error
     return reader.entries
+
+
+def _report(batches: Iterable[Batch], on_accepted: Callable[[int, str], object] | None) -> None:
+    """Tells the caller the position and id of each task of these batches that was accepted."""
+    if on_accepted is not None:
+        for entry in [entry for batch in batches for entry, _ in batch if entry.id]:
+            on_accepted(entry.index, entry.id)

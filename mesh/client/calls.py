@@ -453,6 +453,7 @@ class Calls:
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
             resume: BatchRefused | None = None,
+            on_accepted: Callable[[int, str], object] | None = None,
         ) -> list[Handle[T]]: ...
 
         @overload
@@ -464,6 +465,7 @@ class Calls:
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
             resume: BatchRefused | None = None,
+            on_accepted: Callable[[int, str], object] | None = None,
         ) -> list[Handle[T]]: ...
 
         @overload
@@ -475,6 +477,7 @@ class Calls:
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
             resume: BatchRefused | None = None,
+            on_accepted: Callable[[int, str], object] | None = None,
         ) -> list[Handle[T]]: ...
 
         @overload
@@ -486,6 +489,7 @@ class Calls:
             keys: Iterable[str] | None = None,
             progress: Callable[[int], object] | None = None,
             resume: BatchRefused | None = None,
+            on_accepted: Callable[[int, str], object] | None = None,
         ) -> list[Handle[Any]]: ...
 
     def submit_many(
@@ -496,6 +500,7 @@ class Calls:
         keys: Iterable[str] | None = None,
         progress: "Callable[[int], object] | None" = None,
         resume: BatchRefused | None = None,
+        on_accepted: "Callable[[int, str], object] | None" = None,
     ) -> list[Handle[Any]]:
         """Submits a task for each dict of inputs, and returns their handles once all are accepted.
 
@@ -513,6 +518,8 @@ class Calls:
             resume: The error of the call to continue. Its `inputs` are submitted first, under its
                 `keys`. The arguments `inputs` and `keys` are then what that call has not read, and
                 the option `key` numbers them from where it stopped.
+            on_accepted: A function that is called with the position and the id of each task that
+                was accepted, so that you have the ids even if the call is interrupted.
 
         Raises:
             BatchRefused: An input was not accepted, or no peer can be reached any more. The error
@@ -521,7 +528,7 @@ class Calls:
         carrier = self._transport.usable()
         order = carrier.core.order(skill, self._options, collect=False)
         order.is_bulk = True
-        entries = submit_all(carrier, order, inputs, keys, progress, resume)
+        entries = submit_all(carrier, order, inputs, keys, progress, resume, on_accepted)
         client = self._over(carrier)
         return [Handle(client, entry) for entry in entries]
 

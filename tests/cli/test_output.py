@@ -84,3 +84,15 @@ def test_what_json_has_no_number_for_is_text(capsys: pytest.CaptureFixture[str])
         show(value)
         read = json.loads(capsys.readouterr().out, parse_constant=pytest.fail)
         assert read == {"value": ["NaN", "-Infinity", "Infinity", 1.5], "at": "a"}
+
+
+@pytest.mark.parametrize("unbuffered", ["", "1"])
+def test_any_command_whose_output_finds_no_space_says_so_in_one_line(unbuffered):
+    with Path("/dev/full").open("w") as full:
+        ran = subprocess.run(
+            [sys.executable, "-m", "mesh.cli", "sim", "invariants"],
+            stdout=full, stderr=subprocess.PIPE, text=True, check=False,
+            env=os.environ | {"PYTHONUNBUFFERED": unbuffered},
+        )  # fmt: skip
+    assert ran.returncode == 1
+    assert ran.stderr == "mesh: cannot write the data: No space left on device\n"

@@ -2,11 +2,15 @@
 
 import contextlib
 import json
+from itertools import islice
+from pathlib import Path
 
 import pytest
 
 from mesh.agent import Agent
 from mesh.cli import submit_file, work
+from mesh.cli.input_files import InputFile
+from mesh.cli.interrupts import INTERRUPTED
 from mesh.cli.output import FAILED, USAGE
 from tests.testing.workflow_rig import local_mesh
 
@@ -95,3 +99,27 @@ def test_an_input_that_cannot_be_sent_is_found_before_anything_is_submitted(mesh
     status, _, said = submit([{"n": 1}, wrong])
     assert (status, keys(mesh)) == (USAGE, {})
     assert "line 2: " in said
+
+
+def test_ctrl_c_prints_the_ids_of_the_tasks_that_were_accepted(mesh, submit, monkeypatch):
+    read = InputFile.until_fault
+
+    def interrupted(file):
+        yield from islice(read(file), 55)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(InputFile, "until_fault", interrupted)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    status, ids, said = submit(numbers(70))
+    assert status == INTERRUPTED
+    assert len(ids) > submit_file.SEGMENT
+    assert list(map(keys(mesh).get, ids)) == [f"job/{n}" for n in range(len(ids))]
+    assert f"accepted so far: {len(ids)} tasks, and more may have been accepted" in said
+
+
+def test_ids_that_cannot_be_printed_end_the_command_with_its_key(submit):
+    with Path("/dev/full").open("w") as full, contextlib.redirect_stdout(full):
+        status, _, said = submit(numbers(3))
+    assert status == FAILED
+    assert "the ids cannot be printed: No space left on device" in said
+    assert "`--key job`" in said
