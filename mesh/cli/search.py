@@ -8,7 +8,7 @@ import typer
 from mesh.cli.inputs import tags_given
 from mesh.cli.local_peers import LISTED_LIMIT, TaskListing
 from mesh.cli.options import LARGEST, DirOption, JsonOption
-from mesh.cli.output import USAGE, fail, print_json, print_table, say
+from mesh.cli.output import USAGE, fail, fail_refused, print_json, print_table, say
 from mesh.cli.tasks import STATES, age
 
 PAGE = 50
@@ -74,7 +74,8 @@ def tasks(
     """List or search the tasks of the mesh, newest first, from all partitions.
 
     A task must match all the filters that you give. If there may be more tasks than were listed,
-    a line on stderr says how to continue.
+    a line on stderr says how to continue. With --all, exits with status 4 if a partition is
+    unavailable, because its tasks are missing.
     """
     from mesh.local.searching import selection
 
@@ -103,6 +104,8 @@ def tasks(
         if page.is_cut_short:
             why = "the search ran out of time, and older tasks were not searched"
         say(f"mesh: {why}: add `--before {page.next}` to continue, or `--all` for all pages")
+    if every and listing.unavailable:
+        fail_refused("Unavailable", "the list is incomplete")
 
 
 def _moment(given: str | None, option: str) -> str | float | None:

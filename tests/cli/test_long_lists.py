@@ -5,7 +5,7 @@ import contextlib
 import pytest
 
 from mesh.agent import Agent
-from mesh.cli import local_peers, remove, schedules, tasks
+from mesh.cli import local_peers, remove, schedules, search, tasks
 from mesh.cli.output import TIMED_OUT
 from mesh.local.schedules import LISTED
 from tests.testing.workflow_rig import local_mesh
@@ -63,6 +63,20 @@ def test_cancelling_by_key_fails_if_a_partition_cannot_be_searched(mesh, capsys)
         tasks.cancel(key="job")
     assert ended.value.code == TIMED_OUT
     assert "may have more tasks with this key" in capsys.readouterr().err
+
+
+def test_a_list_of_all_tasks_fails_if_a_partition_is_missing_and_one_page_does_not(mesh, capsys):
+    delay(mesh, "job", 8)
+    search.tasks(every=True, limit=3, as_json=True)
+    assert len(capsys.readouterr().out.splitlines()) == 8
+    mesh.kill("peer-2")
+    mesh.kill("peer-3")
+    mesh.run(30)
+    search.tasks()
+    assert "did not answer" in capsys.readouterr().err
+    with pytest.raises(SystemExit) as ended:
+        search.tasks(every=True)
+    assert ended.value.code == TIMED_OUT
 
 
 def test_the_schedules_of_all_pages_are_listed_and_found(mesh, capsys):
