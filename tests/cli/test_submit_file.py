@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 from itertools import islice
 from pathlib import Path
 
@@ -123,3 +124,14 @@ def test_ids_that_cannot_be_printed_end_the_command_with_its_key(submit):
     assert status == FAILED
     assert "the ids cannot be printed: No space left on device" in said
     assert "`--key job`" in said
+
+
+def test_only_a_terminal_shows_the_number_of_accepted_tasks_as_it_grows(submit, monkeypatch):
+    summary = "70 tasks accepted, with the key 'job'\n"
+    monkeypatch.setattr("mesh.cli.output.REFRESH_S", 0)
+    assert submit(numbers(70))[2] == summary
+    monkeypatch.setattr("sys.stderr.isatty", lambda: True)
+    _, ids, said = submit(numbers(70))
+    *shown, last = filter(None, said.split("\r\x1b[K"))
+    counts = [int(re.fullmatch(r"(\d+) tasks accepted, [\d.]+/s", each)[1]) for each in shown]
+    assert (counts, last, len(ids)) == (list(range(1, 71)), summary, 70)
