@@ -63,6 +63,7 @@ class Plan(msgspec.Struct, frozen=True):
             settings.tasks,
             resident_tasks=self.resident_tasks,
             resident_ns=self.resident_tasks**2 * RESIDENT_NS,
+            family_tasks=self.resident_tasks,
             page_out_ns=self.resident_tasks * PAGE_OUT_NS,
         )
         return msgspec.structs.replace(settings, tasks=tasks)

@@ -44,7 +44,8 @@ class Answering:
         partitions = self._custodian.partitions
         if type(message) is messages.FindTask and self._show_paged_out(link, message, now):
             return
-        found = partitions.locate(message.task, message.partition, now)
+        is_ready = partitions.page_in(message.task, message.partition, now, can_wait=True)
+        found = partitions.look_for(message.task, message.partition) if is_ready else PENDING
         if not isinstance(found, Task):
             if found == NOT_HERE and message.partition in partitions.loading:
                 found = PENDING
@@ -68,7 +69,7 @@ class Answering:
         if message.task in custodian.store.tasks:
             return False
         found = custodian.partitions.paged_out(message.task, message.partition)
-        peeked = None if found is None else peek(found[0], message.task, is_whole=True)
+        peeked = None if found is None else peek(found[0], message.task, with_steps=True)
         if peeked is not None:
             custodian.partitions.confirm(peeked.task.partition)
             view = custodian.queries.shown(peeked.task, now, peeked.paged_out)
@@ -79,10 +80,9 @@ class Answering:
         custodian = self._custodian
         match message:
             case messages.ExportWanted() | messages.DetailsWanted() | messages.MoveWanted():
-                custodian.partitions.page_in_descendants(task, now)
                 custodian.run_requests.answer(link, message, task, now)
             case messages.ForkWanted():
-                custodian.partitions.page_in_descendants(task, now)
+                custodian.partitions.page_in_descendants(task, now, with_apart=True)
                 custodian.run_requests.fork(link, message, task, now)
             case messages.EraseWanted():
                 custodian.erasure.answer(link, message, task, now)

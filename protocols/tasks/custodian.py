@@ -128,7 +128,7 @@ class Custodian:
         drawn = rng.getrandbits(64)
         self.store = store = TaskStore(parameters, outbox.changed)
         self.questions = Questions(store, outbox)
-        self.loader = Loader(self)
+        self.loader = Loader(parameters, self)
         self.partitions = partitions = LedPartitions(
             leaders, store, self.questions, outbox, self.loader.page_in
         )
@@ -169,7 +169,7 @@ class Custodian:
         self.stopping = Stopping(parameters, store, self.attempts, self.followers)
         withdrawals = Withdrawals(store, self.attempts, open_steps, self.stopping, outbox)
         self.consequences = Consequences(
-            store, outcomes, open_steps, self.stopping, withdrawals, promotion, outbox
+            parameters, store, outcomes, open_steps, self.stopping, withdrawals, promotion, outbox
         )
         self.register_rows = RegisterRows(leaders, partitions, outbox)
         self.settlements = UncommittedSettlements(outbox)
@@ -186,7 +186,9 @@ class Custodian:
             firing, cache, self.versions,
         )  # fmt: skip
         forks = Forks(store, partitions, leaders, self.submissions, catalogue, outbox)
-        self.run_requests = RunRequests(store, catalogue, self.versions, open_steps, forks, outbox)
+        self.run_requests = RunRequests(
+            store, partitions, catalogue, self.versions, open_steps, forks, outbox
+        )
         self.shared = SharedChildren(store, outcomes, self.stopping, following)
         self.claims = KeyClaims(leaders, ids, store, partitions, self.shared, rng, outbox)
         self.forwarded = Forwarded(
@@ -323,6 +325,7 @@ class Custodian:
         self.breakers.wake(mono)
         self.pools.wake(mono)
         self.pager.wake()
+        self.loader.wake(mono)
         self.indexer.wake(mono)
 
     def _run_task_timers(self, now: Now) -> None:

@@ -99,6 +99,8 @@ def _as_it_ended(partition: Partition, task: str, feed: int) -> tuple[KeptTask, 
 
     Also return whether that is its newest end. If not, a redrive has changed its steps since.
     """
+    if partition.index.being_deleted(task) is not None:
+        return None
     prefix = tables.prefix_of(task)
     try:
         head = tables.head_decoder.decode(partition.rows.value(prefix + tables.HEAD))

@@ -11,13 +11,11 @@ from protocols.tasks.custodian import Custodian
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.rows import Rows, RowsOf
 from protocols.tasks.replication.tables import Row, StoredTask
 from protocols.tasks.state.task import UNDECIDED
-
-PORTION_BYTES = 4 * 1024 * 1024
-"""A step that has read this much of a partition leaves the rest to the next."""
 
 
 class _Loading:
@@ -29,7 +27,11 @@ class _Loading:
             its ids.
     """
 
-    def __init__(self, led: PartitionLed, partition: Partition) -> None:
+    def __init__(self, led: PartitionLed, partition: Partition, portion: int) -> None:
+        """A history of more than `portion` rows is read in several steps."""
+        self._portion = portion
+        self._history: HistoryReader | None = None
+        """That of the last of the `prefixes`, if it is long."""
         self.led = led
         self.partition = partition
         self.prefixes, self.unreadable = partition.open()
@@ -38,16 +40,44 @@ class _Loading:
 
     def read(self, most: int) -> int:
         """Read at most this many further tasks, and return how many more could have been read."""
+        if self._history is not None:
+            self._history.read_on()
+            if self._history.is_done:
+                self._take([], [self._history])
+                self._history = None
+                self._move_on()
+            return 0
         rows: list[Row] = []
         size = 0
-        while self.prefixes and most > 0 and size < PORTION_BYTES:
-            found = list(self.partition.rows.all_before_step(self.prefixes.pop()))
+        while self.prefixes and most > 0 and size < PORTION_BYTES and len(rows) < self._portion:
+            if (found := self._rows_unless_long(self.prefixes[-1])) is None:
+                self._history = HistoryReader(self.partition.rows, self.prefixes[-1], self._portion)
+                break
+            self._move_on()
             rows += found
-            most, size = most - 1, size + sum([len(value) for _, value in found])
-        tasks, unreadable = self.partition.read(rows)
+            most, size = most - bool(found), size + sum([len(value) for _, value in found])
+        self._take(rows, [])
+        return 0 if self.prefixes or size >= PORTION_BYTES else most
+
+    def _move_on(self) -> None:
+        following, strays = self.partition.following(self.prefixes.pop())
+        self.prefixes += following
+        self.unreadable += strays
+
+    def _rows_unless_long(self, prefix: bytes) -> list[Row] | None:
+        rows: list[Row] = []
+        size = 0
+        for row in self.partition.rows.all_before_step(prefix):
+            if len(rows) >= self._portion or size > PORTION_BYTES:
+                return None
+            rows.append(row)
+            size += len(row[1])
+        return rows
+
+    def _take(self, rows: list[Row], histories: list[HistoryReader]) -> None:
+        tasks, unreadable = self.partition.read(rows, histories)
         self.tasks += tasks
         self.unreadable += unreadable
-        return most if size < PORTION_BYTES else 0
 
 
 class Failover:
@@ -63,6 +93,7 @@ class Failover:
         self._portion = max(1, parameters.resident_tasks // 8)
         self._left = self._portion
         """What may be read until the next wake. Many leaderships can start in one step."""
+        self._history_portion = STEPS_PER_TASK * parameters.resident_tasks
         self._leaders = leaders
         self._custodian = custodian
         self._rows = rows
@@ -73,7 +104,7 @@ class Failover:
         rows = self._rows_of(led.partition)
         if rows is not None:
             partition = Partition(led.partition, rows, self._custodian.outbox, led.generation)
-            self._loading[led.partition] = _Loading(led, partition)
+            self._loading[led.partition] = _Loading(led, partition, self._history_portion)
             self._custodian.partitions.loading.add(led.partition)
             self._advance(led.partition, now)
 
@@ -135,7 +166,7 @@ class Failover:
         self._leaders.started(loading.led)
         custodian.partitions.by_number[number] = partition
         custodian.loader.restore(partition, loading.tasks, loading.unreadable, now)
-        custodian.pager.leadership_started(partition)
+        custodian.pager.leadership_started(partition, now)
         custodian.indexer.leadership_started(partition)
         if partition.index.exists:
             self._drop_twins_of_paged_out(number, now)

@@ -54,6 +54,8 @@ UNDO_RETRIES = 3
 """How many extra attempts a workflow gets for its undo steps."""
 STEPS_SHOWN = 256
 """How many steps a `TaskView` shows."""
+CALLS_CHECKED = 64
+"""How many of the calls that a task waits for are checked for a missing host."""
 LISTED_LIMIT = 1000
 """The maximum number of tasks that one peer lists in one answer."""
 LISTED_EVERYWHERE_LIMIT = 10_000
@@ -121,6 +123,7 @@ class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):
     resident_tasks: int = 512
     resident_bytes: int = 16 * 1024 * 1024
     resident_ns: int = 60 * SECOND_NS
+    family_tasks: int = 256
     page_out_ns: int = 2 * SECOND_NS
     segment_bytes: int = 1024 * 1024
     observe_ns: int = 50 * MILLISECOND_NS

@@ -155,6 +155,8 @@ class KeptStep(msgspec.Struct, frozen=True, array_like=True):
     """Whether a function may run again. None if an earlier release recorded it."""
     is_inherited: bool = False
     """A fork took it from its original. The `source` of such a call is the original's child."""
+    child_version: str | None = None
+    """The version that a call's child ran, if that child is stored apart (`state/apart.py`)."""
 
 
 class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):

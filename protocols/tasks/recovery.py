@@ -282,15 +282,15 @@ class Recovery:
             if not self._custodian.exclusion.restored(task, attempt, self._now.monotonic_ns):
                 self._leaseless.append(task)
 
-    def restore(self, kept: KeptTask, partition: int) -> Task:
-        """Restore one task from its snapshot form."""
+    def restore(self, kept: KeptTask, partition: int, history: Steps | None = None) -> Task:
+        """Restore one task from its snapshot form, and its history if that was read separately."""
         task = self._add(
             kept.envelope, kept.accepted, kept.accepted_wall_ns, kept.fingerprint, partition
         )
         task.accepted_by = kept.accepted_by or task.accepted_by
         restore_history(task, kept)
         self._store.restore_askers(task.id, kept.askers)
-        task.steps = stored_steps(kept)
+        task.steps = stored_steps(kept, history)
         if task.steps is not None:
             self._store.steps_bytes += task.steps.size
         task.due_wall = kept.due_wall_ns

@@ -33,6 +33,7 @@ BENCHMARKS = (
     "replication",
     "backlog",
     "batches",
+    "large_runs",
     "text_search",
     "growth",
     "page",
@@ -49,6 +50,7 @@ OPTIONS = (
     ("peers", int, "page: how many peers, else 20"),
     ("tasks", int, "page, backlog, batches, text_search: how many tasks they keep, else 100,000"),
     ("workflows", int, "backlog: how many suspended workflows there are, else none"),
+    ("steps", int, "large_runs: how many steps, and how many children, else 10,000"),
     ("minutes", int, "steady: how long it runs, else 60"),
 )
 """Of single benchmarks, whose `run` takes them by name."""

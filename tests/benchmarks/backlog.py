@@ -4,15 +4,11 @@ The queue waits because its handlers do: they return only once a file exists. Ea
 all the time, which shows the longest time for which its event loop was held up.
 """
 
-import contextlib
 import itertools
 import os
 import signal
-import socket
-import struct
 import sys
 import tempfile
-import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -20,10 +16,8 @@ from pathlib import Path
 import psutil
 
 from mesh.client import Client
-from mesh.local.codec import pack
-from mesh.local.discovery import sockets
-from mesh.local.messages import Hello, Ping
 from tests.benchmarks.figures import Figure, local_mesh, mesh
+from tests.benchmarks.pings import pinging
 
 PEERS = 3
 PAYLOAD = "x" * 1024
@@ -66,7 +60,7 @@ def run(tasks: int = 100_000, workflows: int = 0) -> Iterator[Figure]:
             time.sleep(2)
             idle = memory_mb(up)
             yield Figure("memory of three idle peers", idle, "MB")
-            with Client(dir=folder) as client, _pinging(folder) as pauses:
+            with Client(dir=folder) as client, pinging(folder) as pauses:
                 if workflows:
                     yield _submitted(client, "waits", workflows)
                     _until(lambda: _count(client, "waiting") >= workflows, "workflows suspend")
@@ -80,7 +74,7 @@ def run(tasks: int = 100_000, workflows: int = 0) -> Iterator[Figure]:
                 yield from _searches(client, tasks)
             up, took = _restarted(folder, up)
             yield Figure("from kill -9 of all until work is accepted", took, "s", "< 3")
-            with Client(dir=folder) as client, _pinging(folder) as pauses:
+            with Client(dir=folder) as client, pinging(folder) as pauses:
                 yield _drained(client, agent.with_name("open"), min(DRAINED, tasks))
                 yield from pauses("while draining")
                 yield from _memory(up, idle)
@@ -156,45 +150,3 @@ def _memory(up: dict, idle_mb: float) -> Iterator[Figure]:
 def memory_mb(up: dict) -> float:
     """Return the proportional set size of the peers that `mesh up` has printed."""
     return sum(psutil.Process(peer["pid"]).memory_full_info().pss for peer in up["peers"]) / 2**20
-
-
-def _waited_s(pid: int) -> float:
-    """Return how long a process's main thread and this thread have waited for a core (Linux)."""
-    paths = (f"/proc/{pid}/schedstat", "/proc/thread-self/schedstat")
-    return sum(int(Path(path).read_text().split()[1]) for path in paths) / 1e9
-
-
-@contextlib.contextmanager
-def _pinging(folder: Path) -> Iterator[Callable[[str], list[Figure]]]:
-    """Ping every peer. The function returns the slowest answers since it was last called."""
-    took, is_over = [(0.0, 0.0)], threading.Event()
-
-    def ping(path: Path) -> None:
-        with socket.socket(socket.AF_UNIX) as sock:
-            sock.connect(str(path))
-            pid = struct.unpack("3i", sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
-            sock.sendall(pack(Hello(role="client")))
-            sock.recv(65536)
-            while not is_over.wait(0.02):
-                waited_s, began = _waited_s(pid), time.monotonic()
-                sock.sendall(pack(Ping(request=1)))
-                sock.recv(65536)
-                whole_s = _since(began)
-                took.append((whole_s, whole_s - (_waited_s(pid) - waited_s)))
-
-    def pauses(when: str) -> list[Figure]:
-        (whole_s, own_s), took[:] = map(max, zip(*took, strict=True)), [(0.0, 0.0)]
-        return [
-            Figure(f"slowest ping {when}", whole_s, "s"),
-            Figure("slowest without the waits for a core", own_s, "s", "< 0.1"),
-        ]
-
-    threads = [threading.Thread(target=ping, args=(path,)) for _, path in sockets(folder)]
-    for thread in threads:
-        thread.start()
-    try:
-        yield pauses
-    finally:
-        is_over.set()
-        for thread in threads:
-            thread.join()

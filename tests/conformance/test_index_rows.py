@@ -1,5 +1,7 @@
 """The rows by which a partition finds its paged-out tasks stay the same in every release."""
 
+import msgspec
+
 from protocols.machine import SECOND_NS
 from protocols.tasks.replication import index
 from protocols.tasks.replication.index import PagedOut, entry_key, listed_key
@@ -16,7 +18,10 @@ def test_the_row_of_a_paged_out_task_is_frozen():
         state="done", entries=(b"e",), rows=b"hi", head="h", others=("o",), waits_for="w",
         is_held=True, progress="p", step_count=1, step_bytes=2, has_undo_left=True,
     )  # fmt: skip
-    assert encode(paged_out).hex() == "9ba4646f6e6591c40165c4026869a16891a16fa177c3a1700102c3"
+    earlier = "9ba4646f6e6591c40165c4026869a16891a16fa177c3a1700102c3"
+    assert msgspec.msgpack.decode(bytes.fromhex(earlier), type=PagedOut) == paged_out
+    whole = msgspec.structs.replace(paged_out, shown=("1",), callers=(("c", "p", "2", 3),))
+    assert encode(whole).hex() == "9d" + earlier[2:] + "91a1319194a163a170a13203"
 
 
 def test_the_keys_are_frozen():

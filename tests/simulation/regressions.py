@@ -211,5 +211,7 @@ BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     ("mixed-durations", 935677178),
     # The key of a cancelled child is used again before the archive has read that run.
     ("disk-space", 629537659),
+    # A shared child outlives the erased run that started it, and is paged out afterwards.
+    ("archive", 50000011),
 )
 """Those that failed in the brief runs of fresh seeds."""

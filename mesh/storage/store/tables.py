@@ -30,6 +30,7 @@ STORE = FileKind(
             "INSERT INTO meta VALUES ('is_copy', 0)",
         ),
         (),  # From version 2 on, values may be compressed.
+        (),  # From version 3 on, children may be stored apart from their callers.
     ),
     damage_advice="Check the disk. If `mesh partitions` shows a leader for every partition without "
     "this peer, move the file and its -wal file away, and start the peer again: it joins with new "

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
 
 FAMILIES_LIMIT = 2000
-"""How many paged-out families one request loads, besides that of the run itself."""
+"""How many paged-out families one request loads, besides those that the run's steps refer to."""
 
 
 class Erasure:
@@ -111,8 +111,9 @@ class Erasure:
         members, families = [top], 0
         for task in members:
             entries = led.rows.all_before_step(children_range(task.id) + b"\0") if led else ()
+            called = {step.child for step in steps_of(task).by_place.values()}
             for child in [parsed(key, 2)[1] for key, _ in entries]:
-                families += child not in store.tasks
+                families += child not in store.tasks and child not in called
                 if families > FAMILIES_LIMIT:
                     raise Refused(
                         "TooLarge",
@@ -157,6 +158,10 @@ class Erasure:
 
     def _other_caller(self, task: Task, erased: dict[str, Task]) -> str:
         """Return a task that stays and whose step refers to this one, or an empty string."""
+        parent, place = task.envelope.parent, task.account.called_at
+        led = self._partitions.by_number.get(task.partition)
+        if place and led and parent not in erased and led.is_called_at(task.id, parent, place):
+            return parent
         askers = self._store.askers.get(task.id, ())
         return next((asker for asker, place in askers if place and asker not in erased), "")
 

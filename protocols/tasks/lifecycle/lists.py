@@ -110,9 +110,9 @@ class Lists:
             end += 1
             if (resident := self._store.tasks.get(each)) is not None:
                 page.append((resident, None))
-            elif led is not None and (peeked := peek(led, each, is_whole=True)) is not None:
+            elif led is not None and (peeked := peek(led, each, with_steps=True)) is not None:
                 page.append((peeked.task, peeked.paged_out))
-                read += 1 + peeked.paged_out.step_count // 16 + peeked.size // 65_536
+                read += 1 + len(peeked.task.steps or ()) // 16 + peeked.size // 65_536
         return Page(page, max(0, len(ids) - end), None)
 
     def _descend(self, top: str, partition: int, enough: int) -> Iterator[str]:

@@ -695,7 +695,10 @@ class Outcomes:
         task.state = WAITING
         task.pool.delayed += 1
         # If the clock was set back meanwhile, the wait must not get longer.
-        left = min(left, max(0, due - task.history[-1].ended_wall))
+        last = task.history[-1]
+        if (ahead := last.ended_wall - now.wall_ns) > 0:
+            left = max(0, left - ahead)
+            last.started_wall, last.ended_wall = last.started_wall - ahead, now.wall_ns
         task.due_wall = now.wall_ns + left
         self._timers.retry(now.monotonic_ns + left, task)
         return True

@@ -29,6 +29,7 @@ from protocols.tasks.messages import (
     TasksWanted,
 )
 from protocols.tasks.parameters import (
+    CALLS_CHECKED,
     CHILDREN_LIMIT,
     HISTORY_LIMIT,
     STEPS_SHOWN,
@@ -44,8 +45,6 @@ from protocols.tasks.state.task import ACCEPTED, DONE, UNDECIDED, Attempt, Task
 from protocols.tasks.state.waiting import AWAITED, awaited_steps, awaits
 from protocols.tasks.stored.reading import peek_anywhere
 
-CALLS_CHECKED = 64
-"""How many of the calls that a task waits for are checked for a missing host."""
 VIEW_LIMIT = INPUT_LIMIT + 64 * 1024
 INPUT_SHOWN_BYTES = 64 * 1024
 TOLD_BYTES = 8 * 1024 * 1024
@@ -93,18 +92,20 @@ class Queries:
         left += len(page) - len(views)
         return TasksTold(message.request, tuple(views), message.skip, left, searched_to=searched_to)
 
-    def read(self, task_id: str, is_whole: bool = True) -> Task | None:
-        """Return a task that is in memory, or a copy of one that is paged out."""
+    def read(self, task_id: str, with_steps: bool = True) -> Task | None:
+        """Return a task that is in memory, or what `peek` reads of one that is paged out."""
         task = self._store.tasks.get(task_id)
-        peeked = None if task else peek_anywhere(self._partitions, task_id, is_whole)
+        peeked = None if task else peek_anywhere(self._partitions, task_id, with_steps)
         return task if peeked is None else peeked.task
 
     def view(self, task_id: str) -> TaskView | None:
         """Return the view of a task that is here, without paging it in."""
-        task = self.read(task_id)
+        task, paged_out = self._store.tasks.get(task_id), None
         if task is None:
-            return None
-        view = view_of(task, self._me, self._partitions)
+            if (peeked := peek_anywhere(self._partitions, task_id, with_steps=True)) is None:
+                return None
+            task, paged_out = peeked.task, peeked.paged_out
+        view = _completed(view_of(task, self._me, self._partitions), paged_out)
         return msgspec.structs.replace(view, children=self._lists.children(task, CHILDREN_LIMIT))
 
     def shown(self, task: Task, now: Now, paged_out: PagedOut | None = None) -> bytes:
@@ -133,16 +134,7 @@ class Queries:
     def _view(
         self, task: Task, with_value: bool = True, paged_out: PagedOut | None = None
     ) -> TaskView:
-        view = view_of(task, self._me, self._partitions, with_value)
-        if paged_out is not None:
-            view = msgspec.structs.replace(
-                view,
-                waits_for=paged_out.waits_for,
-                is_held=paged_out.is_held,
-                step_count=paged_out.step_count,
-                step_bytes=paged_out.step_bytes,
-                has_undo_left=paged_out.has_undo_left,
-            )
+        view = _completed(view_of(task, self._me, self._partitions, with_value), paged_out)
         if missing := self._missing_host(task):
             view = msgspec.structs.replace(view, waits_for=missing)
         return view
@@ -150,7 +142,7 @@ class Queries:
     def _missing_host(self, task: Task) -> str:
         """Describe the missing host that a task or one of its calls waits for, or return ""."""
         called = [step.child for step in awaited_steps(task)[:CALLS_CHECKED] if step.child]
-        children = [self.read(child, is_whole=False) for child in called]
+        children = [self.read(child, with_steps=False) for child in called]
         for each in filter(None, (task, *children)):
             envelope = each.envelope
             is_limited = each.is_aside and (each.waits_for or envelope.exclusive is not None)
@@ -228,6 +220,20 @@ def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool =
         has_undo_left=has_undo_left(task),
         tags=envelope.tags,
         redriven_by=task.account.redriven_by,
+    )
+
+
+def _completed(view: TaskView, paged_out: PagedOut | None) -> TaskView:
+    """Add what the index knows to the view of a paged-out task, which may lack steps."""
+    if paged_out is None:
+        return view
+    return msgspec.structs.replace(
+        view,
+        waits_for=paged_out.waits_for,
+        is_held=paged_out.is_held,
+        step_count=paged_out.step_count,
+        step_bytes=paged_out.step_bytes,
+        has_undo_left=paged_out.has_undo_left,
     )
 
 

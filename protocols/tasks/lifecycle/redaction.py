@@ -52,7 +52,8 @@ def _sensitive_results(
             yield step.value
         elif step.kind == CALL and (step.child or step.source):
             child = tasks.get(step.child or step.source)
-            if is_marked(step.label, "" if child is None else child.envelope.version):
+            version = (step.child_version or "") if child is None else child.envelope.version
+            if is_marked(step.label, version):
                 yield step.value
 
 

@@ -128,7 +128,8 @@ class Redrives:
     def _redrive(
         self, link: bytes, wanted: Iterable[str], request: RedriveWanted, now: Now
     ) -> RedriveTold:
-        plan = Plan(self._store, self._catalogue, request, now.wall_ns)
+        page_in = partial(self._partitions.page_in, now=now)
+        plan = Plan(self._store, self._catalogue, request, now.wall_ns, page_in)
         chosen: list[Task] = []
         resumed: list[Task] = []
         refused: list[tuple[str, str]] = []

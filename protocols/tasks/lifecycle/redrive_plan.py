@@ -10,6 +10,8 @@ Invariants:
     undone-stays: a run never goes forward again once one of its undo steps may have run.
 """
 
+from collections.abc import Callable
+
 from msgspec.structs import replace
 
 from protocols.tasks.catalogue import Catalogue
@@ -48,9 +50,16 @@ class Plan:
     """
 
     def __init__(
-        self, store: TaskStore, catalogue: Catalogue, request: RedriveWanted, wall_ns: int
+        self,
+        store: TaskStore,
+        catalogue: Catalogue,
+        request: RedriveWanted,
+        wall_ns: int,
+        page_in: Callable[[str, int], object],
     ) -> None:
+        """`page_in` loads a child that is stored apart, from its caller's partition."""
         self._store = store
+        self._page_in = page_in
         self._catalogue = catalogue
         self._wall_ns = wall_ns
         self._resumed = frozenset(request.resumed)
@@ -160,6 +169,8 @@ class Plan:
         if step.kind != CALL:
             return step.is_withdrawn and step.state == DONE and step.kind != RECEIVE
         child_id = step.child or step.source
+        if step.child and step.child_version is not None:
+            self._page_in(child_id, path[-1].partition)
         child = None if step.is_inherited else self._store.tasks.get(child_id)
         if is_fresh(step.place) or not child_id or child in path:
             return False

@@ -12,7 +12,7 @@ from protocols.tasks.replication.partition import Partition
 from protocols.tasks.state.questions import ABOUT_LIMIT, Questions
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
-from protocols.tasks.state.waiting import awaits
+from protocols.tasks.state.waiting import awaits, shown_places
 from protocols.tasks.stored.facets import children_range, facet
 from protocols.wire import encode
 
@@ -36,8 +36,9 @@ def describe(
             entries[listed_key(range_, task.accepted_wall, task.id)] = b""
         partition.text.add(task)
     if envelope.parent or task.id in store.askers:
-        for parent in (envelope.parent, *[asker for asker, _ in store.askers.get(task.id, ())]):
-            if parent:
+        erased = (envelope.parent, "") if task.account.is_orphan else None
+        for parent, place in ((envelope.parent, ""), *store.askers.get(task.id, ())):
+            if parent and (parent, place) != erased:
                 order = (task.accepted_wall, partition.rank_of(task.id))
                 entries[entry_key(children_range(parent), task.id, *order)] = b""
     if steps is not None:
@@ -56,7 +57,17 @@ def describe(
         0 if steps is None else len(steps),
         0 if steps is None else steps.size,
         steps is not None and has_undo_left(task),
+        shown_places(task),
+        () if at else _callers_of(family),
     )
+
+
+def _callers_of(family: list[Task]) -> tuple[tuple[str, str, str, int], ...]:
+    """Return the steps of other families that have called members of this one."""
+    apart = [task for task in family if task.account.called_at]
+    ids = {task.id for task in family} if apart else ()
+    calls = [(t.id, t.envelope.parent, t.account.called_at, t.settled_wall) for t in apart]
+    return tuple([call for call in calls if call[1] not in ids])
 
 
 def _lists_of(task: Task) -> list[bytes]:

@@ -5,11 +5,11 @@ one policy are kept equally long, so only the first of each has to be looked at.
 mesh's default instead of its value, so a new default also applies to what is already stored.
 """
 
-from protocols.machine import MILLISECOND_NS
+from collections.abc import Iterable
+
+from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.ids import drawn_hint
-from protocols.tasks.paging.loading import family_of
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.replication import tables
 from protocols.tasks.replication.index import ENDED, entry_key, parsed
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
@@ -21,8 +21,8 @@ DEFAULT, CALL = b"default", b"call"
 KEYED = b"+key"
 """Ends the policy of a family that has a caller's key."""
 FAMILIES_AT_ONCE = 64
-ROWS_PER_STEP = 1024
-BYTES_PER_STEP = 8 * 1024 * 1024
+ROWS_PER_TASK = 4
+"""One step deletes this many rows for each of the `resident_tasks`, which is about 2,000."""
 
 
 class Expiry:
@@ -37,6 +37,7 @@ class Expiry:
         self._parameters = parameters
         self._store = store
         self._partitions = partitions
+        self._doubted_until: dict[int, int] = {}
 
     def entry_of(self, family: list[Task]) -> tuple[bytes, int]:
         """Return the entry in the index of a family that has ended, and when it expires."""
@@ -63,9 +64,22 @@ class Expiry:
             return max(least, int(name[:20]) * MILLISECOND_NS)
         return max(least, parameters.settled_age_ns if name == CALL else parameters.runs_age_ns)
 
-    def expire(self, partition: Partition, is_short_of_space: bool, wall: int) -> int:
+    def doubt_clock(self, partitions: Iterable[int], now: Now) -> None:
+        """Delete nothing for the shortest retention, because ends may look older than they are."""
+        until = now.monotonic_ns + self._parameters.least_age_ns
+        self._doubted_until |= dict.fromkeys(partitions, until)
+
+    def expire(self, partition: Partition, is_short_of_space: bool, now: Now) -> int:
         """Delete a step's worth of tombstones or families, and return the time to go on at."""
-        index, due = partition.index, partition.tombstones.due()
+        index, wall = partition.index, now.wall_ns
+        left: float = ROWS_PER_TASK * self._parameters.resident_tasks
+        if index.deleting:
+            self._partitions.change(partition.number).deletion.go_on(left)
+            return wall
+        doubt_ns = self._doubted_until.get(partition.number, 0) - now.monotonic_ns
+        if doubt_ns > 0 and not is_short_of_space:
+            return wall + doubt_ns
+        due = partition.tombstones.due()
         if due <= wall:
             self._partitions.change(partition.number).tombstones.expire(wall)
             return wall
@@ -81,25 +95,23 @@ class Expiry:
                     due = min(due, ended + age)
                     break
                 expired.append((ended, key))
-        rows = size = 0
         for _, key in sorted(expired)[:FAMILIES_AT_ONCE]:
-            if rows < ROWS_PER_STEP and size < BYTES_PER_STEP:
-                deleted = self._delete(self._partitions.change(partition.number), key)
-                rows, size = rows + len(deleted), size + sum(deleted)
+            if left > 0:
+                left = _delete(self._partitions.change(partition.number), key, left, wall)
         return wall if expired else due
 
-    def _delete(self, partition: Partition, entry: bytes) -> list[int]:
-        """Delete a family, and return the size of each row, as far as that had to be read."""
-        head, sizes = parsed(entry)[1], []
-        found = partition.index.paged_out(head)
-        if found is not None and entry in found.entries:
-            for task, paged_out in family_of(partition, head, found).items():
-                partition.feeds.remove_paged_out(task)
-                prefix = tables.prefix_of(task)
-                rows = [(prefix + bytes((letter,)), b"") for letter in paged_out.rows]
-                for key, value in rows or partition.rows_of(task, paged_out):
-                    partition.rows.changes[key] = None
-                    sizes.append(len(value))
-                partition.remove_entries(task, paged_out)
-        partition.index.discard(entry)
-        return sizes
+
+def _delete(partition: Partition, entry: bytes, most: float, wall: int) -> float:
+    """Begin to delete the family of an entry, and return how many more rows could be deleted."""
+    index, head = partition.index, parsed(entry)[1]
+    found = index.paged_out(head)
+    if found is None or found.head or entry not in found.entries:
+        index.discard(entry)
+        return most
+    for child, caller, place, ended in found.callers:
+        if partition.is_called_at(child, caller, place):
+            # It goes with its caller, unless that drops the step. The waits for this double.
+            later = entry_key(entry.rpartition(b"\0")[0], head, wall + max(0, wall - ended))
+            index.move_expiry(head, found, later)
+            return most - ROWS_PER_TASK
+    return partition.deletion.begin(head, most)

@@ -8,31 +8,48 @@ task is loaded only when the first leadership has ended, or has been confirmed.
 
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from protocols.errors import Refused
-from protocols.machine import Now
+from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import LOCAL
+from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import Frozen, KeptTask, TasksCopiedRecorded
 from protocols.tasks.recovery import Recovery
+from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
 from protocols.tasks.replication.index import PagedOut
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.promotion import group_of
 from protocols.tasks.replication.snapshots import kept_of
-from protocols.tasks.replication.tables import StoredTask
+from protocols.tasks.replication.tables import StoredTask, prefix_of
 from protocols.tasks.state.steps import MAIL
 
 if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
 
 DOUBTS_LIMIT = 1024
+READERS_LIMIT = 8
+"""How many long histories are read in portions at a time. Any further one is read at once."""
+READER_NS = 10 * SECOND_NS
+"""What was read of a history is dropped if nobody has asked for its task for this long."""
+
+
+class _Reading(NamedTuple):
+    """A history that is being read, and how its task was paged out when that began."""
+
+    partition: Partition
+    paged_out: PagedOut
+    reader: HistoryReader
+    asked_at: int
 
 
 class Loader:
     """Loads the tasks of one custodian."""
 
-    def __init__(self, custodian: "Custodian") -> None:
+    def __init__(self, parameters: TaskParameters, custodian: "Custodian") -> None:
         self._custodian = custodian
+        self._portion = STEPS_PER_TASK * parameters.resident_tasks
+        self._reading: dict[str, _Reading] = {}
         self._doubts: dict[tuple[int, str], dict[int, int]] = {}
         """The commits that each paged-out family waits for, because others have some of its ids."""
 
@@ -45,22 +62,63 @@ class Loader:
             outbox.commit(rival, ())
         return {rival: outbox.last(rival) for rival in rivals}
 
-    def page_in(self, partition: Partition, task: str, paged_out: PagedOut, now: Now) -> bool:
-        """Load a paged-out task with its family. Return False if that has to wait for a commit."""
+    def page_in(
+        self, partition: Partition, task: str, paged_out: PagedOut, now: Now, can_wait: bool
+    ) -> bool:
+        """Load a paged-out task with its family. Return False if it has to be asked for again.
+
+        That is needed after a commit if another partition has one of its ids. If the caller
+        `can_wait`, it is also needed for each portion of a long history.
+        """
         family = family_of(partition, task, paged_out)
+        long = {each: found for each, found in family.items() if self._is_long(found)}
+        if long and not self._read_histories(partition, long, now.monotonic_ns, can_wait):
+            return False
         if self._is_in_doubt(partition.number, family):
             return False
         self._custodian.partitions.change(partition.number)
-        rows = [row for each, found in family.items() for row in partition.rows_of(each, found)]
+        histories = [self._reading.pop(each).reader for each in long]
+        short = [partition.rows_of(each, family[each]) for each in family if each not in long]
+        rows = [row for mine in short for row in mine]
         self._custodian.partitions.loaded_bytes += sum([len(value) for _, value in rows])
+        self._custodian.partitions.loaded_bytes += len(long) * PORTION_BYTES
         for each, found in family.items():
             partition.remove_entries(each, found)
             partition.index.set_resident(each, True)
-        self.restore(partition, *partition.read(rows), now)
+        self.restore(partition, *partition.read(rows, histories), now)
         for each, found in family.items():
             if (loaded := self._custodian.store.tasks.get(each)) is not None:
                 loaded.progress = found.progress
         return True
+
+    def _is_long(self, found: PagedOut) -> bool:
+        return found.step_count > self._portion or found.step_bytes > PORTION_BYTES
+
+    def _read_histories(
+        self, partition: Partition, tasks: dict[str, PagedOut], now: int, can_wait: bool
+    ) -> bool:
+        """Read a portion of these histories, or all of them. Return whether they were complete."""
+        can_wait = can_wait and len(self._reading.keys() | tasks) <= READERS_LIMIT
+        readers: list[HistoryReader] = []
+        for task, found in tasks.items():
+            known = self._reading.get(task)
+            if known is not None and (known.partition, known.paged_out) == (partition, found):
+                readers.append(known.reader)
+            else:
+                readers.append(HistoryReader(partition.rows, prefix_of(task), self._portion))
+            self._reading[task] = _Reading(partition, found, readers[-1], now)
+        for reader in readers:
+            while not reader.is_done:
+                reader.read_on()
+                if can_wait:
+                    return False
+        return True
+
+    def wake(self, now: int) -> None:
+        """Drop the histories that nobody waits for any more."""
+        for task, reading in tuple(self._reading.items()):
+            if reading.asked_at + READER_NS <= now:
+                del self._reading[task]
 
     def _is_in_doubt(self, number: int, family: dict[str, PagedOut]) -> bool:
         key = (number, min(family))
@@ -92,7 +150,7 @@ class Loader:
                 custodian.partitions.change(number)
                 continue
             custodian.questions.restore(each.head.told)
-            partition.restored(recovery.restore(each.whole, number))
+            partition.restored(recovery.restore(each.whole, number, each.history))
         recovery.finish()
         self._pass_on_messages(dropped, now)
 

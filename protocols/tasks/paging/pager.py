@@ -145,6 +145,8 @@ class Pager:
         self._wall_due = self._look_at = NEVER
         """The earliest of these times, and when to look at the wall clock next."""
         self._latest_wall = 0
+        self._offset = NEVER
+        """How far the wall clock was ahead of the monotonic one at the last step."""
         self._ahead, self._moves = AHEAD_PER_WAKE, MOVES_PER_WAKE
         self._background = self._stalled = 0
         """The tickets of the last step that served timers, and of the last that had to wait."""
@@ -161,6 +163,9 @@ class Pager:
 
     def is_due(self, now: Now) -> bool:
         """Follow the wall clock, and return whether `page_in` or `page_out` may have work."""
+        before, self._offset = self._offset, now.wall_ns - now.monotonic_ns
+        if self._offset - before > SKEW_NS:
+            self._expiry.doubt_clock(self._partitions.by_number, now)  # It was set forward.
         if now.wall_ns > self._latest_wall:
             self._latest_wall = now.wall_ns
         elif now.wall_ns < self._latest_wall - SKEW_NS:
@@ -171,8 +176,9 @@ class Pager:
 
     # Leaderships.
 
-    def leadership_started(self, partition: Partition) -> None:
+    def leadership_started(self, partition: Partition, now: Now) -> None:
         """Look after the paged-out tasks of a partition."""
+        self._expiry.doubt_clock((partition.number,), now)  # The last leader's may have been slow.
         self.look_again()
         for lane in partition.index.ranges(QUEUED):
             self._backlog.mark_long(lane)
@@ -222,7 +228,7 @@ class Pager:
         for number in sorted(self._expiries, key=self._expiries.__getitem__):
             if self._expiries[number] <= wall:
                 is_short = self._leaders.is_short_of_space(number)
-                self._expiries[number] = self._expiry.expire(led[number], is_short, wall)
+                self._expiries[number] = self._expiry.expire(led[number], is_short, now)
                 if self._expiries[number] <= wall:
                     self._background = self._ticket_in(number)
                     break
@@ -299,7 +305,7 @@ class Pager:
         if self._partitions.has_loaded_enough:
             return None
         found = partition.index.paged_out(head)
-        if found is not None and not loader.page_in(partition, head, found, now):
+        if found is not None and not loader.page_in(partition, head, found, now, can_wait=True):
             self._stalled = self._ticket_in(number)
             return None
         self._partitions.change(number).index.discard(entry)

@@ -14,8 +14,8 @@ r"""The rows by which a partition finds its paged-out tasks; see docs/reference/
     n/RANGE              the number of rows in a range, such as q/LANE
 
 A task never changes while it is paged out, so its entries are written once, and are deleted when it
-is loaded. The rows `a/ID` exist only once the partition has the row `a/`, which is written when its
-first task is paged out. Until then a new leader loads all tasks.
+is loaded. Only its expiry may be moved. The rows `a/ID` exist only once the partition has the
+row `a/`, which is written when its first task is paged out. Until then a new leader loads all.
 
 Invariants:
     index-is-exact: the entries are those that the `PagedOut` rows list, and the counts are right.
@@ -57,6 +57,8 @@ class PagedOut(msgspec.Struct, frozen=True, array_like=True, gc=False):
         rows: The last letters of its other rows' keys, or nothing if these have to be scanned.
         head: The task that stands for its family in the index, or "" if this one does.
         others: Further members of the family. Starting from its head, these name them all.
+        shown: If it has a long history, the places of the steps that a lookup needs.
+        callers: Of a head: the id, caller, place and end of each member that is stored apart.
     """
 
     state: str
@@ -70,6 +72,8 @@ class PagedOut(msgspec.Struct, frozen=True, array_like=True, gc=False):
     step_count: int = 0
     step_bytes: int = 0
     has_undo_left: bool = False
+    shown: tuple[str, ...] = ()
+    callers: tuple[tuple[str, str, str, int], ...] = ()
 
 
 _paged_out = msgspec.msgpack.Decoder(PagedOut)
@@ -118,12 +122,14 @@ class Index:
     Attributes:
         exists: Whether the partition has ever paged out a task.
         counts: The number of entries in each counted range that has any.
+        deleting: The head of a family that is partly deleted (`deletion.py`), or "".
     """
 
     def __init__(self, rows: PartitionRows) -> None:
         self._rows = rows
         self.exists = False
         self.counts: dict[bytes, int] = {}
+        self.deleting = ""
         self._recounted: dict[bytes, None] = {}
 
     def load(self) -> list[bytes]:
@@ -152,7 +158,17 @@ class Index:
         return [tables.TASKS + task + b"\0" for task in keys if task]
 
     def paged_out(self, task: str) -> PagedOut | None:
-        """Return what is known of a task if it is paged out."""
+        """Return what is known of a task if it is paged out, and is not being deleted."""
+        found = self._read(task)
+        is_deleted = self.deleting and found is not None and self.deleting == (found.head or task)
+        return None if is_deleted else found
+
+    def being_deleted(self, task: str) -> PagedOut | None:
+        """Return what is known of a task if it is left of the family that is being deleted."""
+        found = self._read(task) if self.deleting else None
+        return found if found is not None and self.deleting == (found.head or task) else None
+
+    def _read(self, task: str) -> PagedOut | None:
         value = self._rows.get(tables.prefix_of(task) + tables.PAGED_OUT) if self.exists else None
         try:
             return None if value is None else _paged_out.decode(value)
@@ -211,6 +227,13 @@ class Index:
             if key.startswith(ENTRIES):
                 self._rows.changes[key] = None
                 self._recount(key, -1)
+
+    def move_expiry(self, head: str, paged_out: PagedOut, to: bytes) -> None:
+        """Replace the entry that says when a family has ended, if it has one."""
+        for entry in [key for key in paged_out.entries if key.startswith(ENDED)][:1]:
+            self.discard(entry)
+            entries = tuple([to if each == entry else each for each in paged_out.entries])
+            self.add(head, msgspec.structs.replace(paged_out, entries=entries), {to: b""})
 
     def discard(self, key: bytes) -> None:
         """Delete an entry if it is still there, so that a wrong one cannot block its range."""

@@ -33,7 +33,7 @@ class LedPartitions:
         store: TaskStore,
         questions: Questions,
         outbox: CustodianOutbox,
-        page_in: Callable[[Partition, str, PagedOut, Now], bool],
+        page_in: Callable[[Partition, str, PagedOut, Now, bool], bool],
     ) -> None:
         """`page_in` loads a paged-out task with its family."""
         self._page_in = page_in
@@ -81,13 +81,16 @@ class LedPartitions:
                 return True
         return False
 
-    def page_in(self, task_id: str, partition: int, now: Now) -> bool:
-        """Load a task if that partition has paged it out. Return False if it has to wait."""
+    def page_in(self, task_id: str, partition: int, now: Now, can_wait: bool = False) -> bool:
+        """Load a task if that partition has paged it out. Return False if it has to wait.
+
+        Only a caller that `can_wait`, by asking again soon, gets a long history read in portions.
+        """
         task = self._store.tasks.get(task_id)
         if task is not None and task.partition != LOCAL:  # A local call gives way to its twin.
             return True
         found = self.paged_out(task_id, partition)
-        return found is None or self._page_in(found[0], task_id, found[1], now)
+        return found is None or self._page_in(found[0], task_id, found[1], now, can_wait)
 
     def has(self, task_id: str, partition: int) -> bool:
         """Return whether this partition has a task, in memory or paged out."""
@@ -140,14 +143,18 @@ class LedPartitions:
             above = self._store.tasks.get(parent)
             parent = "" if above is None else above.envelope.parent
 
-    def page_in_descendants(self, top: Task, now: Now) -> None:
-        """Load all tasks that a task's steps have called, even those that they have given up."""
+    def page_in_descendants(self, top: Task, now: Now, with_apart: bool = False) -> None:
+        """Load the tasks that a task's steps have called, even those that they have given up.
+
+        The children that are stored apart can be very many, and are left out unless wanted.
+        """
         tasks, seen = self._store.tasks, {"", top.id}
         left = [] if top.partition == LOCAL else [top]
         while left:
             steps = left.pop().steps
             for step in () if steps is None else tuple(steps.by_place.values()):
-                child = (step.child or step.source) if step.kind == CALL else ""
+                is_wanted = step.kind == CALL and (with_apart or step.child_version is None)
+                child = (step.child or step.source) if is_wanted else ""
                 if child not in seen and self.page_in(child, top.partition, now):
                     seen.add(child)
                     left += [tasks[child]] if child in tasks else []

@@ -4,15 +4,18 @@ Invariants:
     rows-are-current: at the end of a step, the rows of a task say what the task is.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from hashlib import blake2b
+from itertools import chain
 
 import msgspec
 
 from protocols.tasks.messages import NIL
 from protocols.tasks.records import KeptTask
 from protocols.tasks.replication import tables
+from protocols.tasks.replication.deletion import Deletion
 from protocols.tasks.replication.feeds import Feeds, Mark, mark_of
+from protocols.tasks.replication.histories import HistoryReader
 from protocols.tasks.replication.index import Index, PagedOut
 from protocols.tasks.replication.rows import PartitionRows, Rows
 from protocols.tasks.replication.snapshots import kept_step, kept_steps
@@ -66,6 +69,7 @@ class Partition:
         self.feeds = Feeds(self.rows, generation)
         self.text = TextRows(self.rows)
         self.tombstones = Tombstones(self.rows)
+        self.deletion = Deletion(self.rows, self.index, self.feeds, self.text)
         self.has_forwards = False
         self.registers: dict[str, bytes] = {}
         self._written: dict[str, _Written] = {}
@@ -81,11 +85,13 @@ class Partition:
 
         Returns:
             The prefixes of the tasks that are not paged out, and the keys of what cannot be read.
+            Without an index there is only a prefix before all others, for `following`.
         """
         rows = self.rows
         unreadable = rows.finish_staged() + self.index.load() + self.feeds.load()
         if self.index.exists:
             self.text.load()
+            unreadable += self.deletion.load()
         self.tombstones.load()
         self.has_forwards = bool(rows.first(tables.FORWARDS, 1))
         registers, self._pieces = tables.joined(dict(rows.all_before_step(tables.REGISTERS)))
@@ -94,7 +100,19 @@ class Partition:
                 self.registers[key.removeprefix(tables.REGISTERS).decode()] = value
             except tables.UNREADABLE:
                 unreadable.append(key)
-        return self.index.resident() if self.index.exists else [tables.TASKS], unreadable
+        return self.index.resident() if self.index.exists else [tables.TASKS + b"\0"], unreadable
+
+    def following(self, prefix: bytes) -> tuple[list[bytes], list[bytes]]:
+        """Without an index, return the prefix of the next task, and the stray keys before it."""
+        start, end = tables.end_of(prefix), tables.end_of(tables.TASKS)
+        strays: list[bytes] = []
+        while not self.index.exists and (found := self.rows.scan(start, end, 1)):
+            task, is_of_task, _ = found[0][0].partition(b"\0")
+            if is_of_task:
+                return [task + b"\0"], strays
+            strays.append(task)
+            start = task + b"\0"
+        return [], strays
 
     def rows_of(self, task: str, paged_out: PagedOut) -> list[Row]:
         """Return the rows of a paged-out task."""
@@ -104,19 +122,31 @@ class Partition:
         keys = [prefix + bytes((letter,)) for letter in paged_out.rows]
         return [(key, value) for key in keys if (value := self.rows.get(key)) is not None]
 
-    def read(self, rows: Iterable[Row]) -> tuple[list[StoredTask], list[bytes]]:
-        """Return the tasks in these rows, and the keys of what cannot be read."""
-        values, pieces = tables.joined(dict(rows))
+    def rows_but_history(self, prefix: bytes) -> list[Row]:
+        """Return the rows of a task other than its steps and messages."""
+        letters = (tables.HEAD, tables.INPUT, tables.VALUES)
+        return [row for letter in letters for row in self.rows.pieces(prefix + letter)]
+
+    def read(
+        self, rows: Iterable[Row], histories: Collection[HistoryReader] = ()
+    ) -> tuple[list[StoredTask], list[bytes]]:
+        """Return the tasks of these rows and histories, and the keys of what cannot be read."""
+        whole = {each.prefix: each for each in histories if not each.is_damaged}
+        unreadable = [each.prefix for each in histories if each.is_damaged]
+        values, pieces = tables.joined(dict(chain(rows, *map(self.rows_but_history, whole))))
         self._pieces |= pieces
         tasks: list[StoredTask] = []
-        unreadable: list[bytes] = []
         for prefix, mine in tables.grouped(values.items()):
             try:
-                tasks.append(tables.read_task(prefix, mine))
+                stored = tables.read_task(prefix, mine)
             except tables.UNREADABLE:
                 unreadable.append(prefix)
-            else:
-                self._note(tasks[-1], mine)
+                continue
+            if prefix in whole and whole[prefix].ranks:
+                stored.history, stored.ranks = whole[prefix].steps, whole[prefix].ranks
+                self._pieces |= whole[prefix].pieces
+            self._note(stored, mine)
+            tasks.append(stored)
         return tasks, unreadable
 
     def _note(self, stored: StoredTask, rows: dict[bytes, bytes]) -> None:
@@ -155,6 +185,15 @@ class Partition:
         rows = self.rows.scan(start, tables.end_of(tables.FORWARDS), most)
         return [key.removeprefix(tables.FORWARDS).decode(errors="replace") for key, _ in rows]
 
+    def is_called_at(self, child: str, caller: str, place: str) -> bool:
+        """Return whether a child that is stored apart still belongs to a step of its caller."""
+        value = self.rows.value(tables.step_key(tables.prefix_of(caller), place, is_letter=False))
+        try:
+            is_called = bool(value) and tables.step_decoder.decode(value)[1].child == child
+        except tables.UNREADABLE:
+            is_called = True
+        return is_called and self.index.being_deleted(caller) is None
+
     def has_committed(self, task: str) -> bool:
         """Return whether the first rows of a task are committed."""
         written = self._written.get(task)
@@ -168,6 +207,7 @@ class Partition:
         """Bring the rows of a task up to date. `kept` need not have its steps."""
         written = self._written.get(task.id)
         if written is None:
+            self.deletion.make_way_for(task.id)
             written = self._written[task.id] = _Written(self._next_rank, self._outbox.ticket())
             self._next_rank += 1
             self.index.set_resident(task.id, True)
@@ -242,7 +282,7 @@ class Partition:
         return tables.HEAD + tables.INPUT if written.has_input else tables.HEAD
 
     def remove_entries(self, task: str, paged_out: PagedOut) -> None:
-        """Take a paged-out task out of the indexes, because it is loaded or deleted."""
+        """Take a paged-out task out of the indexes, because it is loaded."""
         self.index.remove(task, paged_out)
         self.text.remove(paged_out)
 

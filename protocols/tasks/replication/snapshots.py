@@ -68,18 +68,29 @@ def kept_step(step: KeptStep) -> KeptStep:
     return msgspec.structs.replace(step, value=NIL) if step.child and not step.is_own else step
 
 
-def stored_steps(kept: KeptTask) -> Steps | None:
-    """Return the steps of a task in its snapshot form, or None if it has none."""
-    if not (kept.steps or kept.state != NIL or kept.status is not None):
-        return None
-    steps = Steps()
-    steps.clear(msgspec.Raw(kept.state).copy())
-    for step in map(own, kept.steps):
-        (steps.post if step.kind == MAIL else steps.put)(step)
+def stored_steps(kept: KeptTask, steps: Steps | None = None) -> Steps | None:
+    """Return the steps of a task in its snapshot form, or None if it has none.
+
+    `steps` has its history if that was read separately.
+    """
+    if steps is None:
+        if not (kept.steps or kept.state != NIL or kept.status is not None):
+            return None
+        steps = Steps()
+    if kept.state != NIL:
+        steps.state = msgspec.Raw(kept.state).copy()
+        steps.size += len(steps.state)
+    for step in kept.steps:
+        put_stored(steps, step)
     steps.put_parts(0, kept.parts)
     steps.status = kept.status or steps.status
     steps.awaited = kept.awaited
     return steps
+
+
+def put_stored(steps: Steps, step: KeptStep) -> None:
+    """Add the next step or message that was read from a record or a row."""
+    (steps.post if step.kind == MAIL else steps.put)(own(step))
 
 
 def own(step: KeptStep) -> KeptStep:

@@ -13,8 +13,8 @@ that it concerns: a step of a workflow is one small row, however long the histor
     w/NUMBER      a `Staged` part of a change that is too large for one commit
 
 `index.py` has the tables that say where to find the tasks that are not in memory, `feeds.py` has
-those that number the ends of tasks, `text_rows.py` those in which text is found, and
-`tombstones.py` what remains of erased runs.
+those that number the ends of tasks, `text_rows.py` those in which text is found,
+`tombstones.py` what remains of erased runs, and `deletion.py` how far a deletion has got.
 
 A value of over `PIECE_BYTES` goes on in further rows, whose keys add the byte 255 and a number.
 """
@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from protocols.signals import RowChanges
 from protocols.tasks.messages import NIL
 from protocols.tasks.records import KeptStep, KeptTask
-from protocols.tasks.state.steps import MAIL
+from protocols.tasks.state.steps import MAIL, Steps
 from protocols.wire import encode
 
 TASKS, FORWARDS, REGISTERS, STAGED = b"t/", b"f/", b"r/", b"w/"
@@ -89,6 +89,8 @@ class StoredTask(msgspec.Struct):
     whole: KeptTask
     ranks: dict[bytes, int]
     """The ranks of its steps and messages, by key."""
+    history: Steps | None = None
+    """Its steps and messages, if they were read separately and are not part of `whole`."""
 
 
 head_decoder = msgspec.msgpack.Decoder(Head)

@@ -11,7 +11,7 @@ Invariants:
     one-attempt-out: a task has at most one attempt out, at one peer.
     tasks-add-up: the counts and bytes of undecided and settled tasks equal the sums over those
         tasks.
-    kept-below: a child is retained as long as a step refers to it.
+    kept-below: a child is here as long as a step refers to it, unless it is stored apart.
 """
 
 from collections import OrderedDict
@@ -307,6 +307,7 @@ class TaskStore:
                 self.unask(step.child, (task.id, step.place))
                 if (child := self.tasks.get(step.child)) is not None:
                     child.account = msgspec.structs.replace(child.account, is_shared=True)
+                    self.touch(child)
 
     def _shelve(self, ended: Task, now: int) -> None:
         """Shelve a task that has ended, unless a step still refers to it."""
@@ -319,7 +320,8 @@ class TaskStore:
                 continue
             for asker, _ in self.askers.pop(task.id, ()):
                 self._disown(asker, task.id)
-            if task.steps is not None and not task.envelope.is_workflow:
+            keeps_steps = task.envelope.is_workflow or task.account.called_at
+            if task.steps is not None and not keeps_steps:
                 tasks += self.let_go(task)
                 task.steps = None
             task.size = size_of(task)
@@ -527,6 +529,9 @@ class TaskStore:
                 released += self.let_go(task)
             for child in tuple(self.children.get(task.id, ())):
                 self.unask(child, (task.id, ""))
+                if (orphan := self.tasks.get(child)) and orphan.envelope.parent == task.id:
+                    orphan.account = msgspec.structs.replace(orphan.account, is_orphan=True)
+                    self.touch(orphan)
         for task in tasks:
             self.leave(task)
             task.input, task.value, task.steps = NIL, NIL, None  # Stale timers still refer to it.
@@ -629,7 +634,7 @@ class TaskStore:
 
 def keeps_child(task: Task, step: KeptStep) -> bool:
     """Return whether a step refers to a child, which then has to be kept with its task."""
-    is_released = task.state == DONE and step.is_own
+    is_released = step.child_version is not None or (task.state == DONE and step.is_own)
     return bool(step.child) and not (is_released or (step.state == OPEN and task.state in SETTLED))
 
 

@@ -1,6 +1,9 @@
-"""Says in words what a task is waiting for."""
+"""Says in words what a task is waiting for, and which of its steps a lookup shows."""
+
+from itertools import islice
 
 from protocols.tasks.messages import ASK, BEGIN, CALL, RECEIVE, SLEEP, UNDO
+from protocols.tasks.parameters import CALLS_CHECKED, STEPS_SHOWN
 from protocols.tasks.records import KeptStep
 from protocols.tasks.state.steps import is_undo
 from protocols.tasks.state.task import UNDECIDED, Task
@@ -39,3 +42,12 @@ def awaited_steps(task: Task) -> list[KeptStep]:
         return []
     places = [place for place in steps.awaited if place in steps.open] or list(steps.open)
     return [steps.by_place[place] for place in places if place != UNDO]
+
+
+def shown_places(task: Task) -> tuple[str, ...]:
+    """Return the places of the steps that a lookup needs, or none if the history is short."""
+    steps = task.steps
+    if steps is None or len(steps) <= STEPS_SHOWN:
+        return ()
+    awaited = [step.place for step in awaited_steps(task)[:CALLS_CHECKED]]
+    return tuple(dict.fromkeys([*islice(reversed(steps.by_place), STEPS_SHOWN), *awaited]))

@@ -31,14 +31,21 @@ class Peeked(NamedTuple):
 
 
 def peek(
-    partition: Partition, task_id: str, is_whole: bool = False, with_input: bool = False
+    partition: Partition, task_id: str, with_steps: bool = False, with_input: bool = False
 ) -> Peeked | None:
-    """Return a paged-out task. Unless they are asked for, it lacks its steps and a large input."""
+    """Return a paged-out task. Unless they are asked for, it lacks its steps and a large input.
+
+    `with_steps` includes the input. Of a long history it reads only `PagedOut.shown`.
+    """
     paged_out = partition.index.paged_out(task_id)
     if paged_out is None:
         return None
     prefix = tables.prefix_of(task_id)
-    if is_whole:
+    if with_steps and paged_out.shown:
+        rows = dict(partition.rows_but_history(prefix))
+        for place in paged_out.shown:
+            rows.update(partition.rows.pieces(tables.step_key(prefix, place, is_letter=False)))
+    elif with_steps:
         rows = dict(partition.rows_of(task_id, paged_out))
     else:
         rows = dict(partition.rows.pieces(prefix + tables.HEAD))
@@ -68,9 +75,9 @@ def peek(
     return Peeked(task, paged_out, sum(map(len, values.values())))
 
 
-def peek_anywhere(partitions: LedPartitions, task: str, is_whole: bool = False) -> Peeked | None:
+def peek_anywhere(partitions: LedPartitions, task: str, with_steps: bool = False) -> Peeked | None:
     """Return a task that is paged out in any partition that is led here."""
-    found = (peek(each, task, is_whole) for each in partitions.by_number.values())
+    found = (peek(each, task, with_steps) for each in partitions.by_number.values())
     return next(filter(None, found), None)
 
 

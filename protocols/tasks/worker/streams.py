@@ -146,7 +146,7 @@ class Streams:
     def _stored(self, task_id: str) -> _Source | None:
         """Return the stored parts of a workflow that is led here and has no running attempt."""
         task = self._store.tasks.get(task_id)
-        if task is None and (peeked := peek_anywhere(self._partitions, task_id, is_whole=True)):
+        if task is None and (peeked := peek_anywhere(self._partitions, task_id, with_steps=True)):
             task = peeked.task
         if task is None or task.current is not None or task.steps is None or not task.steps.parts:
             return None

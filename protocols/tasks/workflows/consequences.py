@@ -21,8 +21,10 @@ from protocols.tasks.messages import (
     SLEEP,
     Step,
 )
+from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import StepsRecorded
 from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.state.apart import set_apart
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.people import PLACE, question_of
 from protocols.tasks.state.steps import Steps, ended_call
@@ -42,6 +44,7 @@ class Consequences:
 
     def __init__(
         self,
+        parameters: TaskParameters,
         store: TaskStore,
         outcomes: Outcomes,
         open_steps: OpenSteps,
@@ -50,6 +53,7 @@ class Consequences:
         promotion: Promotion,
         outbox: CustodianOutbox,
     ) -> None:
+        self._parameters = parameters
         self._store = store
         self._outcomes = outcomes
         self._open_steps = open_steps
@@ -135,7 +139,9 @@ class Consequences:
                 if task.is_unasked:
                     self._withdrawals.withdraw(parent, (step,), now)
                 else:
-                    self._open_steps.end(parent, ended_call(step, task, now.wall_ns), now)
+                    ended = ended_call(step, task, now.wall_ns)
+                    self._open_steps.end(parent, ended, now)
+                    set_apart(self._store, parent, ended, task, self._parameters.family_tasks)
         if steps is not None:
             self._close(task, steps)
         if task.state == DEAD:

@@ -60,7 +60,7 @@ class EndedSteps:
     def _details(self, steps: dict[str, KeptStep], catalogue: Catalogue) -> DetailsPage:
         accepted = self._kept.accepted
         task, wanted = _Called(self._kept.envelope, accepted.input), DetailsWanted(0, accepted.task)
-        return details_of(task, steps, wanted, self._children, catalogue)
+        return details_of(task, steps, wanted, self._children.get, catalogue)
 
     def _step(self, key: bytes, value: bytes) -> KeptStep:
         """Decode a step, and read the input and the result of its child."""

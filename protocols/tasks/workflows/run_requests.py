@@ -25,10 +25,12 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.placement.versions import LATEST, Versions
 from protocols.tasks.records import Envelope
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.steps import steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, RUNNING, UNDECIDED, WAITING, Task
+from protocols.tasks.stored.reading import peek
 from protocols.tasks.workflows.exports import check_history, check_workflow, page_of, revision_of
 from protocols.tasks.workflows.forks import Forks
 from protocols.tasks.workflows.open_steps import OpenSteps
@@ -43,6 +45,7 @@ class RunRequests:
     def __init__(
         self,
         store: TaskStore,
+        partitions: LedPartitions,
         catalogue: Catalogue,
         versions: Versions,
         open_steps: OpenSteps,
@@ -50,6 +53,7 @@ class RunRequests:
         outbox: CustodianOutbox,
     ) -> None:
         self._store = store
+        self._partitions = partitions
         self._open_steps = open_steps
         self._forks = forks
         self._catalogue = catalogue
@@ -65,14 +69,20 @@ class RunRequests:
             if isinstance(wanted, ExportWanted):
                 answer = RunAnswer(wanted.request, page=page_of(task, wanted, self._catalogue))
             elif isinstance(wanted, DetailsWanted):
-                steps = steps_of(task).by_place
-                details = details_of(task, steps, wanted, self._store.tasks, self._catalogue)
+                steps, child_of = steps_of(task).by_place, partial(self._read_child, task)
+                details = details_of(task, steps, wanted, child_of, self._catalogue)
                 answer = RunAnswer(wanted.request, details=details)
             else:
                 self._move(task, wanted, now)
         except Refused as error:
             answer = RunAnswer(wanted.request, error.kind, error.message[:MESSAGE_LIMIT])
         self._outbox.send(link, answer)
+
+    def _read_child(self, caller: Task, child: str) -> Task | None:
+        """Return a child with its input, without paging it in."""
+        task, led = self._store.tasks.get(child), self._partitions.by_number.get(caller.partition)
+        peeked = None if task or led is None else peek(led, child, with_input=True)
+        return task if peeked is None else peeked.task
 
     def fork(self, link: bytes, wanted: ForkWanted, task: Task, now: Now) -> None:
         """Answer a member's request to fork a task."""

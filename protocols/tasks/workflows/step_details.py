@@ -6,7 +6,7 @@ wherever they appear. Nothing is changed here.
 """
 
 import heapq
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import cache
 from typing import Protocol
 
@@ -33,6 +33,8 @@ from protocols.tasks.workflows.exports import PAGE_BYTES
 
 INPUT_SHOWN_BYTES = 4096
 """The largest input of a call that is sent with its step."""
+APART_BYTES = PAGE_BYTES // 512
+"""A child that is stored apart counts for this much of a page, because it has to be read."""
 MARKED_BYTES = 256 * 1024
 """The size of the marked values and their schemas from which all values are withheld."""
 
@@ -49,14 +51,17 @@ class Called(Protocol):
         """Its input, or `NIL` if that is no longer retained."""
 
 
+Find = Callable[[str], Called | None]
+
+
 def details_of(
     task: Called,
     by_place: Mapping[str, KeptStep],
     wanted: DetailsWanted,
-    tasks: Mapping[str, Called],
+    find: Find,
     catalogue: Catalogue,
 ) -> DetailsPage:
-    """Return a page of a task's steps. `tasks` has the task's children.
+    """Return a page of a task's steps. `find` returns a child by its id.
 
     Raises:
         Refused: UnknownStep.
@@ -77,7 +82,7 @@ def details_of(
         if size >= PAGE_BYTES:
             break
         step = by_place[place]
-        child = _child_of(step, tasks)
+        child = _child_of(step, find)
         is_shown = child is not None and len(child.input) <= INPUT_SHOWN_BYTES
         details.append(
             StepDetail(
@@ -86,7 +91,9 @@ def details_of(
             )
         )  # fmt: skip
         size += told_bytes(step) + len(details[-1].input)
-    marked = _marked_values(task, by_place, tasks, catalogue)
+        if child is not None and step.child_version is not None:
+            size += APART_BYTES + len(child.input)
+    marked = _marked_values(task, by_place, find, catalogue)
     return DetailsPage(wanted.task, tuple(details), len(later) - len(details), marked)
 
 
@@ -95,20 +102,20 @@ def _order(begun_wall_ns: int, place: str) -> tuple[int, int, str]:
     return begun_wall_ns, len(place), place
 
 
-def _child_of(step: KeptStep, tasks: Mapping[str, Called]) -> Called | None:
-    return tasks.get(step.child or step.source) if step.kind == CALL else None
+def _child_of(step: KeptStep, find: Find) -> Called | None:
+    return find(step.child or step.source) if step.kind == CALL else None
 
 
 def _marked_values(
     task: Called,
     by_place: Mapping[str, KeptStep],
-    tasks: Mapping[str, Called],
+    find: Find,
     catalogue: Catalogue,
 ) -> tuple[MarkedValue, ...] | None:
     """Return the values that have sensitive parts, or None if any value may be sensitive."""
     found: list[MarkedValue] = []
     size = 0
-    for schema, value in _values(task, by_place, tasks, catalogue):
+    for schema, value in _values(task, by_place, find, catalogue):
         if not schema:
             continue
         size += len(schema) + len(value or NIL)
@@ -121,7 +128,7 @@ def _marked_values(
 def _values(
     task: Called,
     by_place: Mapping[str, KeptStep],
-    tasks: Mapping[str, Called],
+    find: Find,
     catalogue: Catalogue,
 ) -> Iterator[tuple[bytes, msgspec.Raw | None]]:
     """Yield the values of a task, or None for a missing one, each after its schema if marked."""
@@ -139,10 +146,12 @@ def _values(
     for step in by_place.values():
         of_result = ALL_MARKED if step.fingerprint.startswith(SENSITIVE_VALUE) else b""
         if step.kind == CALL and (step.child or step.source):
-            child = _child_of(step, tasks)
-            version = "" if child is None else child.envelope.version
+            if (version := step.child_version) is None:
+                child = _child_of(step, find)
+                version = "" if child is None else child.envelope.version
             of_input, of_result = schemas_of(step.label, version)
-            yield of_input, _input_of(child)
+            if of_input:
+                yield of_input, _input_of(_child_of(step, find))
         if of_result and step.state == DONE:
             yield of_result, step.value
 

@@ -57,7 +57,7 @@ def drain(made, tasks):
 def loads(monkeypatch):
     """The tasks for which a family was paged in."""
     loaded, page_in = [], Loader.page_in
-    monkeypatch.setattr(Loader, "page_in", lambda *all_: loaded.append(all_[2]) or page_in(*all_))
+    monkeypatch.setattr(Loader, "page_in", lambda *a, **k: loaded.append(a[2]) or page_in(*a, **k))
     return loaded
 
 

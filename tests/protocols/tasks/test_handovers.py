@@ -57,7 +57,7 @@ def test_a_granted_claim_does_not_join_the_task_of_a_leadership_that_has_ended(m
 
 
 def test_a_handover_does_not_change_how_long_an_ended_task_is_kept():
-    made = founded(parameters=keeping(10 * SECOND_NS, resident_ns=SECOND_NS))
+    made = founded(parameters=keeping(10 * SECOND_NS, resident_ns=SECOND_NS, least_age_ns=1))
     (task,) = made.submit("a", spec(key="k"))
     made.run(5 * SECOND_NS)
     made.lead("b")

@@ -18,7 +18,8 @@ from tests.protocols.tasks.paged import in_memory, little_memory
 
 
 def test_everything_of_a_run_is_deleted_after_its_retention():
-    made = founded(hanging, parameters=keeping(5 * SECOND_NS, resident_ns=SECOND_NS))
+    parameters = keeping(5 * SECOND_NS, resident_ns=SECOND_NS, least_age_ns=SECOND_NS)
+    made = founded(hanging, parameters=parameters)
     flow = Attempt(made, *made.submit("w", spec("flow", "x" * 1000, tags=(("a", "b"),))))
     flow.begin(note("1"))
     Attempt(made, *made.answer("w", flow.call("2")).tasks).end()

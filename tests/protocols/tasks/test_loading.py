@@ -36,8 +36,8 @@ def slow_reading(monkeypatch):
 def test_no_step_reads_more_than_a_portion(made, tasks, monkeypatch):
     read, portions = Partition.read, []
 
-    def counted(self, rows):
-        found = read(self, rows)
+    def counted(self, rows, histories):
+        found = read(self, rows, histories)
         portions.append(len(found[0]))
         return found
 

@@ -12,6 +12,7 @@ from tests.protocols.tasks.handlers import ask, note, timed
 from tests.protocols.tasks.mesh import echo, failing, hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of
 from tests.protocols.tasks.paged import in_memory, is_paged_out, little_memory, suspended
+from tests.protocols.tasks.test_erasure import plan
 
 MEBIBYTE = 1024 * 1024
 
@@ -103,6 +104,35 @@ def test_a_backoff_that_was_paged_out_by_a_fast_clock_does_not_get_longer(fails_
         made.elect()
     made.run(12 * SECOND_NS)
     assert list(map(made.starts, tasks)) == [2] * 4
+
+
+def test_a_backoff_that_was_timed_anew_is_not_cut_short_by_the_next_load():
+    made = mesh(failing())
+    made.wall_ahead_ns = 3600 * SECOND_NS
+    tasks = made.submit("w", *[spec(backoff=(50_000, 1000, 50_000))] * 4)
+    made.run(2 * SECOND_NS)
+    made.wall_ahead_ns = 0
+    made.run(3 * SECOND_NS)
+    for task in tasks:
+        assert plan(made, task).refusal == "NotEnded"
+    made.run(3 * SECOND_NS)
+    assert list(map(made.starts, tasks)) == [1] * 4
+
+
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_a_clock_that_is_suddenly_ahead_deletes_nothing_for_a_minute(fails_over):
+    made = mesh()
+    (task,) = made.submit("w", spec())
+    made.run(100 * SECOND_NS)
+    if fails_over:
+        made.crash("a")
+    made.wall_ahead_ns = 40 * 86_400 * SECOND_NS
+    if fails_over:
+        made.elect()
+    made.run(50 * SECOND_NS)
+    assert made.is_recorded(task)
+    made.run(45 * SECOND_NS)
+    assert not made.is_recorded(task)
 
 
 def test_a_paged_out_task_can_be_cancelled():
