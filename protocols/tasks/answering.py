@@ -44,8 +44,7 @@ class Answering:
         partitions = self._custodian.partitions
         if type(message) is messages.FindTask and self._show_paged_out(link, message, now):
             return
-        is_ready = partitions.page_in(message.task, message.partition, now, can_wait=True)
-        found = partitions.look_for(message.task, message.partition) if is_ready else PENDING
+        found = partitions.locate(message.task, message.partition, now, can_wait=True)
         if not isinstance(found, Task):
             if found == NOT_HERE and message.partition in partitions.loading:
                 found = PENDING
@@ -82,7 +81,7 @@ class Answering:
             case messages.ExportWanted() | messages.DetailsWanted() | messages.MoveWanted():
                 custodian.run_requests.answer(link, message, task, now)
             case messages.ForkWanted():
-                custodian.partitions.page_in_descendants(task, now, with_apart=True)
+                custodian.partitions.page_in_descendants(task, now)
                 custodian.run_requests.fork(link, message, task, now)
             case messages.EraseWanted():
                 custodian.erasure.answer(link, message, task, now)

@@ -111,7 +111,10 @@ class Forwarded:
         must_load = led is None or led.index.may_have_any(ids)
         for index, task in enumerate(ids):
             if must_load:
-                found = self._partitions.locate(task, partition, now, must_confirm=False)
+                # Several long histories could push each other out of memory while they wait.
+                found = self._partitions.locate(
+                    task, partition, now, must_confirm=False, can_wait=len(ids) == 1
+                )
             else:
                 found = self._partitions.look_for(task, partition, must_confirm=False)
             if isinstance(found, Task):

@@ -878,6 +878,7 @@ class EraseTold(msgspec.Struct, frozen=True, array_like=True):
         key: The caller's idempotency key of the run itself.
         keys: How many of the tasks have such a key.
         wait_ms: How long it will still be refused.
+        is_partial: The run is too large for one request, which has seen or erased only a part.
     """
 
     accepted_wall_ns: CountField
@@ -886,6 +887,7 @@ class EraseTold(msgspec.Struct, frozen=True, array_like=True):
     key: KeyField
     keys: CountField
     wait_ms: CountField
+    is_partial: bool = False
 
 
 class TasksErased(Message, frozen=True, array_like=True, tag="tasks.erased-tasks"):

@@ -152,11 +152,12 @@ class KeptStep(msgspec.Struct, frozen=True, array_like=True):
     source: str = ""
     """The id of the message that it took, or of the child that it had before it was withdrawn."""
     is_repeatable: bool | None = None
-    """Whether a function may run again. None if an earlier release recorded it."""
+    """Whether a function, or a call whose child is stored apart, may run again. None for a function
+    that an earlier release recorded."""
     is_inherited: bool = False
     """A fork took it from its original. The `source` of such a call is the original's child."""
     child_version: str | None = None
-    """The version that a call's child ran, if that child is stored apart (`state/apart.py`)."""
+    """The version that a call's child ran, if that child is stored apart (`workflows/apart.py`)."""
 
 
 class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):

@@ -124,7 +124,7 @@ class Erasers:
             refusal = "no answer" if event.answer is None else event.answer.refusal
             world.coverage[f"an erasure fails: {refusal}"] += 1
             self._plan(world, wanted.task)
-        elif wanted.is_dry_run:
+        elif wanted.is_dry_run or told.is_partial:
             erase = EraseWanted(0, wanted.task, told.accepted_wall_ns)
             world.after(0, partial(self._ask, world, erase))
         else:

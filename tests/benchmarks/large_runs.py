@@ -4,9 +4,10 @@ import contextlib
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from itertools import chain
 from pathlib import Path
 
-from mesh.client import Client
+from mesh.client import Client, Handle
 from mesh.local.errors import Refused
 from tests.benchmarks.backlog import PEERS
 from tests.benchmarks.figures import Figure, local_mesh
@@ -31,11 +32,14 @@ async def double(number: int) -> int:
 @agent.workflow(slots=256)
 async def large(ctx: Context, steps: int = 0, children: int = 0) -> str:
     """Takes its steps and calls its children, a hundred at a time, and waits for a message."""
+    if ctx.state:
+        return "done"
     for _ in range(steps // 100):
         await ctx.gather(*[ctx.step(double, number) for number in range(100)])
     for _ in range(children // 100):
         await ctx.map("work", [{"number": number} for number in range(100)])
-    return await ctx.receive("go")
+    message = await ctx.receive("go")
+    return ctx.go_on("renewed") if message == "renew" else message
 '''
 OTHERS = 2000
 """This many small workflows push the large one out of its leader's memory."""
@@ -53,14 +57,13 @@ def run(steps: int = 10_000) -> Iterator[Figure]:
             pinging(folder) as pauses,
         ):
             for kind in ("steps", "children"):
-                for phase in _life(client, kind, steps):
+                for phase in chain(_life(client, kind, steps), _removals(client, kind, steps)):
                     yield from pauses(f"while a run of {steps:,} {kind} {phase}")
 
 
 def _life(client: Client, kind: str, count: int) -> Iterator[str]:
     """Take a workflow through its life, and yield the name of each phase at its end."""
-    large = client.submit("large", **{kind: count})
-    _until(lambda: client.task(large.id)["steps"] > count)
+    large = _waiting(client, kind, count)
     yield "runs"
     others = client.submit_many("large", [{}] * OTHERS)
     time.sleep(SUSPENDED_S)
@@ -81,6 +84,30 @@ def _life(client: Client, kind: str, count: int) -> Iterator[str]:
         _until(lambda: not client.task(large.id))
     time.sleep(2)
     yield "expires"
+
+
+def _removals(client: Client, kind: str, count: int) -> Iterator[str]:
+    """Fork and erase one workflow, let another continue as new, and yield as `_life` does."""
+    erased, renewed = (_waiting(client, kind, count) for _ in range(2))
+    client.send(erased.id, "go", "done")
+    assert erased.result() == "done"
+    time.sleep(2)
+    yield "runs again"
+    client.fork(erased.id, "1", dry_run=True)
+    yield "has a fork planned"
+    assert client.erase(erased.id)["tasks"] == 1 + count * (kind == "children")
+    time.sleep(2)
+    yield "is erased"
+    client.send(renewed.id, "go", "renew")
+    assert renewed.result() == "done"
+    time.sleep(2)
+    yield "continues as new"
+
+
+def _waiting(client: Client, kind: str, count: int) -> Handle:
+    large = client.submit("large", **{kind: count})
+    _until(lambda: client.task(large.id)["steps"] > count)
+    return large
 
 
 def _until(is_done: Callable[[], bool]) -> None:

@@ -70,7 +70,8 @@ class ErasureService:
                     wait_ms * MILLISECOND_NS,
                 )
             for task, part in reversed(parts.items()):
-                await self._erase(task, part)
+                count = await self._erase(task, part)
+                parts[task] = msgspec.structs.replace(part, tasks=max(part.tasks, count))
         key = parts[asked.task].key
         is_fork = FORK_KEY.match(key) is not None  # No caller has submitted that key.
         return {
@@ -111,24 +112,37 @@ class ErasureService:
                 raise Refused(error.kind, text) from None
             await self._add_parts_below(view.task, parts)
 
-    async def _erase(self, task: str, plan: EraseTold) -> None:
-        """Erases one part. A call that was submitted again after a failure may have two copies."""
+    async def _erase(self, task: str, plan: EraseTold) -> int:
+        """Erases one part, and returns how many tasks its leader has reported as erased.
+
+        A call that was submitted again after a failure may have two copies.
+        """
+        count = 0
         while True:
-            try:
-                await self._ask(EraseWanted(0, task, plan.accepted_wall_ns))
-            except Refused as error:
-                if error.kind != "UnknownTask":  # Otherwise only the first answer was lost.
-                    raise
+            count = max(count, await self._erase_copy(task, plan))
             if plan.key:
-                return  # No local store has the id of a caller's key.
+                return count  # No local store has the id of a caller's key.
             try:
                 erased, plan = plan, await self._plan(task)
             except Refused as error:
                 if error.kind in ("UnknownTask", UNAVAILABLE):
-                    return
+                    return count
                 raise
             if plan == erased:
                 raise Refused("OutcomeUnknown", f"task {task} is still there: erase it again")
+
+    async def _erase_copy(self, task: str, plan: EraseTold) -> int:
+        """Erases one copy, a portion at a time if it is large, and counts the tasks."""
+        count = 0
+        try:
+            while told := (await self._ask(EraseWanted(0, task, plan.accepted_wall_ns))).erased:
+                count += told.tasks
+                if not told.is_partial:
+                    break
+        except Refused as error:
+            if error.kind != "UnknownTask":  # Otherwise only the first answer was lost.
+                raise
+        return count
 
 
 def _store_of(view: TaskView) -> int | bytes:

@@ -3,6 +3,9 @@
 A child that another run refers to stays, with its own descendants. Descendants that live in
 another partition or local store are not seen here, and the asking peer erases them separately.
 
+If many descendants are stored apart (`workflows/apart.py`), a request erases only a portion of
+these, and the asking peer repeats it. The run itself goes last, so that a repetition finds it.
+
 A dry run names the time at which the run was accepted, and the request itself has to repeat it.
 So a request that arrives twice never erases a later task with the same idempotency key.
 
@@ -14,6 +17,7 @@ run with a caller's key is therefore not erased before the shortest retention ha
 next task with that key could be given the erased result.
 """
 
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from protocols.errors import Refused
@@ -35,12 +39,34 @@ from protocols.tasks.replication.index import parsed
 from protocols.tasks.state.steps import steps_of
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.tasks.stored.facets import children_range
+from protocols.tasks.workflows.apart import weight_of
 
 if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
 
 FAMILIES_LIMIT = 2000
 """How many paged-out families one request loads, besides those that the run's steps refer to."""
+PORTION_PER_TASK = 2
+"""One request erases this many tasks that are stored apart for each of the `resident_tasks`."""
+
+
+@dataclass
+class _Run:
+    """What one request has found of a run.
+
+    Attributes:
+        seen: The tasks that are to be erased, the run itself first.
+        ready: Those of them whose descendants have all been seen.
+        called: The children of these tasks, including shared ones.
+        unseen: How many children that are stored apart were not loaded.
+        weight: What those that are ready have cost to load, counted in tasks.
+    """
+
+    seen: dict[str, Task] = field(default_factory=dict)
+    ready: list[Task] = field(default_factory=list)
+    called: list[str] = field(default_factory=list)
+    unseen: int = 0
+    weight: float = 0
 
 
 class Erasure:
@@ -73,23 +99,23 @@ class Erasure:
             raise Refused("UnknownTask", "it is gone, and its id belongs to a later task by now")
         if top.state in UNDECIDED:
             raise _not_ended("it", top)
-        children = self._descendants(top, now)
-        if children is None:
+        run = _Run()
+        is_whole = self._gather(top, run, now)
+        if is_whole is None:
             return None
-        erased = self._unshared(top, children)
-        self._check(top, erased)
+        erased = run.seen
         keyed = [task for task in erased.values() if _has_callers_key(task)]
         ended = max([task.settled_wall for task in keyed if task.attempts], default=0)
         wait_ns = max(0, ended + self._parameters.least_age_ns - now.wall_ns) if ended else 0
         kept = [task.envelope.stands_for for task in erased.values() if task.envelope.stands_for]
-        kept += [child for task in erased.values() for child in self._called(task, children[task])]
         told = EraseTold(
             top.accepted_wall,
-            len(erased),
-            tuple([task for task in dict.fromkeys(kept) if task not in erased][:BATCH_LIMIT]),
+            len(erased) + run.unseen if wanted.is_dry_run else len(run.ready),
+            tuple([t for t in dict.fromkeys(kept + run.called) if t not in erased][:BATCH_LIMIT]),
             top.key if top in keyed else "",
             len(keyed),
             -(-wait_ns // MILLISECOND_NS),
+            is_partial=not is_whole,
         )
         if wanted.is_dry_run:
             return told
@@ -99,21 +125,57 @@ class Erasure:
                 "it has an idempotency key, and workers may still remember its result: try again "
                 f"in {-(-wait_ns // SECOND_NS)} s",
             )
-        self._remove(list(erased.values()), now)
+        self._remove(list(erased.values()) if is_whole else run.ready, now)
         return told
 
     # What is erased.
 
-    def _descendants(self, top: Task, now: Now) -> dict[Task, list[Task]] | None:
-        """Load a run, and return the children of each member. None if that has to wait."""
+    def _gather(self, top: Task, run: _Run, now: Now) -> bool | None:
+        """Add a task and its unshared descendants to a run, or a portion of those stored apart.
+
+        Returns:
+            Whether that is all of them, or None if loading has to wait.
+        """
+        apart: dict[Task, list[str]] = {}
+        if (children := self._descendants(top, apart, now)) is None:
+            return None
+        erased = self._unshared(top, children)
+        self._check(top, erased, is_below=bool(run.seen))
+        run.seen |= erased
+        run.called += [child for t in erased.values() for child in self._called(t, children[t])]
+        left = [child for task in erased.values() for child in apart[task]]
+        run.unseen += len(left)
+        for child in left:
+            if run.weight >= PORTION_PER_TASK * self._parameters.resident_tasks:
+                return False
+            run.unseen -= 1
+            if not self._partitions.page_in(child, top.partition, now):
+                return None
+            task = self._store.tasks.get(child)
+            if task and child not in run.seen and not (is_whole := self._gather(task, run, now)):
+                return is_whole
+        run.ready += erased.values()
+        run.weight += sum([weight_of(task) for task in erased.values()])
+        return True
+
+    def _descendants(
+        self, top: Task, apart: dict[Task, list[str]], now: Now
+    ) -> dict[Task, list[Task]] | None:
+        """Load a run, and return the children of each member. None if that has to wait.
+
+        The paged-out children that are stored apart are not loaded, but noted in `apart`.
+        """
         store, led = self._store, self._partitions.by_number.get(top.partition)
         children: dict[Task, list[Task]] = {top: []}
         members, families = [top], 0
         for task in members:
             entries = led.rows.all_before_step(children_range(task.id) + b"\0") if led else ()
-            called = {step.child for step in steps_of(task).by_place.values()}
-            for child in [parsed(key, 2)[1] for key, _ in entries]:
-                families += child not in store.tasks and child not in called
+            steps = steps_of(task).by_place.values()
+            is_apart = {step.child for step in steps if step.child_version is not None}
+            stored = [parsed(key, 2)[1] for key, _ in entries]
+            apart[task] = [each for each in stored if each in is_apart and each not in store.tasks]
+            for child in [each for each in stored if each not in is_apart]:
+                families += child not in store.tasks
                 if families > FAMILIES_LIMIT:
                     raise Refused(
                         "TooLarge",
@@ -143,7 +205,8 @@ class Erasure:
 
     def _called(self, task: Task, children: list[Task]) -> list[str]:
         """Return a task's children, and the shared ones of which it has only copied the results."""
-        copied = [step.child for step in steps_of(task).by_place.values() if step.is_own]
+        steps = steps_of(task).by_place.values()
+        copied = [step.child for step in steps if step.is_own and step.child_version is None]
         stored = [child for child in copied if self._partitions.has(child, task.partition)]
         return [child.id for child in children] + stored
 
@@ -165,8 +228,8 @@ class Erasure:
         askers = self._store.askers.get(task.id, ())
         return next((asker for asker, place in askers if place and asker not in erased), "")
 
-    def _check(self, top: Task, erased: dict[str, Task]) -> None:
-        if caller := self._other_caller(top, erased):
+    def _check(self, top: Task, erased: dict[str, Task], is_below: bool) -> None:
+        if not is_below and (caller := self._other_caller(top, erased)):
             raise Refused(
                 "PartOfRun", f"it is a step of the task {caller}: erase that task instead"
             )

@@ -99,10 +99,15 @@ class LedPartitions:
         return is_here or self.paged_out(task_id, partition) is not None
 
     def locate(
-        self, task_id: str, partition: int, now: Now, must_confirm: bool = True
+        self,
+        task_id: str,
+        partition: int,
+        now: Now,
+        must_confirm: bool = True,
+        can_wait: bool = False,
     ) -> Task | int:
         """Page a task in if that is needed, and then find it as `look_for` does."""
-        is_ready = self.page_in(task_id, partition, now)
+        is_ready = self.page_in(task_id, partition, now, can_wait)
         return self.look_for(task_id, partition, must_confirm) if is_ready else PENDING
 
     def look_for(self, task_id: str, partition: int, must_confirm: bool = True) -> Task | int:
@@ -143,17 +148,17 @@ class LedPartitions:
             above = self._store.tasks.get(parent)
             parent = "" if above is None else above.envelope.parent
 
-    def page_in_descendants(self, top: Task, now: Now, with_apart: bool = False) -> None:
+    def page_in_descendants(self, top: Task, now: Now) -> None:
         """Load the tasks that a task's steps have called, even those that they have given up.
 
-        The children that are stored apart can be very many, and are left out unless wanted.
+        The children that are stored apart can be very many, and are left out.
         """
         tasks, seen = self._store.tasks, {"", top.id}
         left = [] if top.partition == LOCAL else [top]
         while left:
             steps = left.pop().steps
             for step in () if steps is None else tuple(steps.by_place.values()):
-                is_wanted = step.kind == CALL and (with_apart or step.child_version is None)
+                is_wanted = step.kind == CALL and step.child_version is None
                 child = (step.child or step.source) if is_wanted else ""
                 if child not in seen and self.page_in(child, top.partition, now):
                     seen.add(child)

@@ -116,9 +116,11 @@ def unrepeatable(steps: list[KeptStep], tasks: Mapping[str, Task]) -> Iterator[s
     seen: set[str] = set()
     for where, its_steps in waiting:
         for step in its_steps:
-            if _is_forward(step.place) and not is_repeatable(step):
-                yield f"{step.label} at place {step.place}{where}"
-            child = tasks.get(step.child or step.source) if step.kind == CALL else None
+            is_apart = step.child_version is not None
+            if (is_apart or _is_forward(step.place)) and not is_repeatable(step):
+                yield f"{'a step of ' * is_apart}{step.label} at place {step.place}{where}"
+            is_tied = step.kind == CALL and not is_apart
+            child = tasks.get(step.child or step.source) if is_tied else None
             if child is not None and child.id not in seen:
                 seen.add(child.id)
                 waiting.append((f" of task {child.id}", [*steps_of(child).by_place.values()]))

@@ -4,7 +4,7 @@ import pytest
 
 from protocols.machine import SECOND_NS
 from protocols.tasks import commands, events
-from protocols.tasks.messages import ANEW, AWAY, BEGIN, DetailsWanted, ForkWanted, Step
+from protocols.tasks.messages import ANEW, AWAY, BEGIN, DetailsWanted, EraseWanted, ForkWanted, Step
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.index import Index
 from tests.protocols.tasks.attempt import Attempt
@@ -112,6 +112,7 @@ def test_a_fork_warns_of_an_unrepeatable_step_of_such_a_child():
     flow.end()
     made.run(3 * SECOND_NS)
     assert answered(made, ForkWanted(0, flow.task, "1", "k"), "w").answer.refusal == "Unrepeatable"
+    assert in_memory(made) == 1
 
 
 def test_such_a_child_is_erased_with_its_run_and_not_alone(monkeypatch):
@@ -121,8 +122,33 @@ def test_such_a_child_is_erased_with_its_run_and_not_alone(monkeypatch):
     flow.end()
     made.run(3 * SECOND_NS)
     assert plan(made, children[0]).refusal == "PartOfRun"
-    assert erase(made, flow.task).erased.tasks == 4
-    assert known(made) == set()
+    assert plan(made, flow.task).erased.tasks == 4
+    made.run(3 * SECOND_NS)
+    wanted = EraseWanted(0, flow.task, made.view(flow.task).accepted_wall_ns)
+    first = answered(made, wanted, "w").answer.erased
+    assert (first.tasks, first.is_partial, known(made)) == (2, True, {flow.task, children[2]})
+    made.lead("b")
+    second = answered(made, wanted, "w").answer.erased
+    assert (second.tasks, second.is_partial, known(made)) == (2, False, set())
+
+
+def test_an_erasure_reaches_what_such_a_child_has_let_go_and_spares_a_shared_child():
+    made = mesh()
+    flow, other = (Attempt(made, *made.submit("w", spec("flow"))) for _ in range(2))
+    shared = child_of(made, flow, "1", key="shared")
+    below = child_of(made, shared, "1")
+    other.call("1", key="shared")
+    child = Attempt(
+        made, *made.answer("w", flow.peer.call(flow.job, spec("flow", place="2"))).tasks
+    )
+    for place in "123":
+        child_of(made, child, place).end()
+    child.end(ANEW)
+    for attempt in (Attempt(made, child.task), below, shared, flow, other):
+        attempt.end()
+    made.run(3 * SECOND_NS)
+    assert not erase(made, flow.task).erased.is_partial
+    assert known(made) == {other.task, shared.task, below.task}
 
 
 def test_a_shared_child_is_not_listed_under_the_erased_run_that_started_it():
