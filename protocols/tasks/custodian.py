@@ -169,8 +169,9 @@ class Custodian:
         self.stopping = Stopping(parameters, store, self.attempts, self.followers)
         withdrawals = Withdrawals(store, self.attempts, open_steps, self.stopping, outbox)
         self.consequences = Consequences(
-            parameters, store, outcomes, open_steps, self.stopping, withdrawals, promotion, outbox
-        )
+            parameters, store, partitions, outcomes, open_steps, self.stopping, withdrawals,
+            promotion, outbox,
+        )  # fmt: skip
         self.register_rows = RegisterRows(leaders, partitions, outbox)
         self.settlements = UncommittedSettlements(outbox)
         registers = Registers(leaders, rng, outbox)

@@ -1,4 +1,4 @@
-"""Erases an ended run on request: the task and its descendants, in one commit or journal record.
+"""Erases an ended run on request: the task and its descendants, usually in one commit or record.
 
 A child that another run refers to stays, with its own descendants. Descendants that live in
 another partition or local store are not seen here, and the asking peer erases them separately.
@@ -35,11 +35,9 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import TasksErasedRecorded
-from protocols.tasks.replication.index import parsed
-from protocols.tasks.state.steps import steps_of
+from protocols.tasks.state.steps import children_apart, steps_of, weight_of
 from protocols.tasks.state.task import UNDECIDED, Task
-from protocols.tasks.stored.facets import children_range
-from protocols.tasks.workflows.apart import weight_of
+from protocols.tasks.stored.reading import paged_out_children
 
 if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
@@ -169,10 +167,8 @@ class Erasure:
         children: dict[Task, list[Task]] = {top: []}
         members, families = [top], 0
         for task in members:
-            entries = led.rows.all_before_step(children_range(task.id) + b"\0") if led else ()
-            steps = steps_of(task).by_place.values()
-            is_apart = {step.child for step in steps if step.child_version is not None}
-            stored = [parsed(key, 2)[1] for key, _ in entries]
+            stored = [*paged_out_children(led, task.id)] if led else []
+            is_apart = children_apart(task)
             apart[task] = [each for each in stored if each in is_apart and each not in store.tasks]
             for child in [each for each in stored if each not in is_apart]:
                 families += child not in store.tasks

@@ -698,7 +698,7 @@ class Outcomes:
         last = task.history[-1]
         if (ahead := last.ended_wall - now.wall_ns) > 0:
             left = max(0, left - ahead)
-            last.started_wall, last.ended_wall = last.started_wall - ahead, now.wall_ns
+            last.ended_wall = now.wall_ns  # Or the next load would shorten the wait again.
         task.due_wall = now.wall_ns + left
         self._timers.retry(now.monotonic_ns + left, task)
         return True

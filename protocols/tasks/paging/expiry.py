@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.ids import drawn_hint
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.replication.deletion import AT_ONCE
 from protocols.tasks.replication.index import ENDED, entry_key, parsed
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
@@ -45,8 +46,15 @@ class Expiry:
         policy = max(map(self._policy_of, tops), key=self._age_ns)
         if any(task.key and not drawn_hint(task.key) for task in family):
             policy += KEYED
+        elif any(map(self._has_lost_caller, tops)):
+            return entry_key(AT_ONCE, family[0].id, 0), 0
         ended = max([task.settled_wall for task in family])
         return entry_key(ENDED + policy, family[0].id, ended), ended + self._age_ns(policy)
+
+    def _has_lost_caller(self, task: Task) -> bool:
+        """Return whether a task is stored apart, and was in memory when its caller was deleted."""
+        is_apart = bool(task.account.called_at)
+        return is_apart and not self._partitions.has(task.envelope.parent, task.partition)
 
     def _policy_of(self, task: Task) -> bytes:
         envelope = task.envelope

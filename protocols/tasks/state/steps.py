@@ -51,6 +51,8 @@ BUSY_NS = 100 * MILLISECOND_NS
 """How long a caller waits before it retries a step or message that was refused as `Busy`."""
 STEP_BYTES = 64
 """The size of a step in a message, apart from its texts and value."""
+STEPS_LIKE_A_TASK = 8
+"""Loading this many steps takes about as long as loading one task."""
 OWN_FUNCTION = (BEGIN, NOTE)
 """The two kinds that record a function which the handler runs itself: its start and its end."""
 _BODIES: dict[str, msgspec.msgpack.Decoder[Call | Noted | Question | int | None]] = {
@@ -272,6 +274,16 @@ def ended_call(step: KeptStep, child: "Task", wall: int) -> KeptStep:
 def steps_of(task: "Task") -> Steps:
     """Return the steps of a task, or a new empty `Steps` that is not attached to it yet."""
     return Steps() if task.steps is None else task.steps
+
+
+def weight_of(task: "Task") -> float:
+    """Return what it costs to load a task with its steps, counted in tasks."""
+    return 1 + len(task.steps or ()) / STEPS_LIKE_A_TASK
+
+
+def children_apart(task: "Task") -> set[str]:
+    """Return the children that are stored apart from a task."""
+    return {s.child for s in steps_of(task).by_place.values() if s.child_version is not None}
 
 
 def is_fresh(place: str) -> bool:

@@ -13,6 +13,7 @@ from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.snapshots import stored_steps
 from protocols.tasks.state.task import SETTLED, Task, restore_history, restore_outcome
+from protocols.tasks.stored.facets import children_range
 
 if TYPE_CHECKING:
     from protocols.tasks.placement.scheduler import Pool
@@ -73,6 +74,12 @@ def peek(
     task.attempts_before, task.refusals = kept.attempts_before, kept.refusals
     task.redriven_wall, task.due_wall = kept.redriven_wall_ns, kept.due_wall_ns
     return Peeked(task, paged_out, sum(map(len, values.values())))
+
+
+def paged_out_children(partition: Partition, task: str) -> Iterator[str]:
+    """Yield the children of a task that were paged out before this step."""
+    entries = partition.rows.all_before_step(children_range(task) + b"\0")
+    return (parsed(key, 2)[1] for key, _ in entries)
 
 
 def peek_anywhere(partitions: LedPartitions, task: str, with_steps: bool = False) -> Peeked | None:

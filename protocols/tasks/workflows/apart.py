@@ -6,48 +6,40 @@ being the child's asker. The child notes the place of that step instead, and is 
 erased on its own while the step is there (`Partition.is_called_at`). It is deleted with that step.
 The step also notes whether a fork may repeat the call, so that no fork has to load the child.
 
-Nothing with an idempotency key is stored apart, because other runs could join it. So such families
-form trees, and each belongs to one caller.
+Only what can never change again is stored apart. Another run could join a task with an idempotency
+key, and a redrive could reopen a failed one. So such families form trees, each below one caller.
 """
 
 from msgspec.structs import replace
 
-from protocols.tasks.ids import LOCAL
-from protocols.tasks.messages import CALL, DONE
+from protocols.tasks.lifecycle.redrive_plan import has_undo_left
+from protocols.tasks.messages import DONE
 from protocols.tasks.records import KeptStep
-from protocols.tasks.state.steps import steps_of
+from protocols.tasks.replication.partition import Partition
+from protocols.tasks.state.steps import children_apart, steps_of, weight_of
 from protocols.tasks.state.store import TaskStore, keeps_child
-from protocols.tasks.state.task import SETTLED, Task
+from protocols.tasks.state.task import DEAD, FAILED, SETTLED, Task
+from protocols.tasks.stored.reading import paged_out_children
 from protocols.tasks.workflows.fork_plan import unrepeatable
 
-STEPS_LIKE_A_TASK = 8
-"""Loading this many steps takes about as long as loading one task."""
 
-
-def set_apart(store: TaskStore, caller: Task, step: KeptStep, child: Task, most: int) -> None:
+def set_apart(
+    store: TaskStore, partition: Partition, caller: Task, step: KeptStep, child: Task, most: int
+) -> None:
     """Separate a child whose call has just ended, if its family could reach `most` tasks.
 
     Each of the caller's steps may tie an equal share of `most` to it.
     """
     asker, steps = (caller.id, step.place), steps_of(caller)
-    if (
-        child.state != DONE
-        or caller.partition == LOCAL
-        or tuple(store.askers[child.id]) != (asker,)
-    ):
+    if child.state != DONE or tuple(store.askers[child.id]) != (asker,):
         return
     is_large = child.envelope.parent == caller.id and _is_over(store, child, most / len(steps))
-    if is_large and _is_closed(store, child):
+    if is_large and _is_closed(store, partition, child):
         is_repeatable = not any(unrepeatable([step], store.tasks))
         version = child.envelope.version
         steps.change(replace(step, is_own=True, child_version=version, is_repeatable=is_repeatable))
         child.account = replace(child.account, called_at=step.place)
         store.unask(child.id, asker)
-
-
-def weight_of(task: Task) -> float:
-    """Return what it costs to load a task with its steps, counted in tasks."""
-    return 1 + len(task.steps or ()) / STEPS_LIKE_A_TASK
 
 
 def _is_over(store: TaskStore, top: Task, share: float) -> bool:
@@ -64,16 +56,27 @@ def _is_over(store: TaskStore, top: Task, share: float) -> bool:
     return False
 
 
-def _is_closed(store: TaskStore, top: Task) -> bool:
-    """Return whether a task and its descendants have all ended, have no key, and can be seen."""
+def _is_closed(store: TaskStore, partition: Partition, top: Task) -> bool:
+    """Return whether a task and all its descendants have ended for good, and none has a key."""
     tasks, seen = [top], {top.id}
     for task in tasks:
-        if task.key or task.envelope.stands_for or task.state not in SETTLED:
+        if task.key or task.envelope.stands_for or not _is_final(task):
             return False
-        steps = steps_of(task).by_place.values()
-        if any(s.kind == CALL and s.source and s.source not in store.tasks for s in steps):
-            return False  # A call that it gave up may have had a step that is not repeatable.
+        if task.steps is not None and _has_unseen_child(partition, task):
+            return False
         children = [child for child in store.children.get(task.id, ()) if child not in seen]
         seen.update(children)
         tasks += filter(None, map(store.tasks.get, children))
     return True
+
+
+def _is_final(task: Task) -> bool:
+    """Return whether a task has ended, and cannot be redriven by itself."""
+    has_failed = task.state == DEAD or (task.state == FAILED and task.envelope.is_workflow)
+    return task.state in SETTLED and not (has_failed or has_undo_left(task))
+
+
+def _has_unseen_child(partition: Partition, task: Task) -> bool:
+    """Return whether a child is paged out that is not known to be closed."""
+    apart = children_apart(task)
+    return any(child not in apart for child in paged_out_children(partition, task.id))

@@ -23,6 +23,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import StepsRecorded
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.people import PLACE, question_of
@@ -46,6 +47,7 @@ class Consequences:
         self,
         parameters: TaskParameters,
         store: TaskStore,
+        partitions: LedPartitions,
         outcomes: Outcomes,
         open_steps: OpenSteps,
         stopping: Stopping,
@@ -55,6 +57,7 @@ class Consequences:
     ) -> None:
         self._parameters = parameters
         self._store = store
+        self._partitions = partitions
         self._outcomes = outcomes
         self._open_steps = open_steps
         self._stopping = stopping
@@ -141,7 +144,9 @@ class Consequences:
                 else:
                     ended = ended_call(step, task, now.wall_ns)
                     self._open_steps.end(parent, ended, now)
-                    set_apart(self._store, parent, ended, task, self._parameters.family_tasks)
+                    if led := self._partitions.by_number.get(parent.partition):
+                        most = self._parameters.family_tasks
+                        set_apart(self._store, led, parent, ended, task, most)
         if steps is not None:
             self._close(task, steps)
         if task.state == DEAD:
