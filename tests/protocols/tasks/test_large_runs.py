@@ -227,15 +227,16 @@ def test_the_children_of_a_long_run_are_looked_at_ever_more_rarely(monkeypatch):
     assert (len(moves), is_paged_out(made, *children)) == (4, True)
 
 
-def test_a_child_with_a_dead_letter_below_it_stays_in_the_family():
+def test_a_child_with_a_failed_workflow_below_it_stays_in_the_family():
     made = mesh()
     flow = Attempt(made, *made.submit("w", spec("flow")))
     child = child_of(made, flow, "1")
-    below = child_of(made, child, "1", retries=0)
+    request = child.peer.call(child.job, spec("flow", place="1", retries=0))
+    below = Attempt(made, *made.answer("w", request).tasks)
     below.end("failed", error_kind="Oops")
     child.end()
     made.run(3 * SECOND_NS)
-    assert (made.view(below.task).state, in_memory(made)) == ("dead", 3)
+    assert (made.view(below.task).state, in_memory(made)) == ("failed", 3)
 
 
 def test_a_child_whose_own_child_is_paged_out_unchecked_stays_in_the_family():
