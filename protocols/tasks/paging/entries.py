@@ -57,8 +57,8 @@ def describe(
         0 if steps is None else len(steps),
         0 if steps is None else steps.size,
         steps is not None and has_undo_left(task),
-        shown_places(task),
-        () if at else _callers_of(family),
+        () if steps is None else shown_places(task),
+        _callers_of(family) if not at and (others or envelope.parent) else (),
     )
 
 

@@ -377,6 +377,8 @@ class Pager:
         due = due_wall(family) if is_idle else NEVER
         if not is_idle or self._must_stay(family, due, now):
             self._keep(family, self._busy, now.monotonic_ns)
+        elif len(family) == 1 and not task.history:
+            self._page_out(family, due, now)  # Only attempts give a task a reason to linger.
         elif not is_forced and self._is_abandoned(family, now):
             self._keep(family, self._given_up, now.monotonic_ns)
         elif not is_forced and now.wall_ns < cached_until_wall(family):
