@@ -92,7 +92,7 @@ def _removals(client: Client, kind: str, count: int) -> Iterator[str]:
     client.send(erased.id, "go", "done")
     assert erased.result() == "done"
     time.sleep(2)
-    yield "runs again"
+    yield "runs twice"
     client.fork(erased.id, "1", dry_run=True)
     yield "has a fork planned"
     assert client.erase(erased.id)["tasks"] == 1 + count * (kind == "children")
