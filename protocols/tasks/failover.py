@@ -14,7 +14,7 @@ from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.rows import Rows, RowsOf
-from protocols.tasks.replication.tables import Row, StoredTask
+from protocols.tasks.replication.tables import LETTER, STEP, Row, StoredTask
 from protocols.tasks.state.task import UNDECIDED
 
 
@@ -71,7 +71,7 @@ class _Loading:
             if len(rows) >= self._portion or size > PORTION_BYTES:
                 return None
             rows.append(row)
-            size += len(row[1])
+            size += len(row[1]) if row[0].startswith((prefix + LETTER, prefix + STEP)) else 0
         return rows
 
     def _take(self, rows: list[Row], histories: list[HistoryReader]) -> None:
