@@ -37,6 +37,8 @@ NUMBER_MARK = "/#"
 """Stands before the number in a drawn key, if its client numbers them. `DRAWN_MARK` follows."""
 VALUE_LIMIT = 8 * 1024 * 1024
 """Bytes of one task's encoded input or result."""
+SENSITIVE_PREFIX = b"\x81\xaa$sensitive"
+"""How a sensitive value in an actor's memory begins: it is stored as ``{"$sensitive": value}``."""
 DEPTH_LIMIT = 128
 """Lists and objects within each other, in one value."""
 ITEMS_LIMIT = 1024 * 1024

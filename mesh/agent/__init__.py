@@ -1,9 +1,11 @@
 """The public API for writing agents."""
 
+from mesh.agent.actor import Actor
 from mesh.agent.agent import Agent, Skill
 from mesh.agent.combining import Answer, Best, Deliberate, Vote
 from mesh.agent.context import ChildHandle, Context
 from mesh.agent.current import current_context
+from mesh.agent.memory import Memory, MemoryBatch
 from mesh.agent.outcome import (
     Cancelled,
     Missing,
@@ -17,12 +19,14 @@ from mesh.agent.outcome import (
     WorkflowChanged,
 )
 from mesh.agent.pricing import Bid, Offer
+from mesh.agent.turn import Turn
 from mesh.agent.vault import NoSecret
 from mesh.local.errors import MeshError, Refused, TaskFailed
 from mesh.local.escalating import Escalate
 from mesh.local.options import Backoff
 
 __all__ = [
+    "Actor",
     "Agent",
     "Answer",
     "Backoff",
@@ -33,6 +37,8 @@ __all__ = [
     "Context",
     "Deliberate",
     "Escalate",
+    "Memory",
+    "MemoryBatch",
     "MeshError",
     "Missing",
     "NoRetry",
@@ -46,6 +52,7 @@ __all__ = [
     "Skill",
     "StepFailed",
     "TaskFailed",
+    "Turn",
     "Unanswered",
     "Vote",
     "WorkflowChanged",

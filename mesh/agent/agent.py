@@ -4,15 +4,18 @@ import inspect
 import json
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from datetime import timedelta
 from functools import cached_property
 from importlib import import_module
 from typing import Any, Literal, TypedDict, TypeVar, Unpack, overload
 
+from mesh.agent.actor import Actor, as_turn, check_key
 from mesh.agent.adapting import description_of, handler_of, name_of
 from mesh.agent.context import Context
 from mesh.agent.pricing import EVERY_S, HEALTH_TIMEOUT_S, TIMEOUT_S, Handler, asked
 from mesh.agent.signature import Signature, compile_signature
+from mesh.agent.turn import ActorTerms
 from mesh.agent.yielding import collecting, yields
 from mesh.local.amounts import REQUESTS, amounts_of, rate_of
 from mesh.local.durations import retention_ms_of
@@ -61,6 +64,7 @@ class Skill:
         is_workflow: Whether the skill is a workflow, whose steps are recorded.
         is_strict: Whether any difference between a workflow and its history is an error.
         target: The latency target of a task in seconds, or None if there is none.
+        actor: The actor that the skill is a handler or a query of, or None.
     """
 
     def __init__(
@@ -85,6 +89,7 @@ class Skill:
         repeats: int | None = None,
         retention: float | str | timedelta | None = None,
         index_text: bool = False,
+        actor: ActorTerms | None = None,
     ) -> None:
         try:
             name, version = typed("name", name, str), typed("version", version, str)
@@ -136,6 +141,11 @@ class Skill:
                 f"workflow {name}: write `async def`, because a workflow awaits its steps; to run "
                 "a plain function as a step, use `await ctx.step(function, …)`"
             )
+        self.actor = actor
+        if actor is not None:
+            self.function = as_turn(function, actor, lambda: self.signature)
+            with suppress(NameError):  # A hint names a later class, so `declaration` checks it.
+                self._input_schema()
 
     @cached_property
     def signature(self) -> Signature:
@@ -169,6 +179,9 @@ class Skill:
         if self.target:
             known["target_ms"] = milliseconds(self.target)
         schema = self.signature.input_schema
+        if self.actor is not None:
+            check_key(self.name, self.actor, schema)
+            known["actor"] = self.actor._asdict()
         if not known:
             return schema
         return json.dumps({**json.loads(schema), "x-mesh": known}, separators=(",", ":"))
@@ -367,6 +380,24 @@ class Agent:
             is_strict=strict,
             **bounds,
         )
+
+    def actor(self, type: str, *, key: str, expire: float | str | timedelta | None = None) -> Actor:
+        """Declares a type of actor. Each of its keys has a memory, and runs one handler at a time.
+
+        Args:
+            type: The name of the type. All handlers of a type share the memory of a key, also if
+                they belong to different agents.
+            key: The name of the input that holds the key, such as ``"customer"``.
+            expire: How long an idle actor keeps its memory: seconds, a `timedelta`, or a text such
+                as ``"30d"``. By default it is kept until the actor is deleted.
+
+        Returns:
+            The type, whose `Actor.handler` and `Actor.query` register functions with this agent.
+
+        Raises:
+            ValueError: The name of the type or the duration is invalid.
+        """
+        return Actor(self.workflow, type, key, expire)
 
     def _declared(
         self,

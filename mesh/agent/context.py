@@ -11,7 +11,6 @@ import inspect
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from contextvars import ContextVar
 from functools import partial
 from itertools import count
 from threading import get_ident
@@ -24,6 +23,7 @@ from mesh.agent.history import Request
 from mesh.agent.notes import DONE, NOTE, Noted
 from mesh.agent.outcome import Cancelled, Missing, Partial
 from mesh.agent.passing_refusals import of_ballot
+from mesh.agent.places import RACE, Race
 from mesh.agent.redaction import redactor, refuse_secrets
 from mesh.agent.scheduler import Wait
 from mesh.agent.shared import Asking
@@ -57,15 +57,6 @@ T = TypeVar("T")
 
 SAID_LIMIT = 4096
 """The maximum characters in a log or progress message, and bytes in a log line's fields."""
-
-
-class Race:
-    """Branches side by side, of which some may be cancelled because another has ended."""
-
-    is_over = False
-
-
-RACE: ContextVar[Race | None] = ContextVar("mesh_race", default=None)
 
 
 class Port(Asking, Protocol):
@@ -361,9 +352,9 @@ class Context(Spending):
     async def submit(self, skill: SkillLike, /, **inputs: Any) -> ChildHandle:
         """Submits a child task without waiting for it. Await the returned handle for its result."""
         if self._journal is None:
-            (child,) = await self._submit(skill, [inputs])
+            (child,) = await self._submit(skill, [inputs], is_one_way=True)
             return ChildHandle(self, child, partial(self._result_of, child))
-        calls = await self._started(skill, inputs)
+        calls = await self._started(skill, inputs, is_one_way=True)
 
         async def result() -> Any:
             await calls.join()
@@ -616,7 +607,14 @@ class Context(Spending):
         )  # fmt: skip
         return self._workflow("call").step(f"the call of {name}", options.key, options.name)
 
-    def _calls(self, skill: SkillLike, place: str, inputs: dict[str, Mapping[str, Any]]) -> "Calls":
+    def _calls(
+        self,
+        skill: SkillLike,
+        place: str,
+        inputs: dict[str, Mapping[str, Any]],
+        *,
+        is_one_way: bool = False,
+    ) -> "Calls":
         """The calls of a workflow's step, with the inputs of each by its place."""
         from mesh.agent.calls import Calls
 
@@ -625,15 +623,19 @@ class Context(Spending):
 
         async def submit(indexes: list[int], requests: list[Request]) -> list["Child"]:
             chosen = [keys[index] for index in indexes] if keys else []
-            return await self._submit(skill, [each[index] for index in indexes], chosen, requests)
+            return await self._submit(
+                skill, [each[index] for index in indexes], chosen, requests, is_one_way=is_one_way
+            )
 
         return Calls(
             self._workflow("call"), place, name, inputs, submit, is_fresh=self._options.fresh
         )
 
-    async def _started(self, skill: SkillLike, inputs: Mapping[str, Any]) -> "Calls":
+    async def _started(
+        self, skill: SkillLike, inputs: Mapping[str, Any], *, is_one_way: bool = False
+    ) -> "Calls":
         with self._place(skill) as place:
-            calls = self._calls(skill, place, {place: inputs})
+            calls = self._calls(skill, place, {place: inputs}, is_one_way=is_one_way)
             await calls.start()
         return calls
 
@@ -681,6 +683,8 @@ class Context(Spending):
         inputs: list[Mapping[str, Any]],
         keys: list[str] | None = None,
         steps: Sequence[Request] = (),
+        *,
+        is_one_way: bool = False,
     ) -> list["Child"]:
         """Submits children; a workflow says which steps they are, and the peer counts others."""
         name, version = self._options.meant(skill)
@@ -701,6 +705,7 @@ class Context(Spending):
             places=[step.place for step in steps],
             fingerprints=[step.fingerprint.text for step in steps],
             fresh=options.fresh,
+            is_one_way=is_one_way,
             depth=self._job.depth + 1,
             space=self._job.space,
             principal=self._job.principal,

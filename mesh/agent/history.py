@@ -13,7 +13,19 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from mesh.agent.fingerprints import SENSITIVE_VALUE, UNKNOWN, Fingerprint, differing_inputs
-from mesh.agent.notes import ASK, BEGIN, CALL, NOTE, OPEN, RECEIVE, SLEEP
+from mesh.agent.notes import (
+    ACQUIRE,
+    ASK,
+    BEGIN,
+    CALL,
+    MEMORY,
+    NOTE,
+    OPEN,
+    RECEIVE,
+    RELEASE,
+    SLEEP,
+    STEER,
+)
 from mesh.agent.outcome import WorkflowChanged
 from mesh.agent.places import UNDO, is_added, is_in_lane
 from mesh.agent.redaction import redactor
@@ -28,7 +40,8 @@ ARGUMENTS_SHOWN = 100
 """Characters of a step's arguments in a warning or an error."""
 _WORDS = {
     CALL: "a call of", NOTE: "the step", BEGIN: "the step", SLEEP: "a", ASK: "the question",
-    RECEIVE: "a message",
+    RECEIVE: "a message", MEMORY: "the memory step", RELEASE: "the step", ACQUIRE: "the step",
+    STEER: "the step",
 }  # fmt: skip
 
 
@@ -252,7 +265,7 @@ class History:
         """
         unread = [self.steps[place] for place in self._unread]
         if not self._keeps_order and any(
-            step.fingerprint and step.kind in (NOTE, CALL) and not step.is_withdrawn
+            step.fingerprint and step.kind in (NOTE, CALL, MEMORY) and not step.is_withdrawn
             for step in unread
         ):
             raise self._changed(f"after its redrive {self.unread()}, which may have undone work")

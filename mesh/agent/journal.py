@@ -73,6 +73,7 @@ class Journal:
         revived: the places of withdrawn steps that the handler has waited for in vain.
         recording_s: how long the handler has done nothing but wait for steps to be recorded.
         may_be_undone: whether the workflow has announced undo steps.
+        has_sensitive_values: whether a step of this attempt may have returned a sensitive value.
         is_halted: the worker has read that the attempt has to stop or to wind down, so no new work
             starts. The thread that reads sets this, because a loop that was blocked lets the
             handler go on before it looks at what has arrived.
@@ -113,6 +114,7 @@ class Journal:
         self.on_ends: Callable[[], None] = _nothing
         self.recording_s = 0.0
         self.may_be_undone = False
+        self.has_sensitive_values = False
         self.is_halted = False
         self._timeouts = LoopTimeouts(self._limit_began)
         self._outer_deadline = math.inf
@@ -262,6 +264,7 @@ class Journal:
             WorkflowChanged: it was made for something else.
             Refused: the step's name or key stands for another step already.
         """
+        self.has_sensitive_values |= request.fingerprint.is_sensitive
         if request.place[0] in ":=":
             self.history.label(request)
         try:

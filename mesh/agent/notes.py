@@ -10,6 +10,8 @@ from mesh.local.messages import NIL, KeptStep
 from mesh.local.values import decode_value
 
 CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE = "call", "note", "begin", "sleep", "ask", "receive"
+MEMORY, RELEASE, ACQUIRE, STEER = "memory", "release", "acquire", "steer"
+"""The steps that only the turns of actors take."""
 WITHDRAW, AWAIT = "withdraw", "await"
 """Requests about steps that are on record: give them up, or wait for the end of a `BEGIN`."""
 OPEN, DONE, FAILED = "open", "done", "failed"

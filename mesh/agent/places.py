@@ -120,6 +120,15 @@ STEP: ContextVar[str] = ContextVar("mesh_step", default="")
 """The place of the function that runs as a step here."""
 
 
+class Race:
+    """Branches side by side, of which some may be cancelled because another has ended."""
+
+    is_over = False
+
+
+RACE: ContextVar[Race | None] = ContextVar("mesh_race", default=None)
+
+
 def branch_of(place: str, number: int) -> Branch:
     """A branch that a step opens, by its number from 1."""
     return below(f"{place}.{number}")

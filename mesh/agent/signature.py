@@ -23,7 +23,7 @@ from mesh.agent.outputs import InvalidOutput as InvalidOutput
 from mesh.agent.outputs import Output, ReadOutput, compile_output
 from mesh.agent.outputs import WriteOutput as WriteOutput
 from mesh.agent.redaction import redactor
-from mesh.local.conversion import Converter, schema_hook, with_choices
+from mesh.local.conversion import Converter, schema_hook, schema_of, with_choices
 from mesh.local.models import lifted
 from mesh.local.repairs import holds_zones, without_zones
 from mesh.local.sensitive import Marks, is_marked
@@ -125,6 +125,16 @@ def returned_by(function: Callable[..., Any]) -> Output:
     except Exception:  # noqa: BLE001  # a callable without hints, or with names that are not there
         hint = Any
     return compile_output(_returned(hint), is_step=True)
+
+
+def is_sensitive_type(kind: Any) -> bool:
+    """Whether the type of a value has a sensitive part, or may have one."""
+    if kind in (None, str, int, float, bool):
+        return False
+    try:
+        return is_marked(msgspec.json.encode(schema_of(kind)).decode())
+    except (TypeError, NameError):
+        return True
 
 
 def _discreet(read: ReadInput, marks: Marks) -> ReadInput:

@@ -23,6 +23,7 @@ from mesh.agent.functions import Timeout, name_of_function, outcome_of
 from mesh.agent.history import Request
 from mesh.agent.journal import SHORT_SLEEP_S, Journal
 from mesh.agent.kept_blobs import KeptBlobs
+from mesh.agent.memory import Memory, as_undo_step
 from mesh.agent.notes import (
     ASK,
     DONE,
@@ -43,13 +44,14 @@ from mesh.agent.questions import NOTHING, body_of, check_default, question_of
 from mesh.agent.redaction import redactor, refuse_secrets
 from mesh.agent.scheduler import After, Function, Host, Leave, Patience, Wait
 from mesh.agent.shared import Asking, Shared
-from mesh.agent.signature import returned_by
+from mesh.agent.signature import Signature, is_sensitive_type, returned_by
+from mesh.agent.turn import ActorTerms, Turn, TurnSteps
 from mesh.agent.undo_functions import UNDOING, check_undo
 from mesh.agent.workflow_run import WorkflowRun
 from mesh.local.async_blobs import AsyncBlobs
 from mesh.local.board_requests import BoardAsked
 from mesh.local.codec import encode_value
-from mesh.local.conversion import SENT, read_sent, schema_of
+from mesh.local.conversion import SENT, read_sent
 from mesh.local.errors import Refused, may_have_arrived, with_unknown_outcome
 from mesh.local.messages import INPUT_LIMIT, NIL, JobEnd, KeptStep, LocalJob, Log, WorkflowReport
 from mesh.local.options import Options, milliseconds, seconds_left, timeout_ms, typed
@@ -85,6 +87,7 @@ class Steps(Shared):
     _handler: Callable[..., Any] | None = None
     _in_thread: InThread | None = None
     _parts: Yielded
+    _turn: TurnSteps | None = None
 
     # What only workflows have.
 
@@ -192,7 +195,7 @@ class Steps(Shared):
                     "to its run alone. Pass the key as an input, to a skill that uses it"
                 )
             undo = getattr(Steps._without_label(self._with_options(options)), function.__name__)
-        else:
+        elif (undo := as_undo_step(function)) is None:
             check_undo(function, [*args, *kwargs.values()], Steps)
             returned_by(function)
             undo = partial(self._without_label().step, function)
@@ -225,7 +228,7 @@ class Steps(Shared):
         self._workflow("receive")
         self._check_timeout("receive", timeout)
         body = encode_value(timeout_ms(timeout))
-        fingerprint = Fingerprint(is_sensitive=_is_sensitive(type))
+        fingerprint = Fingerprint(is_sensitive=is_sensitive_type(type))
         step = await self._kept(RECEIVE, _message_name(name), body, fingerprint=fingerprint)
         return self._value_of(step, type)
 
@@ -284,6 +287,28 @@ class Steps(Shared):
         It is None in the workflow's first run.
         """
         return _gone_on(self._job)[1]
+
+    # What only actors have.
+
+    @property
+    def actor(self) -> Turn | None:
+        """The actor that this handler or query runs for, or None in any other skill."""
+        return None if self._turn is None else Turn(self._turn._replace(options=self._options))
+
+    @property
+    def memory(self) -> Memory:
+        """The values and lists that belong to this actor's key, and outlive the call.
+
+        Raises:
+            Refused: This skill is not a handler or a query of an actor.
+        """
+        if self._turn is None:
+            raise Refused(
+                "NoActor",
+                f"ctx.memory belongs to an actor, and {self._job.skill} has none: write `support = "
+                'agent.actor("support", key="customer")`, and declare it with @support.handler',
+            )
+        return Memory(self._turn._replace(options=self._options))
 
     # What plain skills have as well.
 
@@ -753,6 +778,11 @@ def journal_of(context: Steps | None) -> Journal | None:
     return None if context is None or STEP.get() else context._journal  # noqa: SLF001
 
 
+def begin_turn(context: Steps, terms: ActorTerms, signature: Signature) -> None:
+    """Gives the context of a handler its actor, before the handler starts."""
+    context._turn = TurnSteps(terms, signature, context._workflow("actor"), Options())  # noqa: SLF001
+
+
 def report_of(context: Steps, end: JobEnd) -> WorkflowReport | None:
     """What the custodian is told with the end of an attempt; None for a plain skill's."""
     run, progress = context._run, context._job.workflow  # noqa: SLF001
@@ -771,16 +801,6 @@ def _message_name(name: str) -> str:
     if not 0 < len(name := typed("name", name, str)) <= LABEL_LIMIT:
         raise ValueError(f"the name of a message must have 1 to {LABEL_LIMIT} characters")
     return name
-
-
-def _is_sensitive(kind: Any) -> bool:
-    """Whether the type of a message has a sensitive part, or may have one."""
-    if kind in (None, str, int, float, bool):
-        return False
-    try:
-        return is_marked(msgspec.json.encode(schema_of(kind)).decode())
-    except (TypeError, NameError):
-        return True
 
 
 def _as_it_is(answer: Any) -> Any:

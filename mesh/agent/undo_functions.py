@@ -13,7 +13,7 @@ FUNCTIONS_LIMIT = 512
 """Functions that are searched for a mention of `compensate`."""
 UNDOING = ("call", "map", "send", "step")
 """The methods of a context that may be registered as undo steps."""
-_STEPS = (*UNDOING, "ask", "receive", "submit", "stream", "gather", "first", "compensate")
+_STEPS = (*UNDOING, "ask", "receive", "submit", "stream", "gather", "first", "compensate", "memory")
 
 
 def check_undo(function: Callable[..., Any], arguments: Sequence[Any], context: type) -> None:
@@ -41,9 +41,10 @@ def check_undo(function: Callable[..., Any], arguments: Sequence[Any], context: 
         uses = (then.argval for first, then in pairs if first.argval in tuple(names))
         used = next((each for each in uses if each in _STEPS), "")
     if used:
+        example = 'memory.set, "seat", seat' if used == "memory" else 'call, "unbook", seat=seat'
         raise TypeError(
             f"an undo function runs as a step, so it cannot use ctx.{used}: register each step by "
-            'itself, as in `ctx.compensate(ctx.call, "unbook", seat=seat)`'
+            f"itself, as in `ctx.compensate(ctx.{example})`"
         )
 
 

@@ -152,6 +152,8 @@ class Submit(LocalMessage, frozen=True, tag="submit"):
     tags: dict[str, str] = {}
     detached: bool = False
     """Do not follow these tasks or report their ends, until the client sends `Attach` for them."""
+    is_one_way: bool = False
+    """The handler goes on without waiting for these, so they begin a new chain of actors' calls."""
 
 
 class Accepted(LocalMessage, frozen=True, tag="accepted"):

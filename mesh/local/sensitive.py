@@ -76,6 +76,12 @@ class Marks:
             for text in _texts(found):
                 yield name, text
 
+    def texts(self, value: Any) -> list[str]:
+        """All marked texts and numbers in a plain value, usable or not."""
+        return [
+            text for each in (True, False) for _, text in self.found(value, usable=each) if text
+        ]
+
     def _walk(self, schema: Any, value: Any, name: str, see: Seen, depth: int) -> Any:
         if not isinstance(schema, dict) or depth > SCHEMA_DEPTH:
             return value
@@ -105,6 +111,11 @@ class Marks:
                 for at, each in enumerate(value)
             ]
         return value
+
+
+def holds_any(value: Any, texts: list[str]) -> bool:
+    """Whether one of these texts occurs in a text or a number of a plain value."""
+    return any(text in part for part in _texts(value) for text in texts)
 
 
 def _texts(value: Any) -> Iterator[str]:

@@ -9,6 +9,12 @@ from typing import Any
 
 NOUNS = {"begin": "step", "note": "step", "ask": "question", "receive": "message"}
 """The display names of the step kinds whose internal names would not be understood."""
+TURN_TITLES = {
+    "release": "release of the actor's key",
+    "acquire": "wait for the actor's key",
+    "steer": "steering messages",
+}
+"""The titles of the steps of an actor's turn that have no name of their own."""
 ALL_MASKED = (
     "All values are masked, because any of them may be sensitive: the task's result is marked as "
     "sensitive, or the mesh cannot tell which values are."
@@ -25,6 +31,8 @@ def title_of(step: Mapping[str, Any]) -> str:
         return f"pause before a {label}"
     if role == "timeout":
         return "timeout of the event loop"
+    if step["kind"] in TURN_TITLES:
+        return TURN_TITLES[step["kind"]]
     noun = "undo step" if role == "undo" else NOUNS.get(step["kind"], str(step["kind"]))
     return noun if label in ("", noun) else f"{noun}: {label}"
 

@@ -25,6 +25,7 @@ STEP_KINDS = {
     "sleep": WAITING,
     "ask": WAITING,
     "receive": WAITING,
+    "acquire": WAITING,
 }
 """Those that have a lane."""
 FOLDED_FROM_S = 1.0

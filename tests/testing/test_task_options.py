@@ -135,7 +135,7 @@ PER_TASK = {"input", "key", "weight_us", "place", "fingerprint", "id", "attempt"
         (
             messages.Submit,
             "request again homes awaited detached local wait_ms inputs keys weights_us places "
-            "fingerprints",
+            "fingerprints is_one_way",
             "input key weight_us place fingerprint submitter id stands_for",
         ),
         (
