@@ -159,6 +159,15 @@ class Journal:
         """The branch that asks, also where it does so from a task that it started by itself."""
         return self.scheduler.current or BRANCH.get() or self.scheduler.root
 
+    @property
+    def is_alone(self) -> bool:
+        """Whether the handler's own code asks, with no other step or time limit beside it."""
+        scheduler = self.scheduler
+        if scheduler.current is not scheduler.root or LANE.get() is not None:
+            return False
+        is_limited = self._timeouts.running or self._has_deadline()
+        return not (scheduler.waits or scheduler.live or is_limited)
+
     @contextmanager
     def in_lane(self, find: Callable[[], Branch]) -> Iterator[None]:
         """Steps stand in the lane that `find` gives, also those of tasks that are started here."""
@@ -500,6 +509,12 @@ class Journal:
         wait.extra, wait.awaited = (), None
         self.scheduler.set_patience(wait, "soon")
         await self.host.parking.regain()
+
+    async def replay_after_pause(self, wait: Wait, tries: int) -> None:
+        """Leave the next try of a function to a new attempt, which begins at once."""
+        if self.scheduler.error is None:
+            self.scheduler.suspend((f"{wait.places[0]}#r{tries}",))
+        await self.host.parking.make_event().wait()  # The suspension cancels this.
 
     async def begin_try(self, wait: Wait, tries: int) -> None:
         """Record that a function which is not repeatable is tried again."""

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from random import Random
 
     from mesh.agent.children import Event
+    from mesh.agent.live import Feed
     from mesh.agent.scheduler import Wait
 
 UNDO = "undo"
@@ -44,6 +45,7 @@ class Branch:
         waits: the same, and what the tasks wait for that it started by itself.
         follower: what the branch beside it waits for to begin: that this one waits, or has ended.
         random: its own numbers.
+        reads: the streamed model request whose chunks it was last given early.
         parent: the branch that opened this one.
         branches: those that it has opened, and that have not ended.
         opened_at: how many steps the attempt had begun when this one was opened.
@@ -67,6 +69,7 @@ class Branch:
         "parent",
         "place",
         "random",
+        "reads",
         "timers",
         "turns",
         "under_way",
@@ -82,6 +85,7 @@ class Branch:
         self.waits: dict[Wait, None] = {}
         self.follower: Event | None = None
         self.random: Random | None = None
+        self.reads: Feed | None = None
         self.parent: Branch | None = None
         self.branches: dict[Branch, None] = {}
         self.opened_at = 0

@@ -31,6 +31,7 @@ from mesh.agent.places import BRANCH, UNDO, Branch, is_fresh
 
 if TYPE_CHECKING:
     from mesh.agent.children import Event
+    from mesh.agent.live import LiveBranch
     from mesh.agent.parking import Parking
 
 PARK_S = 0.02
@@ -150,6 +151,7 @@ class Scheduler:
         held: how many requests must be answered before new work starts.
         awaited: the places that the handler waits for, once it is suspended.
         error: what every wait raises, once the attempt cannot go on.
+        live: the branch whose items the handler is reading while it runs (`mesh.agent.live`).
     """
 
     def __init__(self, history: History, host: Host, listener: Listener, seen: int = 0) -> None:
@@ -167,6 +169,7 @@ class Scheduler:
         self.held = 0
         self.awaited: list[str] = []
         self.error: Exception | None = None
+        self.live: LiveBranch | None = None
         self.activity = 0
         """Grows whenever a wait begins or ends."""
         self._is_free = False
@@ -216,6 +219,7 @@ class Scheduler:
 
     async def wait(self, wait: Wait, work: Work | None = None) -> None:
         """Do the work that leads to the end of a wait, if any, and go on when it is its turn."""
+        await self._after_live_items(wait.owner)
         if self.error is not None:
             raise self.error
         branch = self.current
@@ -251,6 +255,7 @@ class Scheduler:
 
     async def until_new_work(self, wait: Wait) -> None:
         """Wait until new work may start, for a caller whose work is no step of its own."""
+        await self._after_live_items(wait.owner)
         branch = self.current
         outer = None if branch is None else branch.wait
         self._add(wait, branch, has_work=True)
@@ -304,6 +309,13 @@ class Scheduler:
     def expect_own_tasks(self) -> None:
         """The handler has started a task that is about to wait for a step."""
         self._has_own_tasks = True
+
+    async def _after_live_items(self, asking: Branch) -> None:
+        """Keep the handler from acting on items that are not recorded yet."""
+        if self.live is not None and self.live.branch not in asking.lineage():
+            await self.live.finish()
+        if self.current is not None and self.current.reads is not None:
+            await self.current.reads.finish()
 
     async def _let_others_begin(self, wait: Wait) -> None:
         """A recorded step takes no time, but tasks that were started before it still begin."""
@@ -521,13 +533,24 @@ class Scheduler:
 
     async def follow(self, handler: Awaitable[Any]) -> Any:
         """Run the handler itself."""
-        BRANCH.set(self.root)
-        return await _Watched(self, self.root, handler)
+
+        async def run() -> Any:
+            value = await handler
+            await self._after_live_items(self.root)
+            return value
+
+        return await self.watch(self.root, run())
+
+    async def watch(self, branch: Branch, work: Awaitable[Any]) -> Any:
+        """Run a branch in the calling task."""
+        BRANCH.set(branch)
+        return await _Watched(self, branch, work)
 
     async def split(
         self, owner: Branch, branches: list[Branch], functions: list[Callable[[], Awaitable[bool]]]
     ) -> None:
         """Run functions as branches of `owner`. One that returns True cancels the others."""
+        await self._after_live_items(owner)
         make_event = self._host.parking.make_event
         begins = [None, *(make_event() for _ in branches[1:])]
         parent, stop, left = self.current, make_event(), dict.fromkeys(branches)
@@ -701,6 +724,8 @@ class Scheduler:
         if self.error is not None:
             return
         self.error = error
+        if self.live is not None:
+            self.live.stop(error if wakes else None)
         for wait in tuple(self.waits):
             if wait.cancel is not None:
                 wait.cancel()

@@ -124,6 +124,8 @@ def returned_by(function: Callable[..., Any]) -> Output:
         hint = typing.get_type_hints(function, include_extras=True).get("return", Any)
     except Exception:  # noqa: BLE001  # a callable without hints, or with names that are not there
         hint = Any
+    if inspect.isasyncgenfunction(inspect.unwrap(function)):
+        hint = _result_of(hint)
     return compile_output(_returned(hint), is_step=True)
 
 

@@ -18,7 +18,7 @@ from mesh.agent.history import Request
 from mesh.agent.notes import DONE, LABEL_LIMIT, NOTE, Noted, refused
 from mesh.agent.places import LANE, STEP
 from mesh.agent.scheduler import Wait
-from mesh.agent.steps import Steps
+from mesh.agent.streaming_steps import StreamingSteps
 from mesh.limits import AMOUNT_LIMIT, UNITS
 from mesh.local.amounts import REQUESTS, amounts_of, by_unit, rate_of
 from mesh.local.codec import encode_value
@@ -160,7 +160,7 @@ class _Optional:
             yield from self._wait().__await__()
 
 
-class Spending(Steps):
+class Spending(StreamingSteps):
     """The members of `Context` for budgets and rate limits."""
 
     meter: Meter
@@ -327,7 +327,9 @@ class Spending(Steps):
         journal = self._journal
         if journal is None or STEP.get():
             return wait
-        if LANE.get() is None and (journal.scheduler.waits or journal.branch.parent is not None):
+        # A replay may have no live branch, so its waits do not count.
+        has_company = journal.scheduler.waits and journal.scheduler.live is None
+        if LANE.get() is None and (has_company or journal.branch.parent is not None):
             return partial(self._limit_as_step, name, wait)
         return _at_once if self._is_catching_up else wait
 

@@ -9,7 +9,8 @@ import copy
 import inspect
 import math
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from datetime import timedelta
 from functools import partial
 from random import Random
@@ -37,6 +38,7 @@ from mesh.agent.notes import (
     refused,
 )
 from mesh.agent.outcome import GoOn, OutcomeUnknown, StepFailed, Unanswered
+from mesh.agent.outputs import WriteOutput
 from mesh.agent.parts import Yielded
 from mesh.agent.passing_refusals import NO_HOST, NOT_FOUND, NOT_FOUND_TRIES, PAUSES, TIMEOUT, Retry
 from mesh.agent.places import LANE, STEP, first_try
@@ -125,8 +127,22 @@ class Steps(Shared):
         """
         journal = self._workflow("step")
         schema, write, read = returned_by(function)
-        name = name_of_function(function)
-        options = self._options
+        make = self._tries_of(function, args, kwargs, write, journal.pause)
+        fingerprint = self._fingerprint_of(function, args, kwargs, schema)
+        step = await self._noted(name_of_function(function), make, fingerprint)
+        self._raise_failure_of(step)
+        return read(decode_value(step.value))
+
+    def _tries_of(
+        self,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        write: WriteOutput,
+        between_tries: Callable[[Wait, int, float, bool], Awaitable[None]],
+    ) -> Callable[[Wait], Awaitable[Noted]]:
+        """Returns the work of a step, which runs its function under the retry policy."""
+        journal, options = self._workflow("step"), self._options
         if options.delay or options.at or options.deadline:
             journal.ignores(
                 "ctx.step", "use `ctx.sleep` before it, and `timeout` for each try",
@@ -153,23 +169,33 @@ class Steps(Shared):
             (place,) = wait.places
             reset = STEP.set(place)
             try:
-                pause, failures = partial(journal.pause, wait), journal.failed_tries(place)
+                pause, failures = partial(between_tries, wait), journal.failed_tries(place)
                 return await outcome_of(partial(call, wait), write, options, pause, failures)
             finally:
                 STEP.reset(reset)
 
+        return make
+
+    def _fingerprint_of(
+        self,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        schema: str,
+    ) -> Fingerprint:
         fingerprint = of_function(
-            function, args, kwargs, self._handler, not options.repeatable,
-            is_strict=journal.history.is_strict,
+            function, args, kwargs, self._handler, not self._options.repeatable,
+            is_strict=self._workflow("step").history.is_strict,
         )  # fmt: skip
-        if is_marked(schema):
-            fingerprint = fingerprint._replace(is_sensitive=True)
-        step = await self._noted(name, make, fingerprint)
+        return fingerprint._replace(is_sensitive=True) if is_marked(schema) else fingerprint
+
+    def _raise_failure_of(self, step: KeptStep) -> None:
         if step.state == DONE:
-            return read(decode_value(step.value))
+            return
         if (step.error_kind, step.error_message) == (UNKNOWN_OUTCOME.error_kind, ""):
-            raise OutcomeUnknown(name, self._key_of(step.place))
-        raise journal.blame(StepFailed(name, step.error_kind, step.error_message), step.place)
+            raise OutcomeUnknown(step.label, self._key_of(step.place))
+        error = StepFailed(step.label, step.error_kind, step.error_message)
+        raise self._workflow("step").blame(error, step.place)
 
     def compensate(self, function: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
         """Registers an undo step, which runs if this run is cancelled or fails permanently.
@@ -602,12 +628,20 @@ class Steps(Shared):
         is_harmless: bool = False,
     ) -> KeptStep:
         """What `make` came to at this place, now or in an earlier attempt."""
+        with self._note_request(label, fingerprint, is_harmless=is_harmless) as request:
+            journal = self._workflow("step")
+            return await journal.note(request, make, is_repeatable=self._options.repeatable)
+
+    @contextmanager
+    def _note_request(
+        self, label: str, fingerprint: Fingerprint, *, is_harmless: bool = False
+    ) -> Iterator[Request]:
+        """Takes the next place for a step that runs in this worker."""
         journal, options = self._workflow("step"), self._options
         with journal.step(
             label, options.key, options.name, is_harmless=is_harmless, may_retry=options.repeatable
         ) as place:
-            request = Request(place, NOTE, label, fingerprint, not options.repeatable)
-            return await journal.note(request, make, is_repeatable=options.repeatable)
+            yield Request(place, NOTE, label, fingerprint, not options.repeatable)
 
     async def _recorded(
         self,

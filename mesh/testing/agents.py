@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from mesh.agent import Agent, Skill
+from mesh.agent.streaming_steps import GENERATOR
 from mesh.local.errors import MeshError
 from mesh.local.messages import SkillDeclaration
 from mesh.local.options import SkillLike, skill_named
@@ -210,10 +211,11 @@ class HostedAgents:
 
 
 def plain_function(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Unwraps `functools.partial` objects, and returns the underlying function."""
+    """Unwraps `functools.partial` objects and streaming steps, and returns the function."""
     while isinstance(function, partial):
         function = function.func
-    return function
+    found: Callable[..., Any] = getattr(function, GENERATOR, function)
+    return found
 
 
 def _named(what: Any) -> Hashable:

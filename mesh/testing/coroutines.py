@@ -121,4 +121,4 @@ class DrivenCoroutine:
         if not self.ended.happened:
             # Its cleaning up may fail, or want to wait; nobody is left to care.
             with contextlib.suppress(Exception):
-                self._coroutine.close()
+                self._variables.run(self._coroutine.close)

@@ -87,9 +87,8 @@ class Script:
 
     def close(self) -> None:
         """Unwinds the handler's unfinished coroutines, once it has ended or the mesh is closed."""
-        coroutines, self._coroutines = self._coroutines, []
-        for coroutine in reversed(coroutines):
-            coroutine.close()
+        while self._coroutines:  # One that unwinds may start another.
+            self._coroutines.pop().close()
 
     def cancel(self, coroutine: DrivenCoroutine) -> None:
         """Cancels one branch."""

@@ -64,7 +64,7 @@ async def chain(ctx: Context, url: str) -> list:
     both = await ctx.gather(model.ask("left"), model.ask("right"))
     parts = [part async for part in model.stream("in parts")]
     inner = await ctx.step(model.ask_sync, "inner")
-    return [count.words, *both, *parts, inner, await model.ask("last")]
+    return [count.words, *both, "".join(parts), inner, await model.ask("last")]
 
 
 @agent.workflow(retries=0)

@@ -39,12 +39,14 @@ class Answers:
         rejected: the error that each rejected answer led to, by the answer's id.
         blamed: the errors so far that an answer may have caused.
         received: the requests of this attempt by place, for a node that runs a second time.
+        running: the lanes of the model requests and tool calls that are running now.
     """
 
     def __init__(self) -> None:
         self.rejected: dict[str, str] = {}
         self.blamed: list[Blame] = []
         self.received: dict[str, KeptStep] = {}
+        self.running: set[Branch] = set()
         self._pending: dict[Branch, list[_Pending]] = {}
 
     def add(self, lane: Branch, id: str, *, is_of_person: bool = False) -> None:

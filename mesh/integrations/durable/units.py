@@ -10,30 +10,38 @@ a replay skips the unit.
 import math
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import partial
 from threading import get_ident
 from typing import Any
 
+import msgspec
 from anyio import sleep
 
 from mesh.agent import Cancelled, Context, Refused, WorkflowChanged, current_context
 from mesh.agent.functions import BACKOFF, RETRIES, noted_value
 from mesh.agent.journal import Journal
+from mesh.agent.live import Emit, Feed, Producer
 from mesh.agent.notes import DONE, LABEL_LIMIT, NOTE, Noted
 from mesh.agent.places import LANE, STEP, Branch, below
 from mesh.agent.signature import returned_by
 from mesh.agent.steps import journal_of
+from mesh.agent.streaming_steps import StepParts
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.clients import retry_after
 from mesh.integrations.durable.failures import error_of, is_transient, marked, noted_error
+from mesh.local.codec import encode_value
 from mesh.local.messages import KeptStep
 from mesh.local.values import decode_value
 
 Body = Callable[[], Awaitable[Any]]
+Amend = Callable[[Noted], Noted]
 RETRY_AFTER_LIMIT_S = 300
 """If a provider asks for a longer wait than this, the request fails instead of waiting."""
 
 _write_plain = returned_by(lambda: None).write
+_WITHIN: ContextVar[tuple[Branch, ...]] = ContextVar("mesh_units", default=())
+"""The lanes of the units that the calling code is inside."""
 
 
 def in_workflow() -> bool:
@@ -125,6 +133,61 @@ async def kept_request(
             also matches, because stored runs have such records.
         retries: How often the request is retried after a transient error.
     """
+    return _value_of(*await _requested(label, identity, details, partial(_sent, send, retries)))
+
+
+def kept_stream(
+    label: str, identity: str, send: Producer, *, details: str = "", retries: int = RETRIES
+) -> Feed:
+    """Returns an async iterator over the chunks of a model's answer, live or as recorded.
+
+    This is `kept_request` for a `send` that emits plain chunks before it returns the answer. The
+    iteration ends when both are recorded, and the iterator's `value` is then the answer. Chunks
+    are held back while other units run, because a replay could not repeat how they interleave.
+
+    Chunks cannot be taken back. So a transient error after the first one fails the attempt without
+    a record, and the workflow's retry sends the request again.
+    """
+    _, journal = workflow()
+    chunks, shown = StepParts(_write_plain), 0
+
+    def add(emit: Emit, chunk: Any) -> None:
+        nonlocal shown
+        chunks.add(chunk)
+        if not journal.scheduler.waits and current_answers().running.issubset(_WITHIN.get()):
+            for each in chunks.encoded[shown:]:
+                emit(decode_value(each))
+            shown, journal.asking.reads = len(chunks.encoded), feed
+
+    async def send_once(emit: Emit) -> Any:
+        nonlocal chunks
+        chunks = StepParts(_write_plain)
+        try:
+            return {"answer": await send(partial(add, emit))}
+        except Exception as error:
+            if shown and retries and is_transient(error):
+                journal.fail(error)
+            raise
+
+    def with_chunks(noted: Noted) -> Noted:
+        value = {**(decode_value(noted.value) or {}), "chunks": chunks.encoded}
+        return msgspec.structs.replace(noted, value=encode_value(value))
+
+    async def request(emit: Emit) -> Any:
+        body = partial(_sent, partial(send_once, emit), retries)
+        step, raised = await _requested(label, identity, details, body, with_chunks)
+        for chunk in decode_value(step.value)["chunks"][shown:]:
+            emit(chunk)
+        return _value_of(step, raised)["answer"]
+
+    feed = Feed(journal, request)
+    return feed
+
+
+async def _requested(
+    label: str, identity: str, details: str, body: Body, amend: Amend | None = None
+) -> tuple[KeptStep, Exception | None]:
+    """As `_ended`, for a model request, whose rejected answers are skipped."""
     _, journal = workflow()
     branch, answers = journal.branch, current_answers()
 
@@ -138,10 +201,10 @@ async def kept_request(
         own = next_lane(f"{label}/{identity}/{details}")
     step, raised = answers.received.get(own.place), None
     if step is None:
-        step, raised = await _ended(own, label, partial(_sent, send, retries), keeps_errors=True)
+        step, raised = await _ended(own, label, body, keeps_errors=True, amend=amend)
         answers.received[own.place] = step
     answers.add(branch, own.place)
-    return _value_of(step, raised)
+    return step, raised
 
 
 def _recorded(own: Branch, label: str) -> KeptStep | None:
@@ -149,7 +212,7 @@ def _recorded(own: Branch, label: str) -> KeptStep | None:
 
 
 async def _ended(
-    own: Branch, label: str, body: Body, *, keeps_errors: bool
+    own: Branch, label: str, body: Body, *, keeps_errors: bool, amend: Amend | None = None
 ) -> tuple[KeptStep, Exception | None]:
     """The step that ends a unit, and the error if `body` raised one just now."""
     _, journal = workflow()
@@ -160,12 +223,26 @@ async def _ended(
         await journal.until_new_work()
         raised: Exception | None = None
         try:
-            noted = noted_plain(await body())
+            with _running(own):
+                noted = noted_plain(await body())
         except Exception as error:
             if not keeps_errors or isinstance(error, Cancelled | WorkflowChanged):
                 raise
             raised, noted = error, noted_error(error)
+        if amend is not None:
+            noted = amend(noted)
         return await journal.keep(f"{own.place}0", NOTE, label[-LABEL_LIMIT:], noted.body()), raised
+
+
+@contextmanager
+def _running(own: Branch) -> Iterator[None]:
+    running, reset = current_answers().running, _WITHIN.set((*_WITHIN.get(), own))
+    running.add(own)
+    try:
+        yield
+    finally:
+        running.discard(own)
+        _WITHIN.reset(reset)
 
 
 def _value_of(step: KeptStep, raised: Exception | None) -> Any:
@@ -180,14 +257,15 @@ def _value_of(step: KeptStep, raised: Exception | None) -> Any:
 
 
 async def _sent(send: Body, retries: int) -> Any:
-    reset = STEP.set(f"{workflow()[1].branch.place}0")
+    _, journal = workflow()
+    reset = STEP.set(f"{journal.branch.place}0")
     try:
         for failures in range(1, retries + 1):
             try:
                 return await send()
             except Exception as error:
                 asked_s = retry_after(error) if is_transient(error) else math.inf
-                if asked_s > RETRY_AFTER_LIMIT_S:
+                if asked_s > RETRY_AFTER_LIMIT_S or journal.failure is not None:
                     raise
             await sleep(max(asked_s, BACKOFF.pause(failures)))
         return await send()
