@@ -89,7 +89,10 @@ class Answering:
                 custodian.answers.answer(link, message, now)
             case messages.MessageGiven() if task.envelope.stands_for:
                 shared = task.envelope.stands_for
-                self._outbox.send(link, Redirect(message.request, NOT_HERE, shared))
+                if custodian.actor_calls.has_arrived(task):
+                    self._outbox.send(link, Redirect(message.request, NOT_HERE, shared))
+                else:
+                    self._outbox.send(link, Redirect(message.request, messages.PENDING))
             case messages.MessageGiven() if is_schedule(task):
                 custodian.schedules.message(task, link, message, now)
             case messages.MessageGiven():

@@ -2,7 +2,7 @@
 
 import hashlib
 from collections.abc import Iterable
-from typing import Annotated, NamedTuple
+from typing import Annotated, Literal, NamedTuple
 
 import msgspec
 
@@ -16,6 +16,7 @@ SCHEDULE_QUEUE_LIMIT = 100
 """Runs of one schedule that wait for the previous run to end."""
 SCHEDULE_REQUESTS_LIMIT = 128
 """Requests to one schedule that are remembered, so that a repeated one changes nothing."""
+ACTOR_KEY_BYTES = 256
 CALLS, SECONDS = 2, 3
 """The indexes of these units in `Amounts`."""
 
@@ -100,6 +101,79 @@ class SkillTerms(msgspec.Struct, frozen=True):
 NO_TERMS, NO_SKILL_TERMS = Terms(), SkillTerms()
 
 
+Busy = Literal["queue", "reject", "interrupt", "steer"]
+"""What a call does if it arrives while its actor is busy."""
+
+
+class ActorTerms(msgspec.Struct, frozen=True):
+    """The actor that a skill belongs to. `key` is the name of the input that holds its key."""
+
+    type: Annotated[str, msgspec.Meta(pattern=r"\A(?!mesh\.)[A-Za-z0-9_.-]{1,64}\Z")]
+    key: Annotated[str, msgspec.Meta(pattern=r"\A[\w.-]{1,128}\Z")]
+    busy: Busy = "queue"
+    query: bool = False
+    expire_ms: Duration = 0
+
+
+class Address(NamedTuple):
+    """Identifies an actor."""
+
+    type: str
+    key: str
+    space: str
+
+    @property
+    def name(self) -> str:
+        """How messages refer to the actor."""
+        return f"{self.type}({self.key[:64]!r})"
+
+
+class Turn(msgspec.Struct, frozen=True, array_like=True):
+    """Marks a task as a call of an actor. The other fields are those of `ActorTerms`."""
+
+    address: Address
+    busy: Busy = "queue"
+    is_query: bool = False
+    expire_ms: Duration = 0
+
+
+class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
+    """How far a turn, or the stand-in of one, has got (`actors/`).
+
+    Attributes:
+        has_arrived: It counts among the unfinished turns of its actor.
+        ticket: Its place in the mailbox, or 0. For a stand-in, the number of its `Start`.
+        until_wall_ns: When its wait in the mailbox is taken for a deadlock, or 0.
+        has_read: It has read the actor's memory since it got the key.
+        seen: The number and revision of that memory when it then ended without a result.
+        joined: The turn that has read it by steering. That turn lists it in `steered`.
+        is_forwarded: This stand-in has started its turn, and waits for it.
+        callers: The stand-ins that wait for it.
+        payer: The stand-in that started it.
+        wanted: What it has asked of the payer's budgets in all, of which `granted` is reserved.
+        ceiling: What was left for it of those budgets at the last grant.
+    """
+
+    has_arrived: bool = False
+    holds_key: bool = False
+    is_released: bool = False
+    ticket: CountField = 0
+    until_wall_ns: CountField = 0
+    has_read: bool = False
+    seen: tuple[int, int] | None = None
+    joined: str = ""
+    steered: tuple[str, ...] = ()
+    is_forwarded: bool = False
+    callers: tuple[str, ...] = ()
+    payer: str = ""
+    wanted: Amounts = NOTHING
+    granted: Amounts = NOTHING
+    ceiling: Amounts | None = None
+
+
+NO_TURN = TurnState()
+
+
 class Budget(msgspec.Struct, frozen=True, array_like=True):
     """Spending limits of a principal, or else of the task `payer` ("" for the task itself)."""
 
@@ -107,6 +181,8 @@ class Budget(msgspec.Struct, frozen=True, array_like=True):
     asks: bool
     principal: NameField = ""
     payer: str = ""
+    is_callers: bool = False
+    """It stands for the budgets of the payer's caller, which is in another partition."""
 
     def limit(self, unit: int, raised: int) -> int:
         """Return a limit after answers or redrives have added its amount `raised` times."""
@@ -121,6 +197,8 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
         budgets: The budgets that it draws from, outermost first.
         repeats: The maximum number of identical calls below the task `run` ("" for itself).
         deepest: The maximum depth of its descendants.
+        turn: The actor whose key it needs.
+        chain: The actors whose keys are held by the tasks that wait for it, outermost first.
     """
 
     skill: SkillTerms = NO_SKILL_TERMS
@@ -129,6 +207,8 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
     repeats: Amount = 0
     run: str = ""
     deepest: CountField = 0
+    turn: Turn | None = None
+    chain: tuple[Address, ...] = ()
 
     def below(self, task: str) -> "Bounds":
         """What the children of a task with these bounds inherit."""
@@ -230,6 +310,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     redriven_by: str = ""
     called_at: str = ""
     is_orphan: bool = False
+    turn: TurnState = NO_TURN
 
     @property
     def spent(self) -> Amounts:

@@ -13,6 +13,7 @@ import msgspec
 
 from protocols.identity import text_id
 from protocols.signals import LoadChanged, MemberUp
+from protocols.tasks.bounds import ActorTerms
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.messages import DescribeSkill, SkillDescribed
 from protocols.tasks.outbox import TaskOutbox
@@ -307,6 +308,12 @@ class Catalogue:
     def hosted_or_remembered(self, name: str, version: str) -> KnownSkill | None:
         """Return a skill as it is hosted now, or else as it was last stored."""
         return self.skill(name, version) or self.remembered(name, version)
+
+    def actor_of(self, name: str, version: str) -> ActorTerms | None:
+        """Return the actor that a skill belongs to, if any. "" stands for the newest version."""
+        version = version or self.newest(name) or self.last_version(name) or ""
+        known = self.hosted_or_remembered(name, version)
+        return None if known is None else known.actor
 
     def is_strict(self, name: str, version: str) -> bool:
         """Return whether a skill is a workflow that was declared with ``strict=True``."""

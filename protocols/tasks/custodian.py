@@ -5,6 +5,7 @@ passes through these folders:
 
     lifecycle/    accepts it, sends attempts, and ends or retries it
     limits/       enforces its budgets, rate limits and start times
+    actors/       lets it wait for its actor's key, if it has one
     placement/    chooses the slot that runs it
     workflows/    records what its handler calls and waits for
     replication/  stores what has changed as rows of its partition
@@ -19,6 +20,10 @@ from collections.abc import Callable, Iterable
 from protocols.identity import Keyring
 from protocols.machine import SECOND_NS, Now
 from protocols.signals import MemberDown, MemberUp, PeerBarred
+from protocols.tasks.actors.calls import ActorCalls
+from protocols.tasks.actors.cleaning import Cleaning
+from protocols.tasks.actors.mailboxes import Mailboxes
+from protocols.tasks.actors.turn_steps import TurnSteps
 from protocols.tasks.cancelling import Cancellation
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.events import BreakerChanged
@@ -64,6 +69,7 @@ from protocols.tasks.placement.exclusive import Exclusion, waits_for
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
+from protocols.tasks.replication.channels import Channels
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.skills import Compile
@@ -181,10 +187,17 @@ class Custodian:
         self.schedules = ScheduleControl(
             gate, firing, self.submissions.checks, catalogue, outcomes, outbox
         )
+        self.channels = Channels(leaders, partitions, outbox)
+        self.cleaning = Cleaning(partitions, outbox)
+        self.mailboxes = Mailboxes(catalogue, self)
+        self.actor_calls = ActorCalls(self)
+        self.budgets = Budgets(
+            store, gate, registers, self.settlements, self.attempts, self.submissions,
+            self.actor_calls,
+        )  # fmt: skip
         self.gatekeeper = Gatekeeper(
-            store, pools, gate, outcomes, registers,
-            Budgets(store, gate, registers, self.settlements, self.attempts, self.submissions),
-            firing, cache, self.versions,
+            store, pools, gate, outcomes, registers, self.budgets, firing, cache, self.versions,
+            self.mailboxes, self.actor_calls,
         )  # fmt: skip
         forks = Forks(store, partitions, leaders, self.submissions, catalogue, outbox)
         self.run_requests = RunRequests(
@@ -208,6 +221,7 @@ class Custodian:
             self.claims,
             promotion,
             self.gatekeeper,
+            TurnSteps(partitions, gate, self.mailboxes),
             outbox,
         )
         self.erasure = Erasure(parameters, catalogue, self)
@@ -328,6 +342,8 @@ class Custodian:
         self.pager.wake()
         self.loader.wake(mono)
         self.indexer.wake(mono)
+        self.mailboxes.wake(mono)
+        self.cleaning.wake(now)
 
     def _run_task_timers(self, now: Now) -> None:
         mono = now.monotonic_ns
@@ -364,6 +380,8 @@ class Custodian:
             self.promotion.written()
             frozen = self.promotion.move(now)
         self.claims.end_step(mono)
+        if self.channels.due <= mono:
+            self.channels.send(mono)
         if is_paging or written or self.partitions.has_changes or self.backlog.turned_away:
             self.pager.page_out(written + self.partitions.write(), now)
             self.partitions.commit()
@@ -452,7 +470,8 @@ class Custodian:
             self._sweep_at, self.timers.next(), self.pools.deadline(),
             self.breakers.deadline(), self.exclusion.due, self.claims.deadline(),
             self.open_steps.deadline(), self.stopping.deadline(), self.step_requests.deadline(),
-            self.promotion.deadline(), self.register_rows.due,
+            self.promotion.deadline(), self.register_rows.due, self.channels.due,
+            self.mailboxes.deadline(), self.cleaning.deadline(),
             0 if self.gate.touched or self.settlements.ready else self.gatekeeper.due,
         )  # fmt: skip
         return min(least, self._direct.deadline(), self.pager.deadline(), self.indexer.deadline())
@@ -465,6 +484,7 @@ class Custodian:
         self.exclusion.check()
         self.gatekeeper.check()
         self.replies.check()
+        self.mailboxes.check()
         self.open_steps.check()
         self.stopping.check()
         self.step_requests.check()

@@ -171,6 +171,8 @@ class Failover:
         if partition.index.exists:
             self._drop_twins_of_paged_out(number, now)
         custodian.claims.leadership_started(number, now.monotonic_ns)
+        custodian.channels.leadership_started(number)
+        custodian.cleaning.leadership_started(partition.actors, now)
         custodian.register_rows.leadership_started(number, now.monotonic_ns)
 
     def _drop_twins_of_paged_out(self, number: int, now: Now) -> None:

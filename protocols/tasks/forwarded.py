@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.actors.addressing import disagreement
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.ids import LOCAL, is_unkeyed_id, keyed_id
@@ -144,6 +145,11 @@ class Forwarded:
         if isinstance(groups, bytes):
             self._catalogue.want(groups, now.monotonic_ns)
             return Redirect(message.request, PENDING)
+        for group in groups:
+            if group.known is not None and group.known.actor is None:
+                for planned in group.tasks:
+                    if planned.spec.key and planned.spec.id:  # Only turns have ids beside keys.
+                        raise disagreement(planned.spec)
         self._leaders.require_space(message.partition for group in groups if group.is_new_work)
         if message.is_dry_run:
             return SubmitAnswer(message.request, 1)
@@ -177,6 +183,4 @@ class Forwarded:
 
 
 def _is_well_formed(spec: TaskSpec) -> bool:
-    return not (spec.place or spec.stands_for) and (
-        not spec.id if spec.key else is_unkeyed_id(spec.id)
-    )
+    return not (spec.place or spec.stands_for) and bool(spec.key or is_unkeyed_id(spec.id))

@@ -370,7 +370,10 @@ class CancelTask(Message, frozen=True, array_like=True, tag="tasks.cancel-task")
 # The steps that an attempt asks its leader to record: docs/protocols/runs.md.
 
 CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE = "call", "note", "begin", "sleep", "ask", "receive"
-STEP_KINDS = (CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE)
+MEMORY, RELEASE, ACQUIRE, STEER = "memory", "release", "acquire", "steer"
+TURN_KINDS = (MEMORY, RELEASE, ACQUIRE, STEER)
+"""The steps that only the turns of actors have: docs/protocols/actors.md."""
+STEP_KINDS = (CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE, *TURN_KINDS)
 SPEND, LIMIT = "spend", "limit"
 """Requested like steps, one at a time, but not part of the history: docs/protocols/bounds.md."""
 WITHDRAW, AWAIT = "withdraw", "await"
@@ -398,7 +401,8 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
     - `ASK`: a `Question`.
     - `RECEIVE`: the timeout in milliseconds, 0 for none.
     - `WITHDRAW`: a `Withdrawal`.
-    - `AWAIT`: nothing.
+    - `MEMORY`: `Operations`.
+    - `AWAIT`, `RELEASE`, `ACQUIRE` and `STEER`: nothing.
     """
 
     place: PlaceField
@@ -406,6 +410,20 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
     label: NameField
     body: msgspec.Raw = NIL
     fingerprint: FingerprintField = b""
+
+
+class MemoryOperation(msgspec.Struct, frozen=True, array_like=True):
+    """One read or change of an actor's memory; see docs/protocols/actors.md."""
+
+    verb: Annotated[str, msgspec.Meta(max_length=16)]
+    name: TextField = ""
+    values: tuple[msgspec.Raw, ...] = ()
+    start: Annotated[int, msgspec.Meta(ge=-(2**62), le=2**62)] = 0
+    count: CountField = 0
+
+
+OPERATIONS_LIMIT = 1024
+Operations = Annotated[tuple[MemoryOperation, ...], msgspec.Meta(max_length=OPERATIONS_LIMIT)]
 
 
 class Withdrawal(msgspec.Struct, frozen=True, array_like=True):
@@ -1074,6 +1092,31 @@ class ClaimsUnused(Message, frozen=True, array_like=True, tag="tasks.claims-unus
     claims: ClaimsField
 
 
+# Between the leaders of two partitions: `replication/channels.py`.
+
+CHANNEL_BATCH = 128
+ChannelPosition = tuple[CountField, CountField]
+"""The generation of the partition that wrote a message, and the message's number."""
+
+
+class ChannelBatch(Message, frozen=True, array_like=True, tag="tasks.channel-batch"):
+    """The oldest messages from one partition to another that have not been acknowledged."""
+
+    source: PartitionField
+    target: PartitionField
+    messages: Annotated[
+        tuple[tuple[ChannelPosition, msgspec.Raw], ...], msgspec.Meta(max_length=CHANNEL_BATCH)
+    ]
+
+
+class ChannelAck(Message, frozen=True, array_like=True, tag="tasks.channel-ack"):
+    """The target has committed the effects of all messages up to this position."""
+
+    source: PartitionField
+    target: PartitionField
+    position: ChannelPosition
+
+
 # Between a peer and the leader of a register's partition: see `limits/`.
 
 RegisterKey = Annotated[str, msgspec.Meta(max_length=512)]
@@ -1175,7 +1218,7 @@ AboutOne = FindTask | CancelTask | AboutRun | MessageGiven | AnswerGiven
 """Requests about one task, which go to its partition."""
 AboutAll = TasksWanted | RedriveWanted | QuestionsWanted | KeeperWanted
 """Requests that go to all members."""
-FROM_LEADERS = (ClaimKeys, ClaimsUnused, VerifyClaims, SwapAnswer)
+FROM_LEADERS = (ClaimKeys, ClaimsUnused, VerifyClaims, SwapAnswer, ChannelBatch, ChannelAck)
 """Only a partition's leader sends these, so the sender must have the right to hold replicas."""
 
 KINDS = (
@@ -1188,5 +1231,5 @@ KINDS = (
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
-    ForkWanted, EraseWanted, TasksErased,
+    ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck,
 )  # fmt: skip

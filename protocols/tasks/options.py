@@ -80,6 +80,8 @@ class TaskSpec(msgspec.Struct, frozen=True):
     stands_for: str = ""
     """Set only by peers; see `Envelope`."""
     tags: Tags = ()
+    is_one_way: bool = False
+    """The calling handler goes on without waiting for it."""
 
 
 class Call(msgspec.Struct, frozen=True, array_like=True):
@@ -106,6 +108,7 @@ class Call(msgspec.Struct, frozen=True, array_like=True):
     terms: Terms | None = None
     tags: TagsField = ()
     """The child's own tags, which are merged over those of its parent."""
+    is_one_way: bool = False
 
 
 class Envelope(msgspec.Struct, frozen=True, array_like=True):
@@ -174,7 +177,7 @@ def likeness_of(spec: TaskSpec) -> tuple[object, ...]:
         spec.skill, spec.version, spec.strategy, spec.to, spec.timeout_ms, spec.deadline_ms,
         spec.retries, spec.priority, spec.budget, spec.parent, spec.depth,
         spec.space, spec.principal, spec.requires, spec.submitter, spec.exclusive, spec.tracestate,
-        spec.backoff, spec.terms, spec.stands_for, spec.tags,
+        spec.backoff, spec.terms, spec.stands_for, spec.tags, spec.is_one_way,
     )  # fmt: skip
 
 

@@ -15,7 +15,7 @@ from functools import lru_cache
 import msgspec
 
 from mesh.limits import DURATION_LIMIT_MS, NotAValue, TooMuchWork, check_value
-from protocols.tasks.bounds import NO_SKILL_TERMS, SkillTerms
+from protocols.tasks.bounds import NO_SKILL_TERMS, ActorTerms, SkillTerms
 from protocols.wire import encode
 
 SKILL_SPEC_LIMIT = 48 * 1024
@@ -85,6 +85,7 @@ class KnownSkill:
     """
 
     __slots__ = (
+        "actor",
         "backoff",
         "check_input",
         "check_output",
@@ -113,6 +114,9 @@ class KnownSkill:
         self.retention_ms = _duration_of(parsed, "retention_ms")
         self.is_strict = _is_set(parsed, "strict")
         self.wants_index = _is_set(parsed, INDEX_TEXT)
+        self.actor = _actor_of(parsed)
+        if self.actor is not None and (self.terms.cache_ms or not self.is_workflow):
+            raise ValueError("x-mesh: the skill of an actor must be a workflow without a cache")
 
 
 KIND = b'"x-mesh"'
@@ -143,6 +147,16 @@ def _kind_of(schema: bytes) -> tuple[bool, tuple[int, ...], SkillTerms]:
     except msgspec.ValidationError as error:
         raise ValueError(f"x-mesh: {error}") from None
     return said.get("workflow") is True, tuple(backoff), terms
+
+
+def _actor_of(schema: object) -> ActorTerms | None:
+    match schema:
+        case {"x-mesh": {"actor": actor}}:
+            try:
+                return msgspec.convert(actor, ActorTerms)
+            except msgspec.ValidationError as error:
+                raise ValueError(f"x-mesh: actor: {error}") from None
+    return None
 
 
 def target_of(schema: object) -> int:

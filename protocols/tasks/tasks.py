@@ -7,6 +7,7 @@ to itself, as it would to any other peer. See docs/protocols/tasks.md.
 
 import random
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Any, ClassVar, get_args
 
 import msgspec
@@ -511,6 +512,7 @@ class Tasks:
         self._lookups.leaders_changed()
         self._submissions.leaders_changed(now, partition)
         self._custodian.claims.leaders_changed()
+        self._custodian.channels.leaders_changed()
         self._imports.look_again()
 
     def _may_submit(self, parent: str) -> bool:
@@ -630,6 +632,12 @@ class Tasks:
             link, message, now
         ),
         messages.SwapAnswer: lambda of, link, message, now: of.gatekeeper.swapped(message, now),
+        messages.ChannelBatch: lambda of, link, message, now: of.channels.received(
+            link, message, partial(of.actor_calls.apply, link), now
+        ),
+        messages.ChannelAck: lambda of, link, message, now: of.channels.acknowledged(
+            link, message, now.monotonic_ns
+        ),
         messages.ClaimKeys: lambda of, link, message, now: of.claims.wanted(link, message, now),
         messages.ClaimsAnswer: lambda of, link, message, now: of.claims.answered(
             link, message, now.monotonic_ns

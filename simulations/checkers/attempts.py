@@ -10,11 +10,13 @@ Invariants:
 import msgspec
 
 from protocols.partitions.events import LeadershipStarted
+from protocols.tasks.bounds import UNUSED
 from protocols.tasks.events import AttemptsStarted, QuestionOpened, TasksSettled
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.task import CANCELLED
 from simulations.observations import JobFinished, JobHanded
 from simulations.peer import SimulatedPeer
+from simulations.replica_disks import committed_heads
 from simulations.world import Violation, World
 
 
@@ -120,6 +122,8 @@ class ResultsAreEarned:
             return
         if task not in self._latest and any(t in world.promises.shared for t, _ in self._finished):
             return  # It stands in for a keyed child; see `keys.py`.
+        if not producer and self._shares_earned_result(world, task):
+            return
         key = (task, producer)
         attempt = self._finished.get(key, self._handed_to_liars.get(key))
         if attempt is None:
@@ -129,6 +133,15 @@ class ResultsAreEarned:
             self._told[task] = None
             if attempt < self._latest[task]:
                 world.coverage["a late result counts"] += 1
+
+    def _shares_earned_result(self, world: World, task: str) -> bool:
+        """Return whether a call of an actor was handled by a turn whose handler has returned."""
+        for head in committed_heads(world.peers, task):
+            turn = head.envelope.stands_for or (head.account or UNUSED).turn.joined
+            is_earned = any((turn, each.peer) in self._finished for each in world.peers)
+            if turn and (is_earned or self._shares_earned_result(world, turn)):
+                return True
+        return False
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""

@@ -51,14 +51,15 @@ ACCOUNT = Account(
 FROZEN = [
     (
         Envelope("s", "1", "auction", b"", 0, 0, 0, 0, 0, "", "", 0, "", "", bounds=BOUNDS),
-        "dc0019a173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c29684a472617465933ca674"
-        "6f6b656e73cd03e8a863616368655f6d7301a7726573657276659401020304a7726570656174730203919494"
-        "05060708c3a170a17404a17205c2a09000",
+        "dc0019a173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c29884a472617465933ca674"
+        "6f6b656e73cd03e8a863616368655f6d7301a7726573657276659401020304a7726570656174730203919594"
+        "05060708c3a170a174c204a17205c090c2a09000",
     ),
     (
         AccountsRecorded((("t", ACCOUNT),)),
-        "92ae7461736b732e6163636f756e74739192a174dc00109192a17394010203049405060708019501940102"
-        "030402940506070881039401020304c3c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b0203c20405c0c2a0a0c2",
+        "92ae7461736b732e6163636f756e74739192a174dc00119192a17394010203049405060708019501940102"
+        "030402940506070881039401020304c3c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b0203c20405c0c2a0a0c2"
+        "80",
     ),
     (
         ScheduleState(True, b"\x80", (QueuedRun(1, "t"),), 2, "l", ("r",)),
@@ -113,6 +114,9 @@ def test_records_without_their_newest_field_are_read() -> None:
     envelope = FROZEN[0][0]
     older = encode(msgspec.structs.astuple(envelope)[:21])
     assert msgspec.msgpack.decode(older, type=Envelope) == envelope
+    budgets = [msgspec.structs.astuple(each)[:4] for each in BOUNDS.budgets]
+    bounds = encode((BOUNDS.skill, 3, budgets, 4, "r", 5))
+    assert msgspec.msgpack.decode(bounds, type=Bounds) == BOUNDS
     account = encode(msgspec.structs.astuple(ACCOUNT)[:11])
     assert msgspec.msgpack.decode(account, type=Account) == ACCOUNT
     schedule = Schedule(name="n", cron="@daily", skill="s", input=SEVEN)

@@ -135,7 +135,7 @@ PER_TASK = {"input", "key", "weight_us", "place", "fingerprint", "id", "attempt"
         (
             messages.Submit,
             "request again homes awaited detached local wait_ms inputs keys weights_us places "
-            "fingerprints is_one_way",
+            "fingerprints",
             "input key weight_us place fingerprint submitter id stands_for",
         ),
         (
@@ -146,13 +146,13 @@ PER_TASK = {"input", "key", "weight_us", "place", "fingerprint", "id", "attempt"
         (
             Envelope,
             "deadline_wall_ns bounds is_workflow is_version_open retention_ms",
-            "deadline_ms terms " + " ".join(sorted(PER_TASK)),
+            "deadline_ms terms is_one_way " + " ".join(sorted(PER_TASK)),
         ),
         (
             Schedule,
             "name cron zone missed overlap replaces",
             "key strategy to weight_us budget traceparent tracestate parent depth space submitter "
-            "attempt place fingerprint fresh id stands_for",
+            "attempt place fingerprint fresh id stands_for is_one_way",
         ),
     ],
     ids=["Submit", "Call", "Envelope", "Schedule"],

@@ -322,6 +322,7 @@ class Attempts:
                 attempt.is_over = True
                 self._exclusion.heard_end(task.id, attempt.number)
             if task.state in SETTLED:
+                self._stopped(task, attempt)
                 continue
             if attempt is task.current:
                 if outcome.spent is not None:
@@ -348,6 +349,12 @@ class Attempts:
         if not is_replicated:
             self._outbox.local_since(mark)
 
+    def _stopped(self, task: Task, attempt: Attempt | None) -> None:
+        """Note that the handler of an ended turn no longer runs, so that the next one may start."""
+        if attempt is not None and task.turn.holds_key:
+            attempt.is_over = True
+            self._gate.touch(task)
+
     def _would_know(self, task: Task, attempt: int) -> bool:
         """Return whether only this peer, and no other leader, can have sent the attempt."""
         is_ours = task.partition == LOCAL or attempt <= task.attempts
@@ -357,6 +364,8 @@ class Attempts:
         """Handle attempts that a worker rejected, and give up the slots that it does not honour."""
         for key in message.jobs:
             task = self._store.tasks.get(key.task)
+            if task is not None and task.state in SETTLED:
+                self._stopped(task, task.attempt(key.attempt, link))
             attempt = task.current if task is not None else None
             if task is None or attempt is None:
                 continue

@@ -315,6 +315,9 @@ class Outcomes:
 
     def wait_for_shared(self, task: Task) -> None:
         """Let a stand-in wait for its shared task instead of joining a queue."""
+        if task.bounds.turn is not None:
+            self._gate.enter(task)  # The gatekeeper has it sent to its actor.
+            return
         task.move(WAITING)
         task.pool.delayed += 1
         self.stand_ins.append(task)

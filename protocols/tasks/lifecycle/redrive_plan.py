@@ -142,6 +142,10 @@ class Plan:
 
     def _go_on(self, task: Task, added: dict[Task, Redriven], path: tuple[Task, ...]) -> None:
         """Plan the redrive of the last task in `path`, a chain of callers."""
+        if task.turn.joined:
+            raise Objection(
+                f"the turn {task.turn.joined} has read it by steering: redrive that one"
+            )
         _check_input(task)
         dropped: list[str] = []
         resumed: list[str] = []

@@ -5,13 +5,21 @@ skill that the mesh has known but nobody hosts at the moment, the call is accept
 queue.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
 
 import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.actors.addressing import (
+    address_of,
+    as_turn,
+    chain_below,
+    check_id,
+    turn_id,
+    turn_of,
+)
 from protocols.tasks.bounds import NO_SKILL_TERMS, NO_TERMS, UNBOUND, Bounds, Budget
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import NOBODY, SubmitTasks, TaskSpec
@@ -36,6 +44,7 @@ from protocols.tasks.messages import (
 from protocols.tasks.options import (
     NUMBER_LIMIT,
     TRACE_LIMIT,
+    Call,
     envelope_of,
     fault_of_options,
     likeness_of,
@@ -61,6 +70,8 @@ from protocols.trace_context import is_sampled
 
 STRATEGIES = ("auction", "board", "direct", "least_loaded")
 BUSY_RETRY_NS = 100 * MILLISECOND_NS
+PROMOTION_RETRY_NS = 10 * MILLISECOND_NS
+"""How soon a handler on the fast path calls an actor again, once its task is being replicated."""
 HINTS = 8
 """The maximum number of names that a refusal suggests."""
 KEY_LIMIT = 256
@@ -164,6 +175,12 @@ class Submissions:
             else spec
             for spec in specs
         ]
+        if (addressed := self.addressed(placed, self.hint_below(parent))) is not None:
+            placed = list(addressed)
+            if parent.partition == LOCAL:
+                self._promotion.want(parent)
+                text = "a task has to be replicated before it calls an actor: try again shortly"
+                raise Refused("Busy", text, PROMOTION_RETRY_NS)
         for spec in placed:
             if spec.key and not self.page_in(
                 parent, spec.id or keyed_id(spec.space, spec.key), now
@@ -179,6 +196,50 @@ class Submissions:
         return self.accept(
             command, planned, parent.partition, parent.accepted_by, now, self.hint_below(parent)
         )
+
+    def is_for_actor(self, call: Call) -> bool:
+        """Return whether a call's skill belongs to an actor."""
+        return self._catalogue.actor_of(call.skill, call.version) is not None
+
+    def addressed(self, specs: Sequence[TaskSpec], hint: str = "") -> tuple[TaskSpec, ...] | None:
+        """Give the calls of actors the ids of their turns, or return None if there are none.
+
+        With a `hint`, they become stand-ins in that hint's partition instead.
+
+        Raises:
+            Refused: A call has no valid key for its actor.
+        """
+        skills = dict.fromkeys([(spec.skill, spec.version) for spec in specs])
+        actors = {skill: self._catalogue.actor_of(*skill) for skill in skills}
+        if not any(actors.values()):
+            return None
+        if self._leaders.is_standalone:
+            raise Refused("Unavailable", "actors need partitions, and this peer runs without any")
+        found = list(specs)
+        for index, spec in enumerate(specs):
+            if (actor := actors[spec.skill, spec.version]) is None:
+                continue
+            try:
+                turn = turn_id(address_of(spec, actor), spec.key, self.ids)
+            except Refused as refused:
+                raise _refused(index, refused.kind, refused.message) from None
+            if hint:
+                # Actors may send each other messages for ever, so these do not count as nested.
+                found[index] = msgspec.structs.replace(
+                    spec, id=spec.id or self.ids.next(hint), stands_for=turn,
+                    depth=0 if spec.is_one_way else spec.depth,
+                )  # fmt: skip
+            else:
+                found[index] = msgspec.structs.replace(spec, id=turn)
+        return tuple(found)
+
+    def accept_checked(
+        self, spec: TaskSpec, envelope: Envelope, partition: int, by: bytes, now: Now
+    ) -> Task:
+        """Accept a task that another leader has validated. The outbox must not be full."""
+        group = Group(envelope, None, [Planned(spec.id, spec)])
+        self.accept(SubmitTasks(0, (spec,)), [group], partition, by, now)
+        return self._store.tasks[spec.id]
 
     def page_in(self, parent: Task, task: str, now: Now) -> bool:
         """Load a task that a parent's partition has paged out. Return False if that has to wait."""
@@ -341,7 +402,7 @@ class Checks:
         self._catalogue = catalogue
         self._may_submit = may_submit
 
-    def plan(self, command: SubmitTasks, now: Now) -> list[Group] | bytes:
+    def plan(self, command: SubmitTasks, now: Now, has_ids: bool = True) -> list[Group] | bytes:
         """Return the validated tasks of a submission, or the digest of a spec that is missing.
 
         Raises:
@@ -397,9 +458,19 @@ class Checks:
             if fault is not None:
                 raise _refused(index, "InvalidInput", f"{spec.skill}: {fault}")
             if group.known is SCHEDULING:
-                fired = self.plan(SubmitTasks(0, (schedule_of(spec.input).spec(),)), now)
+                run = SubmitTasks(0, (schedule_of(spec.input).spec(),))
+                fired = self.plan(run, now, has_ids=False)
                 if isinstance(fired, bytes):
                     return fired
+            if (actor := group.known.actor) is not None:
+                likeness = ()  # Each turn has its own envelope, which names its actor.
+                try:
+                    turn = turn_of(spec, actor, (group.envelope.bounds or UNBOUND).chain)
+                    if has_ids:
+                        check_id(spec, turn.address)
+                except Refused as refused:
+                    raise _refused(index, refused.kind, refused.message) from None
+                group.envelope = as_turn(group.envelope, turn, not spec.version)
             if spec.key:
                 group.tasks.append(self._keyed(index, spec, batch))
             else:
@@ -568,7 +639,7 @@ class Checks:
         requires: tuple[str, ...],
         now: Now,
     ) -> Envelope:
-        if spec.stands_for:
+        if spec.stands_for and known.actor is None:
             return Envelope(
                 spec.skill, version, STRATEGIES[0], b"", 0, 0, 0, 0, 0, spec.traceparent,
                 spec.parent, spec.depth, spec.space, spec.principal, stands_for=spec.stands_for,
@@ -598,6 +669,8 @@ class Checks:
         above = UNBOUND
         if parent is not None and parent.envelope.bounds is not None:
             above = parent.bounds.below(parent.id)
+            if not spec.is_one_way:
+                above = msgspec.structs.replace(above, chain=chain_below(parent))
         if spec.terms is None and known.terms == NO_SKILL_TERMS and above == UNBOUND:
             return None
         terms, skill, budgets = spec.terms or NO_TERMS, known.terms, above.budgets
@@ -614,6 +687,7 @@ class Checks:
             _least(above.repeats, terms.repeats or skill.repeats),
             above.run,
             _least(above.deepest, terms.depth and spec.depth + terms.depth),
+            chain=above.chain,
         )
 
 

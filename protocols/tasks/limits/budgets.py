@@ -6,6 +6,9 @@ principal's budget is a register, and is drawn from before a reservation is reco
 than they reserved. After that it is refused, or people are asked to raise the budget. See
 docs/protocols/bounds.md.
 
+An actor's turn is in another partition than its caller. Its stand-in reserves for it there, as if
+the turn were an attempt of the stand-in (`actors/calls.py`).
+
 Invariants:
     within-budget: an amount is reserved only if it fits in addition to everything that is already
         spent and reserved.
@@ -24,6 +27,7 @@ from msgspec.structs import replace
 from mesh.limits import AMOUNT_LIMIT, BUDGETS_PREFIX
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.bounds import (
     CALLS,
     HOLDS_LIMIT,
@@ -108,6 +112,7 @@ class Budgets:
         uncommitted: UncommittedSettlements,
         attempts: Attempts,
         submissions: Submissions,
+        actor_calls: ActorCalls,
     ) -> None:
         self._store = store
         self._gate = gate
@@ -115,6 +120,7 @@ class Budgets:
         self._uncommitted = uncommitted
         self._attempts = attempts
         self._submissions = submissions
+        self._actor_calls = actor_calls
         self._wants: dict[object, _Want] = {}
         """The pending reservations, by task or by the key of their request."""
         self._waiting: dict[str, deque[_Want]] = {}
@@ -140,10 +146,13 @@ class Budgets:
         floor = task.bounds.skill.reserve
         if task.account.tab is not None or (task.account.is_charged and floor == NOTHING):
             return True
+        self._reserve(task, floor, now)
+        return False
+
+    def _reserve(self, task: Task, floor: Amounts, now: Now) -> None:
         if task not in self._wants:
             want = self._wants[task] = _Want(task, None, 0, floor, now.monotonic_ns)
             self._try(want, now)
-        return False
 
     def reported(self, request: Request, report: Report, now: Now) -> None:
         """Record what a running attempt has spent, and reserve more if it asks for that.
@@ -213,10 +222,12 @@ class Budgets:
             tab = before  # The attempt only asks whether anything is left.
         else:
             tab = replace(before, holds={**before.holds, want.number: want.most})
-        call = only(CALLS, is_new)
+        call = only(CALLS, is_new and not task.envelope.stands_for)
         need = plus(minus(tab.held, before.held), call)
         for budget in reversed(task.bounds.budgets):
             if budget.principal:
+                if task.envelope.stands_for:
+                    continue  # The turn draws from the principal's budget itself.
                 more = minus(need, want.drawn or NOTHING)
                 if want.drawn is None or more != NOTHING:
                     self._draw(want, Draw(task, budget, more, is_new))
@@ -245,6 +256,11 @@ class Budgets:
             )
             self._refuse(want, text, now)
             return ""
+        if budget.is_callers:
+            # A turn that was redriven on its own may use what was left for it.
+            if payer.turn.payer in payer.turn.callers or not payer.redriven_wall:
+                return self._ask_caller(want, payer, need, now)
+            budget = _with_ceiling(budget, payer)
         while True:
             has = payer.account
             short = shortage_of(budget, has.raised, has.spent, has.held, need, is_new)
@@ -358,6 +374,52 @@ class Budgets:
             # No account records this amount, so no other leader could give it back.
             self._give_back(Settlement(want.task, NOTHING, want.drawn))
 
+    # Calls of actors.
+
+    def _ask_caller(self, want: _Want, turn: Task, need: Amounts, now: Now) -> str | None:
+        """Like `_check`, for the budgets of a turn's caller."""
+        total = plus(self.used_by(turn), need)
+        if minus(total, turn.turn.granted) == NOTHING:
+            return None
+        if turn.turn.payer not in turn.turn.callers:
+            text = (
+                f"the run that paid for the turn {turn.id} no longer waits for it, so its budget "
+                "is closed; use a principal's budget for work that outlives its caller"
+            )
+            self._refuse(want, text, now)
+            return ""
+        self._actor_calls.reserve(turn, total)
+        want.task.waits_for = "the budget of the run that called its actor"
+        self._gate.backlog.set_aside(want.task)
+        return turn.id
+
+    def used_by(self, task: Task) -> Amounts:
+        """Return what a task and its descendants have spent or reserved."""
+        return plus(task.account.spent, task.account.held)
+
+    def covers(self, stand_in: Task, total: Amounts, now: Now) -> bool:
+        """Return whether a turn's total is reserved. If not, the stand-in is touched later."""
+        floor = minus(total, stand_in.account.spent)
+        if minus(floor, _tab_of(stand_in).floor) == NOTHING:
+            return True
+        self._reserve(stand_in, floor, now)
+        return False
+
+    def ceiling(self, stand_in: Task) -> Amounts:
+        """Return how much a turn can spend in all before its caller's run has no budget left."""
+        least = (AMOUNT_LIMIT,) * len(NOTHING)
+        for budget, used in self._used(stand_in):
+            if not budget.principal:
+                limits = tuple([budget.limit(unit, used.raised) for unit in range(len(least))])
+                least = tuple(map(min, least, minus(limits, used.spent)))
+        return plus(least, stand_in.account.spent)
+
+    def settle_call(self, stand_in: Task, total: Amounts) -> None:
+        """Charge a stand-in with what its turn has spent in all, and free the rest."""
+        if total != NOTHING or stand_in.account.tab is not None:
+            spent = minus(total, stand_in.account.spent)
+            self._put(stand_in, Tab(_tab_of(stand_in).attempt, spent=spent))
+
     # Principals.
 
     def _principal(self, name: str) -> Principal:
@@ -399,6 +461,8 @@ class Budgets:
         budgets = task.bounds.budgets
         if not (budgets and budgets[0].principal) or (spent, released) == (NOTHING, NOTHING):
             return
+        if task.envelope.stands_for:
+            return  # Its turn has settled with the principal.
         if task.state == LEFT:
             return  # The task's next leader may settle the same amount.
         if task.partition == LOCAL:
@@ -463,7 +527,7 @@ class Budgets:
         if said is None and (tab is None or _is_open(task, tab)):
             return
         tab = _tab_of(task)
-        has_not_run = last is None or last.number < tab.attempt
+        has_not_run = not task.envelope.stands_for and (last is None or last.number < tab.attempt)
         if last is not None and last.status == REFUSED and last.is_over:
             has_not_run = True
         if said is None:
@@ -514,7 +578,7 @@ class Budgets:
             if budget.principal:
                 yield budget, self._balance(budget.principal, self._spenders.get(task))
             elif (payer := self._store.tasks.get(budget.payer or task.id)) is not None:
-                yield budget, payer.account
+                yield _with_ceiling(budget, payer), payer.account
 
     def _stop(self, task: Task, budget: Budget, short: Shortage, now: Now) -> None:
         spent = in_words(short.unit, short.spent)
@@ -558,6 +622,12 @@ class Budgets:
             tab = task.account.tab
             if tab is not None and task not in self._gate.touched:
                 assert _is_open(task, tab), "tabs-close: one has outlived its attempt"
+
+
+def _with_ceiling(budget: Budget, payer: Task) -> Budget:
+    """Return a budget, or what was left of it if it is in another partition."""
+    ceiling = payer.turn.ceiling if budget.is_callers else None
+    return budget if ceiling is None else replace(budget, limits=ceiling)
 
 
 def _tab_of(task: Task) -> Tab:

@@ -1,15 +1,17 @@
 """Admits tasks through the gate. See docs/protocols/bounds.md.
 
-The checks run in this order: the task's start time has come, it is not part of a loop, no equal
-task has or is computing its result, it fits into its budgets, and it has a turn under its rate
-limit. A task that has to wait is touched when the wait may be over, and then goes through all
-checks again.
+The checks run in this order: the task's start time has come, it holds its actor's key, it is not
+part of a loop, no equal task has or is computing its result, it fits into its budgets, and it has a
+turn under its rate limit. A task that has to wait is touched when the wait may be over, and then
+goes through all checks again.
 """
 
 import heapq
 from collections import OrderedDict
 
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.actors.calls import ActorCalls
+from protocols.tasks.actors.mailboxes import Mailboxes
 from protocols.tasks.bounds import Report, call_digest
 from protocols.tasks.commands import SwapRegister
 from protocols.tasks.lifecycle.outcomes import Outcomes
@@ -53,6 +55,8 @@ class Gatekeeper:
         firing: ScheduleFiring,
         cache: Cache,
         versions: Versions,
+        mailboxes: Mailboxes,
+        actor_calls: ActorCalls,
     ) -> None:
         self._store = store
         self._pools = pools
@@ -63,6 +67,8 @@ class Gatekeeper:
         self._firing = firing
         self._cache = cache
         self._versions = versions
+        self._mailboxes = mailboxes
+        self._actor_calls = actor_calls
         self._rates = Rates(gate, registers)
         self._counts: OrderedDict[tuple[str, bytes], int] = OrderedDict()
         """The number of equal calls, by run and digest."""
@@ -129,10 +135,18 @@ class Gatekeeper:
     def _look(self, task: Task, now: Now) -> None:
         if task.state != ACCEPTED:
             self._gate.held.pop(task, None)
-        if task.current is None and task.attempts and task not in self._gate.held:
+        if (
+            task.current is None
+            and task.attempts
+            and task not in self._gate.held
+            and not task.turn.ticket
+        ):
             task.waits_for = ""
         self._budgets.look(task, now)
         self._rates.look(task, now.monotonic_ns)
+        if task.bounds.turn is not None:
+            self._actor_calls.look(task)
+            self._mailboxes.look(task, now)
         if task.account.nth:
             self._count(task, task.account.nth)
         if task.bounds.skill.cache_ms and task.account.digest:
@@ -144,13 +158,18 @@ class Gatekeeper:
             if until := self._firing.fire(task, now):
                 self._put_off(task, until)
             return False
-        if not task.attempts and now.wall_ns < bounds.not_before_wall_ns:
+        if envelope.stands_for:
+            self._note_digest(task)
+            if not bounds.run or self._is_no_loop(task, now):
+                self._actor_calls.forward(task, now)
+            return False
+        if not (task.attempts or task.turn.has_arrived) and now.wall_ns < bounds.not_before_wall_ns:
             task.waits_for = "its time"
             self._put_off(task, bounds.not_before_wall_ns)
             return False
-        if (bounds.run or bounds.skill.cache_ms) and not task.account.digest:
-            digest = call_digest(envelope.space, envelope.skill, envelope.version, task.input)
-            self._gate.note(task, digest=digest)
+        if bounds.turn is not None and not self._mailboxes.admits(task, now):
+            return False
+        self._note_digest(task)
         # A result from the cache needs no slot, so it does not wait behind the backlog.
         if self._cached(task, now) is None and self._gate.backlog.turns_away(task):
             return False
@@ -162,6 +181,12 @@ class Gatekeeper:
             and (not bounds.budgets or self._budgets.admits(task, now))
             and (rate is None or self._rates.admits(task, rate, now.monotonic_ns))
         )
+
+    def _note_digest(self, task: Task) -> None:
+        bounds, envelope = task.bounds, task.envelope
+        if (bounds.run or bounds.skill.cache_ms) and not task.account.digest:
+            digest = call_digest(envelope.space, envelope.skill, envelope.version, task.input)
+            self._gate.note(task, digest=digest)
 
     def _put_off(self, task: Task, until: int) -> None:
         self._gate.put_off(task)

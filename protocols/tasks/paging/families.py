@@ -84,12 +84,12 @@ def _is_idle(task: Task, store: TaskStore) -> bool:
     if task.account.tab is not None:
         return False
     if task.state in SETTLED:
-        return True
+        return not task.turn.has_arrived  # It has yet to pass its actor's key on.
     envelope = task.envelope
     is_tended = (
         task.is_watched
         or envelope.exclusive is not None
-        or envelope.stands_for
+        or (envelope.stands_for and task.bounds.turn is None)
         or envelope.skill == SCHEDULE
         or (
             task.id in store.askers
@@ -114,8 +114,9 @@ def due_wall(family: list[Task]) -> int:
     times = [NEVER]
     for task in family:
         if task.state not in SETTLED:
-            times += (task.envelope.deadline_wall_ns, task.due_wall)
-            if task.state == WAITING and not task.attempts:
+            times += (task.envelope.deadline_wall_ns, task.due_wall, task.turn.until_wall_ns)
+            waits_for_actor = task.turn.has_arrived or task.turn.joined or task.turn.is_forwarded
+            if task.state == WAITING and not (task.attempts or waits_for_actor):
                 times.append(task.bounds.not_before_wall_ns)
             if task.steps is not None:
                 times += [task.steps.by_place[place].due_wall_ns for place in task.steps.open]

@@ -113,6 +113,12 @@ class Gate:
         task.account = msgspec.structs.replace(task.account, **changes)
         self._unwritten[task] = None
 
+    def note_turn(self, task: Task, **changes: Any) -> None:
+        """Change the state of a turn or its stand-in, which are never in the local store."""
+        turn = msgspec.structs.replace(task.turn, **changes)
+        task.account = msgspec.structs.replace(task.account, turn=turn)
+        self._outbox.touch(task)
+
     def note_limited(self, task: Task, waited_ms: int) -> None:
         """Record that a task has just finished waiting this long for a rate limit."""
         self.note(task, limited_ms=task.account.limited_ms + waited_ms)

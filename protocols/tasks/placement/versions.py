@@ -1,19 +1,23 @@
 """Moves a task to another version of its skill.
 
 That happens when a workflow continues as new in another version, and when a call was accepted while
-no peer hosted its skill and a different version has come up since.
+no peer hosted its skill and a different version has come up since. An actor's turn takes the newest
+version when it starts.
 """
+
+from contextlib import suppress
 
 from msgspec.structs import replace
 
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.messages import NIL
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.records import Envelope, StepsRecorded
-from protocols.tasks.skills import fault_of
+from protocols.tasks.skills import KnownSkill, fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.task import WAITING, Task
 
@@ -55,6 +59,8 @@ class Versions:
                 "InvalidInput", f"cannot move to {name}, which refuses its input: {fault}"
             )
         was = catalogue.remembered(old.skill, old.version) or new
+        if _actor_in(was) != _actor_in(new):
+            raise Refused("InvalidInput", f"cannot move to {name}, whose actor or key is different")
         asked = set(old.requires).difference(was.spec.requires)
         return replace(
             old,
@@ -65,7 +71,7 @@ class Versions:
             requires=tuple(sorted({*asked, *new.spec.requires})),
             is_workflow=new.is_workflow,
             retention_ms=new.retention_ms,
-            is_version_open=False,
+            is_version_open=old.is_version_open and _is_unstarted_turn(task),
         )
 
     def move(self, task: Task, envelope: Envelope, now: Now) -> None:
@@ -104,6 +110,12 @@ class Versions:
         if is_stranded and (envelope := self._latest_or_aside(task)):
             self.move(task, envelope, now)
 
+    def follow_deployment(self, task: Task, now: Now) -> None:
+        """Move a turn that is about to start to the newest version, if that version can run it."""
+        if task.envelope.is_version_open and _is_unstarted_turn(task):
+            with suppress(Refused):
+                self.move(task, self.envelope_for(task, LATEST), now)
+
     def _is_replaced(self, pool: Pool) -> bool:
         """Return whether nobody hosts a pool's version, and somebody hosts another."""
         is_hosted = self._catalogue.digest_of(pool.skill, pool.version, pool.to)
@@ -114,16 +126,27 @@ class Versions:
 
         If others in its lane may be able to move, it gives up its place in the window.
         """
-        if not task.envelope.is_version_open or task.is_resuming:
+        is_unstarted = _is_unstarted_turn(task)
+        if not task.envelope.is_version_open or (task.is_resuming and not is_unstarted):
             return None
         try:
-            if not task.attempts:
+            if is_unstarted or not task.attempts:
                 return self.envelope_for(task, LATEST)
         except Refused as error:
             if error.kind == "UnknownSkill":
                 return None  # That version has yet to be described, so no call can move.
         self._gate.backlog.set_aside(task)
         return None
+
+
+def _is_unstarted_turn(task: Task) -> bool:
+    """Return whether a task belongs to an actor, and has no history that ties it to a version."""
+    steps = task.steps
+    return task.bounds.turn is not None and (steps is None or (not steps and steps.state == NIL))
+
+
+def _actor_in(known: KnownSkill) -> tuple[str, str, bool] | None:
+    return None if known.actor is None else (known.actor.type, known.actor.key, known.actor.query)
 
 
 def _follow(value: int, old_default: int, new_default: int) -> int:

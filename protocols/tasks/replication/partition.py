@@ -10,6 +10,7 @@ from itertools import chain
 
 import msgspec
 
+from protocols.tasks.actors.rows import ActorRows
 from protocols.tasks.messages import NIL
 from protocols.tasks.records import KeptTask
 from protocols.tasks.replication import tables
@@ -63,10 +64,12 @@ class Partition:
 
     def __init__(self, number: int, stored: Rows, outbox: CustodianOutbox, generation: int) -> None:
         self.number = number
+        self.generation = generation
         self._outbox = outbox
         self.rows = PartitionRows(number, stored, outbox)
         self.index = Index(self.rows)
         self.feeds = Feeds(self.rows, generation)
+        self.actors = ActorRows(self.rows)
         self.text = TextRows(self.rows)
         self.tombstones = Tombstones(self.rows)
         self.deletion = Deletion(self.rows, self.index, self.feeds, self.text)

@@ -81,7 +81,7 @@ class _Order:
         answer_by: When it is given up at the latest, because all its deadlines have passed or a
             part of it was refused.
         may_exist: Some of its tasks have been accepted, or may have been before it came here.
-        has_callers_keys: Others may submit the same tasks.
+        has_callers_keys: Others may submit the same tasks, or call the same actors.
         lacks_host: This peer knows no host for it, so only tasks that exist already are wanted.
         taken: The indexes of the tasks that a leader has reported as accepted.
         refusal: The refusal of one part, while the answers to other messages are awaited.
@@ -200,6 +200,8 @@ class ClientSubmissions:
         Raises:
             Refused: Nothing has changed.
         """
+        if (addressed := self._submissions.addressed(order.command.tasks)) is not None:
+            order.command, order.has_callers_keys = replace(order.command, tasks=addressed), True
         command, mono = order.command, now.monotonic_ns
         specs = list(command.tasks)
         is_fast = command.is_awaited and not order.has_callers_keys
@@ -221,7 +223,9 @@ class ClientSubmissions:
                 return True
             # The leader may not have heard yet of the version that this peer would take.
             specs = [
-                replace(planned.spec, version=group.envelope.version)
+                planned.spec
+                if group.envelope.is_version_open
+                else replace(planned.spec, version=group.envelope.version)
                 for group in groups
                 for planned in group.tasks
             ]
@@ -231,7 +235,7 @@ class ClientSubmissions:
             hint = peer_tag(leader or self._me) + hint[-HINT_LENGTH:]
         draw = self._submissions.ids.next
         order.specs = [s if s.key or s.id else replace(s, id=draw(hint)) for s in specs]
-        order.ids = [keyed_id(s.space, s.key) if s.key else s.id for s in order.specs]
+        order.ids = [s.id or keyed_id(s.space, s.key) for s in order.specs]
         order.is_fast = is_fast and self._following.has_room_for(order.size)
         order.parts = self._split(order, range(len(specs)), {})
         is_heard = self._leaders.was_heard(self._leader_of(order.parts[0], mono), mono)

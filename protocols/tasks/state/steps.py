@@ -17,19 +17,24 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import Report, TurnWanted
 from protocols.tasks.messages import (
+    ACQUIRE,
     ASK,
     BEGIN,
     CALL,
     DONE,
+    MEMORY,
     NIL,
     NOTE,
     OPEN,
     RECEIVE,
+    RELEASE,
     SLEEP,
     SPEND,
+    STEER,
     STEP_KINDS,
     UNDO,
     Noted,
+    Operations,
     Question,
     Step,
     StepTold,
@@ -55,13 +60,16 @@ STEPS_LIKE_A_TASK = 8
 """Loading this many steps takes about as long as loading one task."""
 OWN_FUNCTION = (BEGIN, NOTE)
 """The two kinds that record a function which the handler runs itself: its start and its end."""
-_BODIES: dict[str, msgspec.msgpack.Decoder[Call | Noted | Question | int | None]] = {
+Body = Call | Noted | Question | Operations | int | None
+_BODIES: dict[str, msgspec.msgpack.Decoder[Body]] = {
     CALL: msgspec.msgpack.Decoder(Call),
     NOTE: msgspec.msgpack.Decoder(Noted),
     BEGIN: msgspec.msgpack.Decoder(None),
     SLEEP: msgspec.msgpack.Decoder(int),
     ASK: msgspec.msgpack.Decoder(Question),
     RECEIVE: msgspec.msgpack.Decoder(int),
+    MEMORY: msgspec.msgpack.Decoder(Operations),
+    **dict.fromkeys((RELEASE, ACQUIRE, STEER), msgspec.msgpack.Decoder(None)),
 }
 
 
@@ -307,9 +315,6 @@ def busy(why: str) -> Refused:
     return Refused("Busy", why, BUSY_NS)
 
 
-Body = Call | Noted | Question | int | None
-
-
 def body_of(step: Step) -> Body:
     """Decode and validate the body of a step according to its kind.
 
@@ -335,6 +340,8 @@ def body_of(step: Step) -> Body:
                     "InvalidStep",
                     f"the step {step.label!r} must end as done or failed, not as {state!r}",
                 )
+        case tuple():
+            values = tuple([value for operation in body for value in operation.values])
         case Question():
             values = (body.about, *body.default)
             duration_ms = body.timeout_ms

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.bounds import UNBOUND, UNUSED, Amounts, Bounds
+from protocols.tasks.bounds import UNBOUND, UNUSED, Amounts, Bounds, TurnState
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANEW, NIL, SPENT, Outcome
 from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
@@ -287,6 +287,11 @@ class Task:
     def bounds(self) -> Bounds:
         """The limits that apply to it."""
         return self.envelope.bounds or UNBOUND
+
+    @property
+    def turn(self) -> TurnState:
+        """How far it has got as the turn of an actor."""
+        return self.account.turn
 
     def move(self, state: str) -> None:
         """Changes the state along `TRANSITIONS`."""

@@ -2,7 +2,7 @@
 
 from itertools import islice
 
-from protocols.tasks.messages import ASK, BEGIN, CALL, RECEIVE, SLEEP, UNDO
+from protocols.tasks.messages import ACQUIRE, ASK, BEGIN, CALL, RECEIVE, SLEEP, UNDO
 from protocols.tasks.parameters import CALLS_CHECKED, STEPS_SHOWN
 from protocols.tasks.records import KeptStep
 from protocols.tasks.state.steps import is_undo
@@ -14,6 +14,7 @@ AWAITED = {
     SLEEP: "the end of a",
     ASK: "an answer to:",
     RECEIVE: "a message",
+    ACQUIRE: "its actor's key:",
 }
 """The words that come before its label when an awaited step is described."""
 
@@ -21,7 +22,9 @@ AWAITED = {
 def awaits(task: Task) -> str:
     """Describe the steps that an undecided task waits for, or return "" if there are none."""
     if task.envelope.stands_for and task.state in UNDECIDED:
-        return f"the task {task.envelope.stands_for}, which has its key"
+        turn = task.bounds.turn
+        what = "which has its key" if turn is None else f"a call of the actor {turn.address.name}"
+        return f"the task {task.envelope.stands_for}, {what}"
     awaited = awaited_steps(task)
     if not awaited:
         return "its undo steps" if task.ending is not None and task.state in UNDECIDED else ""

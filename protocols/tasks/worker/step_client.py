@@ -32,6 +32,7 @@ from protocols.tasks.events import (
 from protocols.tasks.following import Following
 from protocols.tasks.lifecycle.submission import InputRefused
 from protocols.tasks.messages import (
+    ACQUIRE,
     ANEW,
     ASK,
     AWAIT,
@@ -41,16 +42,20 @@ from protocols.tasks.messages import (
     CALL,
     INPUT_LIMIT,
     LIMIT,
+    MEMORY,
     NIL,
     NOTE,
     OPEN,
     RECEIVE,
+    RELEASE,
     SLEEP,
     SPEND,
+    STEER,
     STEP_KINDS,
     WITHDRAW,
     HistoryWanted,
     Noted,
+    Operations,
     Question,
     Step,
     StepsTold,
@@ -96,6 +101,8 @@ _BODIES: dict[str, msgspec.msgpack.Decoder[Any]] = {
     SPEND: msgspec.msgpack.Decoder(Report),
     LIMIT: msgspec.msgpack.Decoder(TurnWanted),
     WITHDRAW: msgspec.msgpack.Decoder(Withdrawal),
+    MEMORY: msgspec.msgpack.Decoder(Operations),
+    **dict.fromkeys((RELEASE, ACQUIRE, STEER), msgspec.msgpack.Decoder(None)),
 }
 _step = msgspec.msgpack.Decoder(Step)
 

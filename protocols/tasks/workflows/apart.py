@@ -60,7 +60,8 @@ def _is_closed(store: TaskStore, partition: Partition, top: Task) -> bool:
     """Return whether a task and all its descendants have ended for good, and none has a key."""
     tasks, seen = [top], {top.id}
     for task in tasks:
-        if task.key or task.envelope.stands_for or not _is_final(task):
+        is_shared = (task.key or task.envelope.stands_for) and task.bounds.turn is None
+        if is_shared or not _is_final(task):
             return False
         if task.steps is not None and _has_unseen_child(partition, task):
             return False

@@ -86,6 +86,12 @@ class Forks:
         Raises:
             Refused: Nothing has changed.
         """
+        if original.bounds.turn is not None:
+            raise Refused(
+                "InvalidInput",
+                "a turn of an actor cannot be forked, because the actor's memory has moved on: "
+                "make a new call instead",
+            )
         if original.partition == LOCAL:
             raise busy("it is not replicated yet: try again once its partition has a leader")
         key = f"fork/{original.id}/{wanted.key}"

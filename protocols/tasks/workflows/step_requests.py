@@ -16,6 +16,7 @@ import msgspec
 from mesh.limits import merged_tags
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.actors.turn_steps import TurnSteps
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.ids import LOCAL, keyed_id
 from protocols.tasks.leaders import Leaders
@@ -36,6 +37,7 @@ from protocols.tasks.messages import (
     PENDING,
     SHARED,
     SPEND,
+    TURN_KINDS,
     WITHDRAW,
     HistoryWanted,
     Noted,
@@ -102,6 +104,7 @@ class StepRequests:
         claims: KeyClaims,
         promotion: Promotion,
         gatekeeper: Gatekeeper,
+        turn_steps: TurnSteps,
         outbox: CustodianOutbox,
     ) -> None:
         self._parameters = parameters
@@ -115,6 +118,7 @@ class StepRequests:
         self._claims = claims
         self._promotion = promotion
         self._gatekeeper = gatekeeper
+        self._turn_steps = turn_steps
         self._outbox = outbox
         self._parked: dict[Wanted, tuple[StepsWanted, int]] = {}
         """Requests that wait for a skill's spec, and until when."""
@@ -300,6 +304,8 @@ class StepRequests:
             )
             if (there is None and planned is None) or is_end:
                 body = body_of(step)
+                if step.kind in TURN_KINDS and len(message.steps) > 1:
+                    raise ValueError(f"a {step.kind} step has to be requested on its own")
                 if isinstance(body, Question):
                     self._submissions.checks.question(index, body)
                 fresh[step.place] = (index, step, body)
@@ -308,8 +314,7 @@ class StepRequests:
             children = self._call(task, fresh, now)
             if children is None:
                 return None
-            task.steps = steps
-            self._begin(task, fresh, children, now)
+            self._begin(task, steps, fresh, children, now)
             if task.current is not None:
                 task.current.requests += 1
         if steps.asked is None:
@@ -418,7 +423,7 @@ class StepRequests:
 
     def _claim(self, index: int, task: Task, call: Call, now: Now) -> Claim | None:
         """Returns the claim that a call needs before its child may be accepted, if it needs one."""
-        if not call.key:
+        if not call.key or self._submissions.is_for_actor(call):
             return None
         self._check_circle(index, task, call.key)
         if self._leaders.is_standalone:
@@ -458,13 +463,16 @@ class StepRequests:
     def _begin(
         self,
         task: Task,
+        steps: Steps,
         fresh: dict[str, tuple[int, Step, Body]],
         children: list[str],
         now: Now,
     ) -> None:
         """Record new steps."""
-        assert task.steps is not None, "one-step-a-place: a task without steps begins some"
-        steps, wall = task.steps, now.wall_ns
+        if task.steps is None:
+            task.steps = steps
+            self._outbox.touch(task)
+        wall = now.wall_ns
         before = steps.size
         recorded: list[KeptStep] = []
         calls = [(step, body) for _, step, body in fresh.values() if isinstance(body, Call)]
@@ -488,6 +496,10 @@ class StepRequests:
                 kept = _noted(task, steps, step, body, wall)
                 steps.put(kept)
                 recorded.append(kept)
+            elif step.kind in TURN_KINDS:
+                operations = body if isinstance(body, tuple) else ()
+                recorded.append(self._turn_steps.carry_out(task, step, operations, now))
+                steps.put(recorded[-1])
             elif not isinstance(body, Call):
                 if isinstance(body, Question):
                     self._promotion.want(task)
@@ -496,7 +508,7 @@ class StepRequests:
             self._store.steps_bytes += steps.size - before
         if recorded:
             self._outbox.record_steps(task, StepsRecorded(wall, task.id, tuple(recorded)))
-        are_notes = all(isinstance(body, Noted) for _, _, body in fresh.values())
+        are_notes = all(isinstance(body, Noted | tuple) for _, _, body in fresh.values())
         if task.losses or task.suspicions or not (are_notes and task.envelope.is_workflow):
             self._outbox.touch(task)
         task.advance(fresh)

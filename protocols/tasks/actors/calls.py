@@ -1,0 +1,229 @@
+"""Calls from handlers to actors.
+
+A child lives in its caller's partition, and a turn in its actor's. So the caller gets a *stand-in*:
+a child that never runs, and ends as the turn does. The two exchange these messages over the durable
+channels between their partitions, so both can be paged out while they wait.
+
+    stand-in -> turn    Start, Cancel, Granted
+    turn -> stand-in    Reserve, Ended
+
+`Reserve` and `Granted` are needed only if the caller's run has a budget.
+"""
+
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec.structs import replace
+
+from protocols.machine import Now
+from protocols.tasks.bounds import NOTHING, Amounts, Bounds, Budget
+from protocols.tasks.events import Settled
+from protocols.tasks.fingerprints import fingerprint
+from protocols.tasks.following import failure
+from protocols.tasks.forwarded import ERASED_KEY
+from protocols.tasks.lifecycle.outcomes import told_of
+from protocols.tasks.lifecycle.submission import key_conflict
+from protocols.tasks.messages import KeyField, TaskId
+from protocols.tasks.options import Envelope, TaskSpec
+from protocols.tasks.replication.tables import UNREADABLE
+from protocols.tasks.state.task import CANCELLED, FAILED, SETTLED, UNDECIDED, WAITING, Task
+from protocols.wire import CountField, TextField
+
+if TYPE_CHECKING:
+    from protocols.tasks.custodian import Custodian
+
+CALLERS_LIMIT = 1024
+"""How many handlers can wait for one turn, which they share by its idempotency key."""
+
+
+class _About(msgspec.Struct, frozen=True, array_like=True):
+    """A message for a task, from the task at the other end of its call."""
+
+    task: TaskId
+    sender: TaskId
+
+
+class Start(_About, frozen=True, tag="start"):
+    """Accept this turn unless it exists, and report its end."""
+
+    envelope: Envelope
+    input: msgspec.Raw
+    key: KeyField
+    weight_us: CountField
+    accepted_by: bytes
+
+
+class Cancel(_About, frozen=True, tag="cancel"):
+    """The caller no longer waits for the turn."""
+
+    why: TextField
+
+
+class Reserve(_About, frozen=True, tag="reserve"):
+    """The turn needs this much in all from its caller's budgets."""
+
+    total: Amounts
+
+
+class Granted(_About, frozen=True, tag="granted"):
+    """This much is reserved for the turn. Spending without a reservation stops at the `ceiling`."""
+
+    total: Amounts
+    ceiling: Amounts
+
+
+class Ended(_About, frozen=True, tag="ended"):
+    """The turn has ended, and this caller is charged with `spent` in all."""
+
+    end: Settled
+    spent: Amounts = NOTHING
+
+
+_decoder = msgspec.msgpack.Decoder(Start | Cancel | Reserve | Granted | Ended)
+
+
+class ActorCalls:
+    """Both ends of the calls of actors, for one custodian."""
+
+    def __init__(self, custodian: "Custodian") -> None:
+        self._custodian = custodian
+        self._gate = custodian.gate
+
+    def forward(self, task: Task, now: Now) -> None:
+        """Take a stand-in at the gate: start its turn, or reserve what its turn has asked for."""
+        turn_id, budgets = task.envelope.stands_for, self._custodian.budgets
+        if not task.turn.is_forwarded:
+            start = Start(
+                turn_id, task.id, _envelope_of_turn(task), task.input, task.key, task.weight_us,
+                task.accepted_by,
+            )  # fmt: skip
+            ticket = self._post(task.partition, start)
+            self._gate.note_turn(
+                task, is_forwarded=True, ticket=ticket, wanted=NOTHING, granted=NOTHING
+            )
+        if (wanted := task.turn.wanted) != task.turn.granted:
+            if not budgets.covers(task, wanted, now):
+                return
+            self._post(task.partition, Granted(turn_id, task.id, wanted, budgets.ceiling(task)))
+            self._gate.note_turn(task, granted=wanted)
+        task.waits_for = ""
+        self._gate.put_off(task)
+
+    def has_arrived(self, stand_in: Task) -> bool:
+        """Return whether the task that a stand-in stands for is known to have been accepted."""
+        return stand_in.bounds.turn is None or self._custodian.channels.is_delivered(
+            stand_in.partition, stand_in.envelope.stands_for, stand_in.turn.ticket
+        )
+
+    def reserve(self, turn: Task, total: Amounts) -> None:
+        """Ask the caller that pays for a turn to reserve this much in all."""
+        wanted = tuple(map(max, total, turn.turn.wanted))
+        if wanted != turn.turn.wanted:
+            self._gate.note_turn(turn, wanted=wanted)
+            self._post(turn.partition, Reserve(turn.turn.payer, turn.id, wanted))
+
+    def look(self, task: Task) -> None:
+        """Tell the other end of a call if this one has ended."""
+        if task.state not in SETTLED:
+            return
+        if task.turn.is_forwarded:
+            self._gate.note_turn(task, is_forwarded=False)
+            cancel = Cancel(task.envelope.stands_for, task.id, task.error_message)
+            self._post(task.partition, cancel)
+        elif task.turn.callers:
+            # What its descendants have reserved will never be settled with the caller.
+            used = self._custodian.budgets.used_by(task)
+            for caller in task.turn.callers:
+                spent = used if caller == task.turn.payer else NOTHING
+                self._post(task.partition, Ended(caller, task.id, told_of(task), spent))
+            self._gate.note_turn(task, callers=(), wanted=NOTHING, granted=NOTHING)
+
+    def _post(self, partition: int, message: _About) -> int:
+        return self._custodian.channels.post(partition, message.task, message)
+
+    def apply(self, link: bytes, partition: int, body: msgspec.Raw, now: Now) -> bool:
+        """Apply a message from a channel. Return False if its task cannot be loaded yet."""
+        custodian = self._custodian
+        try:
+            message = _decoder.decode(body)
+        except UNREADABLE as error:
+            custodian.outbox.blame(link, f"a message for an actor that does not decode: {error}")
+            return True
+        if custodian.partitions.partition_of(message.task) != partition:
+            custodian.outbox.blame(link, "a message for an actor of another partition")
+            return True
+        if not custodian.partitions.page_in(message.task, partition, now, can_wait=True):
+            return False
+        task = custodian.store.tasks.get(message.task)
+        if isinstance(message, Start):
+            self._start(partition, task, message, now)
+        elif task is not None and task.state in UNDECIDED:
+            if message.sender in task.turn.callers:
+                self._tell_turn(task, message, now)
+            elif message.sender == task.envelope.stands_for:
+                self._tell_stand_in(task, message, now)
+        return True
+
+    def _start(self, partition: int, task: Task | None, start: Start, now: Now) -> None:
+        if refusal := self._refusal(task, start):
+            end = failure(start.task, FAILED, *refusal)
+            self._post(partition, Ended(start.sender, start.task, end))
+            return
+        if task is None:
+            spec = TaskSpec(
+                start.envelope.skill, start.input.copy(), key=start.key, weight_us=start.weight_us,
+                id=start.task,
+            )  # fmt: skip
+            task = self._custodian.submissions.accept_checked(
+                spec, start.envelope, partition, start.accepted_by, now
+            )
+            self._gate.note_turn(task, payer=start.sender)
+        self._gate.note_turn(task, callers=tuple(dict.fromkeys((*task.turn.callers, start.sender))))
+        self._gate.touch(task)
+
+    def _refusal(self, task: Task | None, start: Start) -> tuple[str, str] | None:
+        if task is None:
+            if self._custodian.partitions.has_erased_any([start.task]):
+                return "KeyConflict", f"the key {(start.key or start.task)[:64]!r} {ERASED_KEY}"
+        elif start.key and task.fingerprint != fingerprint(start.envelope.skill, start.input):
+            return "KeyConflict", key_conflict(0, start.key).message
+        elif len(task.turn.callers) >= CALLERS_LIMIT:
+            return "Busy", f"{CALLERS_LIMIT} callers already wait for this key; try again later"
+        return None
+
+    def _tell_turn(self, task: Task, message: _About, now: Now) -> None:
+        self._gate.touch(task)
+        if isinstance(message, Granted):
+            self._gate.note_turn(task, granted=message.total, ceiling=message.ceiling)
+        elif isinstance(message, Cancel):
+            callers = tuple([each for each in task.turn.callers if each != message.sender])
+            self._gate.note_turn(task, callers=callers, wanted=NOTHING)
+            # A turn with an idempotency key runs to its end, because anybody may ask for it.
+            if not task.key:
+                why = f"its caller stopped waiting for it: {message.why}"
+                self._custodian.attempts.stop(task, CANCELLED, "Cancelled", why, now)
+
+    def _tell_stand_in(self, task: Task, message: _About, now: Now) -> None:
+        custodian = self._custodian
+        if isinstance(message, Reserve):
+            self._gate.note_turn(task, wanted=message.total)
+            if task.state == WAITING:
+                custodian.outcomes.due(task)
+        elif isinstance(message, Ended) and message.end.state in SETTLED:
+            self._gate.note_turn(task, is_forwarded=False)
+            custodian.budgets.settle_call(task, message.spent)
+            custodian.outcomes.end_like(task, message.end, now)
+            custodian.pools.touch(task.pool)
+
+
+def _envelope_of_turn(stand_in: Task) -> Envelope:
+    """Return the envelope of a stand-in's turn, which is the top of a run of its own."""
+    bounds, envelope = stand_in.bounds, stand_in.envelope
+    budgets = bounds.budgets
+    of_runs = tuple([each for each in budgets if not each.principal])
+    if any(each.payer for each in of_runs):
+        limits = Bounds(budgets=of_runs).limits or NOTHING
+        of_principals = [each for each in budgets if each.principal]
+        budgets = (*of_principals, Budget(limits, False, is_callers=True))
+    bounds = replace(bounds, budgets=tuple([replace(each, payer="") for each in budgets]), run="")
+    return replace(envelope, parent="", stands_for="", bounds=bounds)

@@ -1,0 +1,78 @@
+"""Expires idle actors, and deletes the rows of discarded memory in portions."""
+
+from protocols.machine import Now
+from protocols.tasks.actors.rows import GARBAGE, ActorRows
+from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+
+ACTORS_PER_STEP = 64
+ROWS_PER_STEP, BYTES_PER_STEP = 1024, 4 * 1024 * 1024
+
+
+class Cleaning:
+    """Cleans up after the actors of one custodian. Each portion waits for the last one's commit."""
+
+    def __init__(self, partitions: LedPartitions, outbox: CustodianOutbox) -> None:
+        self._partitions = partitions
+        self._outbox = outbox
+        self._due = NEVER
+        self._ticket = 0
+
+    def leadership_started(self, actors: ActorRows, now: Now) -> None:
+        """Continue what an earlier leader has left."""
+        _schedule(actors)
+        self.watch(actors, now)
+
+    def watch(self, actors: ActorRows, now: Now) -> None:
+        """Set the timer after a partition's actors have changed."""
+        if actors.cleaning_wall_ns < NEVER:
+            left = max(0, min(actors.cleaning_wall_ns - now.wall_ns, CLOCK_LOOK_NS))
+            self._due = min(self._due, now.monotonic_ns + left)
+
+    def deadline(self) -> int:
+        """Return when to call `wake`."""
+        return NEVER if self._outbox.is_held(self._ticket) else self._due
+
+    def wake(self, now: Now) -> None:
+        """Do one portion in the partition that has waited longest."""
+        if self.deadline() > now.monotonic_ns:
+            return
+        self._due = NEVER
+        led = self._partitions.by_number.values()
+        first = min(led, key=lambda each: each.actors.cleaning_wall_ns, default=None)
+        if first is not None and first.actors.cleaning_wall_ns <= now.wall_ns:
+            self._partitions.confirm(first.number)
+            self._ticket = self._outbox.ticket()
+            _expire(first.actors, now.wall_ns)
+            _delete_garbage(first.actors)
+            _schedule(first.actors)
+            first.actors.cleaning_wall_ns = max(first.actors.cleaning_wall_ns, now.wall_ns)
+        for partition in led:
+            self.watch(partition.actors, now)
+
+
+def _schedule(actors: ActorRows) -> None:
+    times = [0] if actors.rows.first(GARBAGE, 1) else [time for time, _ in actors.expiries(1)]
+    actors.cleaning_wall_ns = min(times, default=NEVER)
+
+
+def _expire(actors: ActorRows, wall: int) -> None:
+    for time, address in actors.expiries(ACTORS_PER_STEP):
+        if time <= wall:
+            actor = actors.get(address)
+            if 0 < actor.expires_wall_ns <= wall:
+                actors.forget_memory(actor)
+            actors.move_expiry(address, actor, 0)
+            actors.put(address, actor)
+
+
+def _delete_garbage(actors: ActorRows) -> None:
+    rows, count, size = actors.rows, 0, 0
+    for marker, _ in rows.first(GARBAGE, ACTORS_PER_STEP):
+        for key, value in rows.all_before_step(marker.removeprefix(GARBAGE)):
+            rows.changes[key] = None
+            count, size = count + 1, size + len(value)
+            if count >= ROWS_PER_STEP or size >= BYTES_PER_STEP:
+                return
+        rows.changes[marker] = None

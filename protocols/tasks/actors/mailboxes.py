@@ -1,0 +1,344 @@
+"""Gives an actor's key to one turn at a time, in the order of arrival.
+
+    new       -> holding    the key is free
+    new       -> queued     it is not
+    queued    -> holding    the holder has ended or released the key, and this turn is first
+    queued    -> joined     the holder has read it (`steer`), so it ends when the holder does
+    holding   -> released   its handler gives up the key
+    released  -> as new     its handler wants the key back, or its undo steps are due
+
+A turn and its actor are in one partition, so each transition is one commit, and needs no lease. A
+queued turn only waits, and is paged out like any other such task.
+
+Invariants:
+    one-holder: a turn holds an actor's key exactly if the actor's row names it.
+"""
+
+import heapq
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.actors.rows import Actor
+from protocols.tasks.bounds import Turn
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.lifecycle.outcomes import told_of
+from protocols.tasks.messages import ACQUIRE, DONE
+from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
+from protocols.tasks.records import KeptStep
+from protocols.tasks.state.task import (
+    CANCELLED,
+    DEAD,
+    EXPIRED,
+    FAILED,
+    SETTLED,
+    UNDECIDED,
+    WAITING,
+    Task,
+)
+
+if TYPE_CHECKING:
+    from protocols.tasks.custodian import Custodian
+
+DEADLOCK_NS = 60 * SECOND_NS
+"""How long a call waits for a key while its caller holds another one, unless it has a deadline."""
+STOPPING_NS = 15 * SECOND_NS
+"""How long a cancelled turn keeps the key if its worker does not report that it has stopped."""
+AGAIN_NS = 50 * MILLISECOND_NS
+HANDOVERS_PER_STEP = 128
+"""Without this limit, a long mailbox of turns that fail at once would be emptied in one step."""
+JOINED_LIMIT, JOINED_BYTES = 256, 4 * 1024 * 1024
+"""How many calls one turn can read by steering, and how many bytes of them in one step."""
+
+
+class Mailboxes:
+    """The turns of one custodian's actors."""
+
+    def __init__(self, catalogue: Catalogue, custodian: "Custodian") -> None:
+        self._catalogue = catalogue
+        self._custodian = custodian
+        self._store, self._partitions = custodian.store, custodian.partitions
+        self._gate = custodian.gate
+        self._timers: list[tuple[int, str]] = []
+        self._timed: dict[str, int] = {}
+        """When each task is looked at again. Other entries of `_timers` are stale."""
+        self._handovers = 0
+
+    # Arriving.
+
+    def admits(self, task: Task, now: Now) -> bool:
+        """Return whether a turn at the gate may run. If not, it waits for the key or has ended."""
+        turn = turn_in(task)
+        if task.turn.joined:
+            return self._wait(task, f"the turn {task.turn.joined}, which has read it")
+        if not turn.is_query and not self._enters(task, turn, now):
+            return False
+        self._custodian.versions.follow_deployment(task, now)
+        return True
+
+    def _enters(self, task: Task, turn: Turn, now: Now) -> bool:
+        name = turn.address.name
+        if not task.turn.has_arrived:
+            actor = self.actor_of(task)
+            if actor.holder and turn.busy == "reject" and not task.attempts:
+                text = f"the actor {name} is busy with the task {actor.holder}, so nothing was done"
+                return self._fail(task, "ActorBusy", f"{text}; make a new call later", now)
+            if actor.holder and turn.busy == "interrupt" and not task.redriven_wall:
+                self._interrupt(task, actor.holder, now)
+            self._arrive(task, turn, actor, now)
+        if task.turn.is_released and task.ending is None and not _acquires(task):
+            return True
+        if not self.acquire(task, now):
+            self._limit_wait(task, now)
+            return self._wait(task, f"the key of the actor {name}")
+        if task.turn.seen is not None and task.ending is None:
+            actor = self.actor_of(task)
+            if task.turn.seen != (actor.memory, actor.revision):
+                text = (
+                    f"the memory of the actor {name} has changed since this turn read it, so a "
+                    "redrive would continue with stale values; make a new call instead"
+                )
+                return self._fail(task, "MemoryChanged", text, now)
+            self._gate.note_turn(task, seen=None)
+        return True
+
+    def _arrive(self, task: Task, turn: Turn, actor: Actor, now: Now) -> None:
+        if 0 < actor.expires_wall_ns <= now.wall_ns:
+            self._partitions.change(task.partition).actors.forget_memory(actor)
+        actor.turns += 1
+        actor.used_wall_ns, actor.expire_ms = now.wall_ns, turn.expire_ms
+        self.save(task, actor, now)
+        self._gate.note_turn(task, has_arrived=True)
+
+    def _interrupt(self, task: Task, holder_id: str, now: Now) -> None:
+        holder = self._load(holder_id, task, now)
+        if holder is not None and holder.state in UNDECIDED:
+            text = f"a newer call of its actor (task {task.id}) interrupted it"
+            self._custodian.attempts.stop(holder, CANCELLED, "Interrupted", text, now)
+
+    def acquire(self, task: Task, now: Now) -> bool:
+        """Ask for a turn's key unless it has done so, and return whether it holds the key."""
+        if not (task.turn.holds_key or task.turn.ticket):
+            actor = self.actor_of(task)
+            if actor.holder:
+                actors = self._partitions.change(task.partition).actors
+                ticket = actors.enqueue(turn_in(task).address, actor, task.id)
+                self._gate.note_turn(task, ticket=ticket)
+            else:
+                self._grant(task, actor, now)
+            self.save(task, actor, now)
+        return task.turn.holds_key
+
+    def _limit_wait(self, task: Task, now: Now) -> None:
+        may_deadlock = task.bounds.chain and task.ending is None
+        if may_deadlock and not (task.envelope.deadline_wall_ns or task.turn.until_wall_ns):
+            self._gate.note_turn(task, until_wall_ns=now.wall_ns + DEADLOCK_NS)
+            self._gate.touch(task)
+
+    def _wait(self, task: Task, what: str) -> bool:
+        task.waits_for = what
+        self._gate.put_off(task)
+        return False
+
+    def _fail(self, task: Task, kind: str, text: str, now: Now) -> bool:
+        self._custodian.attempts.stop(task, FAILED, kind, text, now)
+        return False
+
+    # Leaving.
+
+    def look(self, task: Task, now: Now) -> None:
+        """Follow a turn that has changed, has been loaded, or whose timer has ended."""
+        if task.state in SETTLED and task.turn.has_arrived:
+            self._leave(task, now)
+        elif task.state in UNDECIDED and (until := task.turn.until_wall_ns):
+            if now.wall_ns < until:
+                self._look_again(task, min(until - now.wall_ns, CLOCK_LOOK_NS), now)
+                return
+            path = " -> ".join([each.name for each in (*task.bounds.chain, turn_in(task).address)])
+            text = (
+                f"it waited {DEADLOCK_NS // SECOND_NS} s for a key that the task "
+                f"{self.actor_of(task).holder} holds, which may be a deadlock: {path}; call actors "
+                "in one order, use ctx.submit, or give the call a deadline to let it wait longer"
+            )
+            self._gate.note_turn(task, until_wall_ns=0)
+            self._custodian.attempts.stop(task, EXPIRED, "ActorDeadlock", text, now)
+
+    def _leave(self, task: Task, now: Now) -> None:
+        if not self._end_joined(task, now) or self._may_still_run(task, now):
+            self._look_again(task, AGAIN_NS, now)
+            return
+        state, actor = task.turn, self.actor_of(task)
+        if state.holds_key:
+            if actor.queued and self._handovers >= HANDOVERS_PER_STEP:
+                self._look_again(task, 1, now)
+                return
+            if not self._hand_over(task, actor, now):
+                self._look_again(task, AGAIN_NS, now)
+                return
+            if state.has_read and state.seen is None and task.state != DONE:
+                self._gate.note_turn(task, seen=(actor.memory, actor.revision))
+        self._depart(task, actor)
+        actor.used_wall_ns = now.wall_ns
+        self.save(task, actor, now)
+
+    def _depart(self, task: Task, actor: Actor) -> None:
+        self._dequeue(task, actor)
+        actor.turns -= 1
+        self._gate.note_turn(task, has_arrived=False, holds_key=False)
+
+    def _dequeue(self, task: Task, actor: Actor) -> None:
+        if task.turn.ticket:
+            actors = self._partitions.change(task.partition).actors
+            actors.dequeue(turn_in(task).address, actor, task.turn.ticket)
+            self._gate.note_turn(task, ticket=0, until_wall_ns=0)
+
+    def _may_still_run(self, task: Task, now: Now) -> bool:
+        """Return whether the holder's handler was told to stop, and may not have stopped yet."""
+        last = task.history[-1] if task.history and task.turn.holds_key else None
+        if last is None or last.status != "cancelled" or last.is_over:
+            return False
+        is_recent = abs(now.wall_ns - task.settled_wall) < STOPPING_NS
+        return is_recent and self._catalogue.is_here(last.peer)
+
+    def release(self, task: Task, now: Now) -> bool:
+        """Give up a running turn's key. Return False if that has to be tried again shortly."""
+        if task.turn.holds_key:
+            actor = self.actor_of(task)
+            if not self._hand_over(task, actor, now):
+                return False
+            self.save(task, actor, now)
+            self._gate.note_turn(task, holds_key=False, is_released=True, has_read=False)
+        return True
+
+    def _hand_over(self, task: Task, actor: Actor, now: Now) -> bool:
+        """Pass the key on. Return False, with nothing changed, if the next turn is not loaded."""
+        actors = self._partitions.change(task.partition).actors
+        if not actor.queued:
+            actor.holder = ""
+            return True
+        following = self._load(actors.waiting(turn_in(task).address, 1)[0], task, now)
+        if following is not None:
+            self._handovers += 1
+            self._dequeue(following, actor)
+            self._grant(following, actor, now)
+        return following is not None
+
+    def _grant(self, task: Task, actor: Actor, now: Now) -> None:
+        actor.holder = task.id
+        self._gate.note_turn(task, holds_key=True)
+        if task.state in SETTLED:
+            return  # It has just ended, and passes the key on when it is looked at.
+        self._gate.note_turn(task, is_released=False)
+        for step in _acquires(task):
+            ended = replace(step, state=DONE, ended_wall_ns=now.wall_ns)
+            self._custodian.open_steps.end(task, ended, now)
+        is_suspended = task.steps is not None and task.steps.awaited
+        if task.state == WAITING and not (is_suspended or task.due_wall):
+            self._custodian.outcomes.due(task)
+
+    # Steering.
+
+    def steer(self, task: Task, now: Now) -> list[Task]:
+        """Join the steering calls at the front of the mailbox to the holder, and return them."""
+        actor, room = self.actor_of(task), JOINED_LIMIT - len(task.turn.steered)
+        if not (task.turn.holds_key and actor.queued and room):
+            return []
+        joined: list[Task] = []
+        actors, size = self._partitions.change(task.partition).actors, 0
+        for task_id in actors.waiting(turn_in(task).address, room):
+            call = self._load(task_id, task, now)
+            if call is None or not _may_join(call, task) or size + call.size > JOINED_BYTES:
+                break
+            self._depart(call, actor)
+            self._gate.note_turn(call, joined=task.id)
+            if call.state == WAITING:
+                self._custodian.outcomes.due(call)  # The gate says what it waits for now.
+            joined.append(call)
+            size += call.size
+        self.save(task, actor, now)
+        self._gate.note_turn(task, steered=(*task.turn.steered, *[call.id for call in joined]))
+        return joined
+
+    def _end_joined(self, task: Task, now: Now) -> bool:
+        """End the calls that a turn has read as the turn has. Return whether all have ended."""
+        if not task.turn.steered:
+            return True
+        # Only the turn that read them is a dead letter, so that a redrive handles them once.
+        end = replace(told_of(task), state=FAILED if task.state == DEAD else task.state)
+        left, size = list(task.turn.steered), 0
+        while (
+            left and size < JOINED_BYTES and self._partitions.page_in(left[0], task.partition, now)
+        ):
+            call = self._store.tasks.get(left.pop(0))
+            if call is not None and call.state in UNDECIDED and call.turn.joined == task.id:
+                size += call.size + len(end.value)
+                self._custodian.outcomes.end_like(call, end, now)
+                self._custodian.pools.touch(call.pool)
+        self._gate.note_turn(task, steered=tuple(left))
+        return not left
+
+    # Rows and timers.
+
+    def actor_of(self, task: Task) -> Actor:
+        """Return the actor of a turn."""
+        return self._partitions.by_number[task.partition].actors.get(turn_in(task).address)
+
+    def save(self, task: Task, actor: Actor, now: Now) -> None:
+        """Store the actor of a turn."""
+        actors = self._partitions.change(task.partition).actors
+        actors.put(turn_in(task).address, actor)
+        self._custodian.cleaning.watch(actors, now)
+
+    def _load(self, task_id: str, beside: Task, now: Now) -> Task | None:
+        self._partitions.page_in(task_id, beside.partition, now)
+        return self._store.tasks.get(task_id)
+
+    def _look_again(self, task: Task, after_ns: int, now: Now) -> None:
+        if (due := now.monotonic_ns + after_ns) < self._timed.get(task.id, NEVER):
+            self._timed[task.id] = due
+            heapq.heappush(self._timers, (due, task.id))
+
+    def wake(self, now: int) -> None:
+        """Have the turns whose timers have ended looked at."""
+        self._handovers = 0
+        while self._timers and self._timers[0][0] <= now:
+            due, task_id = heapq.heappop(self._timers)
+            if self._timed.get(task_id) == due:
+                del self._timed[task_id]
+                if (task := self._store.tasks.get(task_id)) is not None:
+                    self._gate.touch(task)
+
+    def deadline(self) -> int:
+        """Return when to call `wake`."""
+        return self._timers[0][0] if self._timers else NEVER
+
+    def check(self) -> None:
+        """Check the invariant in the module docstring."""
+        for task in self._store.tasks.values():
+            if task.turn.has_arrived:
+                is_named = self.actor_of(task).holder == task.id
+                assert task.turn.holds_key == is_named, "one-holder: the actor's row disagrees"
+                may_run = task.turn.holds_key or task.turn.is_released
+                assert may_run or task.current is None, "one-holder: a turn runs without the key"
+
+
+def turn_in(task: Task) -> Turn:
+    """Return which actor a turn belongs to, and how."""
+    assert task.bounds.turn is not None, "one-holder: the task belongs to no actor"
+    return task.bounds.turn
+
+
+def _acquires(task: Task) -> list[KeptStep]:
+    """Return the open steps in which a turn waits to get its key back."""
+    steps = task.steps
+    if steps is None:
+        return []
+    return [steps.by_place[place] for place in steps.open if steps.by_place[place].kind == ACQUIRE]
+
+
+def _may_join(call: Task, holder: Task) -> bool:
+    mine, theirs = holder.envelope, call.envelope
+    is_alike = (mine.skill, mine.principal) == (theirs.skill, theirs.principal)
+    is_new = call.state in UNDECIDED and not call.attempts
+    return is_alike and is_new and turn_in(call).busy == "steer"

@@ -1,0 +1,230 @@
+"""Reads and changes the memory of one actor.
+
+    M/NUMBER nNAME         an `Entry`, which says whether the name holds a value or a list
+    M/NUMBER vNAME         a value
+    M/NUMBER iLIST INDEX   an item of a list
+
+An append writes one row for each item and the list's entry, however long the list is. Each list has
+a number of its own, so that its name can be used again while its items are still being deleted.
+"""
+
+from collections.abc import Iterable
+
+import msgspec
+
+from protocols.errors import Refused
+from protocols.tasks.actors.rows import Actor, ActorRows, memory_prefix
+from protocols.tasks.messages import MemoryOperation
+from protocols.tasks.replication.index import number_key
+from protocols.tasks.replication.tables import end_of
+from protocols.wire import encode
+
+NAME_BYTES = 256
+VALUE_BYTES = 1024 * 1024
+"""The largest value, and the largest item of a list."""
+READ_BYTES = 4 * 1024 * 1024
+ITEMS_LIMIT = 10_000
+"""How many items and names one step may read or append."""
+SCANNED_ITEMS = 32
+"""A list is read in pages of this many items, so that large items reach `READ_BYTES` early."""
+READS = ("get", "length", "range", "names")
+INVALID = "InvalidMemory"
+
+
+class Entry(msgspec.Struct, frozen=True, array_like=True):
+    """What a name holds: its bytes, and for a list its number and length."""
+
+    size: int
+    list: int = 0
+    length: int = 0
+
+
+_entry_decoder = msgspec.msgpack.Decoder(Entry)
+
+
+class Memory:
+    """An actor's memory during one step. The caller stores the actor afterwards."""
+
+    def __init__(self, actors: ActorRows, actor: Actor) -> None:
+        self._actors = actors
+        self._rows = actors.rows
+        self._actor = actor
+        self._bytes = self._items = 0
+
+    def apply(self, operations: Iterable[MemoryOperation]) -> list[object]:
+        """Carry out operations in order, all or none, and return their results.
+
+        Raises:
+            Refused: No row has changed, and the actor must not be stored.
+        """
+        before = dict(self._rows.changes)
+        try:
+            return [self._apply(operation) for operation in operations]
+        except Refused:
+            self._rows.changes.clear()
+            self._rows.changes.update(before)
+            raise
+
+    def _apply(self, operation: MemoryOperation) -> object:
+        verb, name, values = operation.verb, operation.name, operation.values
+        _check_name(name, may_be_empty=verb in ("names", "clear"))
+        if (largest := max(map(len, values), default=0)) > VALUE_BYTES:
+            raise Refused(
+                "TooLarge",
+                f"a value of {largest} bytes for {name!r} is over the limit of {VALUE_BYTES} "
+                "bytes; split it into the items of a list, or store it as a blob",
+            )
+        match verb:
+            case "get":
+                return self.get(name)
+            case "length":
+                return self._entry_of_kind(name, is_list=True).length
+            case "range":
+                return self.range(name, operation.start, operation.count)
+            case "names":
+                return list(self.entries(name, _name_in(values), operation.count))
+            case "append":
+                return self._append(name, values)
+            case "pop":
+                return self._pop(name)
+            case "set" if len(values) == 1:
+                self._set(name, values[0])
+            case "delete":
+                self._delete(name)
+            case "clear":
+                self._actors.forget_memory(self._actor)
+            case _:
+                raise Refused(INVALID, f"{verb!r} with {len(values)} values is no memory operation")
+        return None
+
+    # Reading.
+
+    def get(self, name: str) -> list[msgspec.Raw]:
+        """Return a list with the value of a name, or an empty list if it has none."""
+        value = self._rows.get(self._key(b"v", name)) if self._actor.memory else None
+        if value is None:
+            self._entry_of_kind(name, is_list=False)
+            return []
+        self._count(1, len(value))
+        return [msgspec.Raw(value)]
+
+    def range(self, name: str, start: int, count: int) -> list[msgspec.Raw]:
+        """Return as many items of a list as a step may read. A negative start is from the end."""
+        entry = self._entry_of_kind(name, is_list=True)
+        first = max(0, entry.length + start) if start < 0 else start
+        prefix = self._items_prefix(entry)
+        key, end = prefix + number_key(first), prefix + number_key(min(first + count, entry.length))
+        wanted = min(count, entry.length - first)
+        items: list[msgspec.Raw] = []
+        while len(items) < wanted and (page := self._rows.scan(key, end, SCANNED_ITEMS)):
+            for _, value in page:
+                if items and (self._bytes + len(value) > READ_BYTES or self._items == ITEMS_LIMIT):
+                    return items
+                self._count(1, len(value))
+                items.append(msgspec.Raw(value))
+            key = page[-1][0] + b"\0"
+        return items
+
+    def entries(self, prefix: str, after: str, count: int) -> dict[str, Entry]:
+        """Return the first names that have a prefix and come after another name, in order."""
+        table, first = self._key(b"n", ""), self._key(b"n", prefix)
+        key, count = max(first, self._key(b"n", after) + b"\0"), min(count, ITEMS_LIMIT + 1)
+        found: dict[str, Entry] = {}
+        while count > 0 and (page := self._rows.scan(key, end_of(first), count)):
+            self._count(len(page), 0)
+            found |= {k.removeprefix(table).decode(): _entry_decoder.decode(v) for k, v in page}
+            key, count = page[-1][0] + b"\0", count - len(page)
+        return found
+
+    def _entry(self, name: str) -> Entry:
+        """Return the entry of a name. Its size is 0 if the name is not in use."""
+        value = self._rows.get(self._key(b"n", name)) if self._actor.memory else None
+        return Entry(0) if value is None else _entry_decoder.decode(value)
+
+    def _entry_of_kind(self, name: str, is_list: bool) -> Entry:
+        entry = self._entry(name)
+        if entry.size and bool(entry.list) != is_list:
+            use = "a value, so use get and set" if is_list else "a list, so use append and tail"
+            raise Refused(INVALID, f"{name!r} in the actor's memory is {use}, or delete it first")
+        return entry
+
+    def _count(self, items: int, size: int) -> None:
+        self._items += items
+        self._bytes += size
+        if self._items > ITEMS_LIMIT or self._bytes > READ_BYTES:
+            raise Refused(
+                "TooLarge",
+                f"one step can read or append {ITEMS_LIMIT} items of an actor's memory, and read "
+                f"{READ_BYTES} bytes; use fewer at a time",
+            )
+
+    # Writing.
+
+    def _set(self, name: str, value: msgspec.Raw) -> None:
+        before = self._entry_of_kind(name, is_list=False)
+        self._replace(name, before, Entry(len(name.encode()) + len(value)))
+        self._rows.changes[self._key(b"v", name)] = bytes(value)
+
+    def _append(self, name: str, items: tuple[msgspec.Raw, ...]) -> int:
+        before = self._entry_of_kind(name, is_list=True)
+        if not items:
+            return before.length
+        self._count(len(items), 0)
+        size = (before.size or len(name.encode())) + sum(map(len, items))
+        entry = Entry(size, before.list or self._actor.revision + 1, before.length + len(items))
+        self._replace(name, before, entry)
+        prefix = self._items_prefix(entry)
+        for index, item in enumerate(items, before.length):
+            self._rows.changes[prefix + number_key(index)] = bytes(item)
+        return entry.length
+
+    def _pop(self, name: str) -> list[msgspec.Raw]:
+        last, before = self.range(name, -1, 1), self._entry(name)
+        if before.length <= 1:
+            self._delete(name)
+        else:
+            entry = Entry(before.size - len(last[0]), before.list, before.length - 1)
+            self._replace(name, before, entry)
+            self._rows.changes[self._items_prefix(entry) + number_key(entry.length)] = None
+        return last
+
+    def _delete(self, name: str) -> None:
+        before = self._entry(name)
+        if not before.size:
+            return
+        self._replace(name, before, Entry(0))
+        if before.list:
+            self._actors.discard(self._items_prefix(before))
+        else:
+            self._rows.changes[self._key(b"v", name)] = None
+        if not self._actor.size:
+            self._actors.forget_memory(self._actor)
+
+    def _replace(self, name: str, before: Entry, entry: Entry) -> None:
+        actor = self._actor
+        actor.memory = actor.memory or self._actors.new_memory()
+        actor.revision += 1
+        actor.size += entry.size - before.size
+        if entry != before:
+            self._rows.changes[self._key(b"n", name)] = encode(entry) if entry.size else None
+
+    def _key(self, table: bytes, name: str) -> bytes:
+        return memory_prefix(self._actor) + table + name.encode()
+
+    def _items_prefix(self, entry: Entry) -> bytes:
+        return self._key(b"i", "") + number_key(entry.list)
+
+
+def _check_name(name: str, may_be_empty: bool) -> None:
+    if len(name.encode()) > NAME_BYTES or "\0" in name or not (name or may_be_empty):
+        text = f"a name in an actor's memory must have 1 to {NAME_BYTES} bytes, and no NUL"
+        raise Refused(INVALID, f"{text}: {name[:64]!r}")
+
+
+def _name_in(values: tuple[msgspec.Raw, ...]) -> str:
+    try:
+        name = msgspec.msgpack.decode(values[0], type=str) if values else ""
+    except (msgspec.MsgspecError, UnicodeDecodeError):
+        raise Refused(INVALID, "the name to continue after must be a text") from None
+    _check_name(name, may_be_empty=True)
+    return name

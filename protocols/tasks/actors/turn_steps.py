@@ -1,0 +1,78 @@
+"""Carries out the steps that only turns have: memory operations, release, acquire and steer.
+
+A step's effect and its record are one commit, so the effect happens exactly once. A step that
+cannot be carried out is recorded as failed, so that a replay sees the same error.
+"""
+
+import msgspec
+from msgspec.structs import replace
+
+from protocols.errors import Refused
+from protocols.machine import Now
+from protocols.tasks.actors.mailboxes import Mailboxes, turn_in
+from protocols.tasks.actors.memory import INVALID, READS, Memory
+from protocols.tasks.messages import ACQUIRE, DONE, MEMORY, OPEN, RELEASE, Operations, Step
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.records import KeptStep
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.state.steps import busy
+from protocols.tasks.state.task import FAILED, Task
+from protocols.wire import encode
+
+
+class TurnSteps:
+    """Carries out the steps of one custodian's turns."""
+
+    def __init__(self, partitions: LedPartitions, gate: Gate, mailboxes: Mailboxes) -> None:
+        self._partitions = partitions
+        self._gate = gate
+        self._mailboxes = mailboxes
+
+    def carry_out(self, task: Task, step: Step, operations: Operations, now: Now) -> KeptStep:
+        """Carry out a new step, and return the record that the caller must store with it.
+
+        Raises:
+            Refused: The step has had no effect, and is not to be recorded.
+        """
+        turn, mailboxes = task.bounds.turn, self._mailboxes
+        if turn is None or not task.envelope.is_workflow or (turn.is_query and step.kind != MEMORY):
+            raise Refused("InvalidStep", f"only the handler of an actor has {step.kind} steps")
+        kept = KeptStep(
+            step.place, step.kind, step.label, DONE, begun_wall_ns=now.wall_ns,
+            ended_wall_ns=now.wall_ns, fingerprint=step.fingerprint,
+        )  # fmt: skip
+        if step.kind == ACQUIRE:
+            is_held = mailboxes.acquire(task, now)
+            return kept if is_held else replace(kept, state=OPEN, ended_wall_ns=0)
+        if step.kind == RELEASE:
+            if not mailboxes.release(task, now):
+                raise busy("the actor's next turn is being loaded: try again shortly")
+            return kept
+        if task.ending is not None and not (turn.is_query or mailboxes.acquire(task, now)):
+            raise busy("the undo steps wait for the actor's key: try again shortly")
+        try:
+            if step.kind == MEMORY:
+                value = self._apply(task, operations, now)
+            else:
+                value = [call.input for call in mailboxes.steer(task, now)]
+        except Refused as error:
+            return replace(kept, state=FAILED, error_kind=error.kind, error_message=error.message)
+        return replace(kept, value=msgspec.Raw(encode(value)))
+
+    def _apply(self, task: Task, operations: Operations, now: Now) -> list[object]:
+        reads = [operation.verb in READS for operation in operations]
+        if not (all(reads) or task.turn.holds_key):
+            raise Refused(
+                INVALID,
+                "a query cannot change an actor's memory: use a handler"
+                if turn_in(task).is_query
+                else "this turn has released its actor's key: change the memory after it is back",
+            )
+        actor = self._mailboxes.actor_of(task)
+        results = Memory(self._partitions.change(task.partition).actors, actor).apply(operations)
+        if not all(reads):
+            self._mailboxes.save(task, actor, now)
+        has_read = any(reads) or any(operation.verb == "pop" for operation in operations)
+        if has_read and task.turn.holds_key and not task.turn.has_read:
+            self._gate.note_turn(task, has_read=True)
+        return results

@@ -1,0 +1,161 @@
+"""Durable channels between partitions, which deliver each message once and in order.
+
+    O/TARGET           the number of the first message that is not acknowledged, and of the next one
+    O/TARGET NUMBER    a message for that partition, with the generation in which it was written
+    I/SOURCE           the position of the last message from that partition that was applied
+
+This is a transactional outbox. A message is committed together with the change that causes it. The
+leader sends the oldest messages until they are acknowledged. The target's leader skips those that
+it has had, and commits its position together with the effects of the others. A position begins
+with the generation, because a recovery may use a number again.
+"""
+
+from collections.abc import Callable
+
+import msgspec
+
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.messages import CHANNEL_BATCH, ChannelAck, ChannelBatch, ChannelPosition
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.replication import tables
+from protocols.tasks.replication.index import number_key
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.replication.rows import PartitionRows
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.wire import encode
+
+OUTGOING, INCOMING = b"O/", b"I/"
+BATCH_BYTES = 1024 * 1024
+"""A batch ends with the message that brings it to this size."""
+SOON_NS, AGAIN_NS, AGAIN_MOST_NS = 50 * MILLISECOND_NS, 250 * MILLISECOND_NS, 4000 * MILLISECOND_NS
+
+Apply = Callable[[int, msgspec.Raw, Now], bool]
+"""Applies a message in a partition, or returns False if it has to come again."""
+_pair = msgspec.msgpack.Decoder(tuple[int, int])
+_stored = msgspec.msgpack.Decoder(tuple[int, msgspec.Raw])
+
+
+class _Sending(msgspec.Struct):
+    """A channel with unacknowledged messages, and the positions of those that were last sent."""
+
+    due: int = 0
+    pause: int = AGAIN_NS
+    sent: list[ChannelPosition] = []
+
+
+class Channels:
+    """The channels from and to the partitions of one custodian.
+
+    Attributes:
+        due: When to call `send`.
+    """
+
+    def __init__(
+        self, leaders: Leaders, partitions: LedPartitions, outbox: CustodianOutbox
+    ) -> None:
+        self._leaders = leaders
+        self._partitions = partitions
+        self._outbox = outbox
+        self._sending: dict[tuple[int, int], _Sending] = {}
+        self.due = NEVER
+
+    # The source.
+
+    def post(self, source: int, about: str, message: msgspec.Struct) -> int:
+        """Commit a message for the partition of an id with this step, and return its number."""
+        partition, target = self._partitions.change(source), self._leaders.partition_of(about)
+        rows, key = partition.rows, _key(target)
+        first, number = _pair_at(rows, key)
+        value = encode((partition.generation, message))
+        rows.changes.update(tables.pieces_of(key + number_key(number), value))
+        rows.changes[key] = encode((first, number + 1))
+        self.due = min(self.due, self._sending.setdefault((source, target), _Sending()).due)
+        return number
+
+    def is_delivered(self, source: int, about: str, number: int) -> bool:
+        """Return whether a message that `post` has numbered is known to have been applied."""
+        rows = self._partitions.by_number[source].rows
+        return number < _pair_at(rows, _key(self._leaders.partition_of(about)))[0]
+
+    def leadership_started(self, source: int) -> None:
+        """Send what an earlier leader has left."""
+        rows = self._partitions.by_number[source].rows
+        for target in range(self._leaders.count if rows.first(OUTGOING, 1) else 0):
+            self._sending[source, target] = _Sending()
+            self.due = 0
+
+    def leaders_changed(self) -> None:
+        """Send the unacknowledged messages again at once."""
+        for sending in self._sending.values():
+            sending.due, sending.pause, self.due = 0, AGAIN_NS, 0
+
+    def send(self, now: int) -> None:
+        """Send the batches that are due. They leave once this step is committed."""
+        for (source, target), sending in tuple(self._sending.items()):
+            if sending.due > now:
+                continue
+            partition = self._partitions.by_number.get(source)
+            batch = [] if partition is None else _oldest(partition.rows, _key(target))
+            if not batch:
+                del self._sending[source, target]
+                continue
+            sending.sent = [position for position, _ in batch]
+            sending.due, sending.pause = now + sending.pause, min(2 * sending.pause, AGAIN_MOST_NS)
+            if leader := self._leaders.of(target, now):
+                self._outbox.send(leader, ChannelBatch(source, target, tuple(batch)))
+        self.due = min([each.due for each in self._sending.values()], default=NEVER)
+
+    def acknowledged(self, link: bytes, message: ChannelAck, now: int) -> None:
+        """Delete the messages that their target has applied, and go on with the next ones."""
+        sending = self._sending.get((message.source, message.target))
+        is_led = message.source in self._partitions.by_number
+        if sending is None or not is_led or link != self._leaders.of(message.target, now):
+            return
+        done = [each[1] for each in sending.sent if each <= message.position]
+        if done:
+            rows, key = self._partitions.change(message.source).rows, _key(message.target)
+            for number in done:
+                rows.changes |= {piece: None for piece, _ in rows.pieces(key + number_key(number))}
+            rows.changes[key] = encode((done[-1] + 1, _pair_at(rows, key)[1]))
+            sending.sent, sending.pause = [], AGAIN_NS
+        sending.due = now if done else min(sending.due, now + SOON_NS)
+        self.due = min(self.due, sending.due)
+
+    # The target.
+
+    def received(self, link: bytes, message: ChannelBatch, apply: Apply, now: Now) -> None:
+        """Apply the new messages of a batch, and acknowledge them once that is committed."""
+        source, target = message.source, message.target
+        is_led = target in self._partitions.by_number
+        if not is_led or self._outbox.is_full or link != self._leaders.of(source, now.monotonic_ns):
+            return
+        rows, key = self._partitions.change(target).rows, INCOMING + b"%02x" % source
+        reached = _pair_at(rows, key)
+        for position, body in message.messages:
+            if position > reached:
+                if self._partitions.has_loaded_enough or not apply(target, body, now):
+                    break
+                reached = position
+        rows.changes[key] = encode(reached)
+        self._outbox.send(link, ChannelAck(source, target, reached))
+
+
+def _key(target: int) -> bytes:
+    return OUTGOING + b"%02x" % target
+
+
+def _pair_at(rows: PartitionRows, key: bytes) -> tuple[int, int]:
+    value = rows.get(key)
+    return (0, 0) if value is None else _pair.decode(value)
+
+
+def _oldest(rows: PartitionRows, key: bytes) -> list[tuple[ChannelPosition, msgspec.Raw]]:
+    batch: list[tuple[ChannelPosition, msgspec.Raw]] = []
+    size = 0
+    for number in range(*_pair_at(rows, key))[:CHANNEL_BATCH]:
+        generation, body = _stored.decode(rows.value(key + number_key(number)))
+        batch.append(((generation, number), body))
+        if (size := size + len(body)) >= BATCH_BYTES:
+            break
+    return batch
