@@ -48,6 +48,7 @@ from protocols.tasks.events import (
     ChildrenSettled,
     EndsRead,
     GivenAnswered,
+    LeaderAnswered,
     PartsRead,
     QuestionsListed,
     RegisterSwapped,
@@ -85,7 +86,7 @@ ANSWERS = frozenset(
         CancelAnswered, ChildrenAccepted, ChildrenSettled, GivenAnswered, PutInOrderDone,
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
         PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
-        EndsRead,
+        EndsRead, LeaderAnswered,
     }
 )  # fmt: skip
 """What only answers one client or handler: whoever looks shall not fill the log with it."""

@@ -14,9 +14,11 @@ import msgspec
 from mesh.local.codec import WITHDRAW, encode_value
 from mesh.local.messages import Answer, LocalMessage, Refused
 from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.actors import ActorService
 from mesh.runtime.local_server.ballots import BallotService
 from mesh.runtime.local_server.board import BoardService
 from mesh.runtime.local_server.connection import Link
+from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.outcomes import OutcomeService
 from mesh.runtime.local_server.questions import QuestionService
 from mesh.runtime.local_server.registers import RegisterService
@@ -54,19 +56,24 @@ class VirtualQuestions:
     ) -> None:
         """Takes the peer, its command sink and views, the event files, and a timer function.
 
-        Without `files`, it answers only the commands for people's questions and for messages.
+        Without `files`, it answers only the commands for people's questions, messages and leaders.
         """
         core = peer.core
         assert core is not None, "it belongs to a peer that runs"
         self._core = core
         self._after = after
         waits = VirtualWaits(world, after)
+        leaders = LeaderClient(core, driver, waits)
         self._people = QuestionService(driver, views, lambda: peer.credential, waits)
         self._verbs: dict[str, Callable[[Any], Any]] = {
             **{verb: partial(_by_tester, answer) for verb, answer in self._people.verbs().items()},
+            **ActorService(leaders).verbs(),
             WITHDRAW: lambda _: {"withdrawn": False},
         }
-        self._listeners: list[Callable[[msgspec.Struct], None]] = [self._people.notify]
+        self._listeners: list[Callable[[msgspec.Struct], None]] = [
+            self._people.notify,
+            leaders.notify,
+        ]
         if files is None:
             return
         self._ballots = BallotService(core, driver, views, waits)
@@ -88,7 +95,7 @@ class VirtualQuestions:
         self._verbs["replay"] = VirtualReplays(peer, self._verbs).replay
         self._listeners = [
             board.notify, blobs.notify, self._people.notify, outcomes.notify, queries.notify,
-            runs.notify, registers.notify, self._notify_ballots,
+            runs.notify, registers.notify, self._notify_ballots, leaders.notify,
         ]  # fmt: skip
 
         def begin() -> None:

@@ -83,6 +83,19 @@ class AskAboutRun(msgspec.Struct, frozen=True):
     wanted: AboutRun
 
 
+class AskLeader(msgspec.Struct, frozen=True):
+    """Send an encoded request of `leader_answers.py` to a partition. `LeaderAnswered` answers.
+
+    It is given up after `wait_ms`, or with 0 after `TaskParameters.unavailable_ns`.
+    """
+
+    request: int
+    partition: int
+    body: bytes
+    is_write: bool = True
+    wait_ms: int = 0
+
+
 class ReadEnds(msgspec.Struct, frozen=True):
     """Ask a partition's leader for ended runs. `EndsRead` answers, unless a message is lost."""
 

@@ -9,6 +9,7 @@ from protocols.tasks.messages import (
     NIL,
     EndsTold,
     JobKey,
+    LeaderAnswer,
     PartsTold,
     QuestionView,
     RunAnswer,
@@ -465,6 +466,13 @@ class EndedRun(msgspec.Struct, frozen=True, array_like=True):
     input_schema: bytes
     result_schema: bytes
     steps: bytes = b""
+
+
+class LeaderAnswered(msgspec.Struct, frozen=True, tag="tasks.leader-answered"):
+    """The answer to `AskLeader`. Its refusal may also be Unavailable or OutcomeUnknown."""
+
+    request: int
+    answer: LeaderAnswer
 
 
 class EndsRead(msgspec.Struct, frozen=True, tag="tasks.ends-read"):

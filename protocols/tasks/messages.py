@@ -1212,6 +1212,24 @@ class EndsTold(Message, frozen=True, array_like=True, tag="tasks.ends-told"):
     last: CountField
 
 
+class LeaderRequest(Message, frozen=True, array_like=True, tag="tasks.leader-request"):
+    """An encoded request of `leader_answers.py`; answered by `LeaderAnswer` or `Redirect`."""
+
+    request: CountField
+    partition: PartitionField
+    body: bytes
+
+
+class LeaderAnswer(Message, frozen=True, array_like=True, tag="tasks.leader-answer"):
+    """An encoded answer, or a refusal. `retry_ms` is -1 if trying again cannot help."""
+
+    request: CountField
+    body: bytes = b""
+    refusal: NameField = ""
+    message: TextField = ""
+    retry_ms: Annotated[int, msgspec.Meta(ge=-1, le=2**40)] = -1
+
+
 AboutRun = ExportWanted | DetailsWanted | MoveWanted | ForkWanted | EraseWanted
 """Requests that `RunAnswer` answers."""
 AboutOne = FindTask | CancelTask | AboutRun | MessageGiven | AnswerGiven
@@ -1227,7 +1245,7 @@ KINDS = (
     StepsWanted, HistoryWanted, StepsTold, FollowTasks, TasksEnded,
     QuestionsWanted, QuestionsFound, KeeperWanted, KeeperFound, AnswerGiven, MessageGiven,
     GivenTaken, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
-    EndsWanted, EndsTold,
+    EndsWanted, EndsTold, LeaderRequest, LeaderAnswer,
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,

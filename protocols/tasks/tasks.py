@@ -45,6 +45,7 @@ from protocols.tasks.failover import Failover
 from protocols.tasks.following import CLIENTS, Following
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.imports import Imports
+from protocols.tasks.leader_answers import answer_request
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.queries import views_of
 from protocols.tasks.limits.cache import Cache
@@ -54,6 +55,7 @@ from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.records import LabelsRecorded, SpecRecorded
 from protocols.tasks.recovery import Recovery, kept_records
 from protocols.tasks.replication.rows import RowsOf
+from protocols.tasks.requests.leader_requests import LeaderRequests
 from protocols.tasks.requests.lookups import Lookups
 from protocols.tasks.requests.submissions import ClientSubmissions
 from protocols.tasks.requests.surveys import Surveys
@@ -125,6 +127,7 @@ class Tasks:
             self._may_submit,
         )  # fmt: skip
         self._lookups = Lookups(keyring, parameters, catalogue, leaders, store, outbox)
+        self._requests = LeaderRequests(parameters, leaders, outbox)
         self._surveys = Surveys(me, parameters, catalogue, leaders, self._lookups, outbox)
         self._streams = Streams(me, catalogue, self._worker, store, custodian.partitions, outbox)
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
@@ -180,6 +183,7 @@ class Tasks:
         self._following.wake(now.monotonic_ns)
         self._step_client.wake(now.monotonic_ns)
         self._lookups.wake(now.monotonic_ns)
+        self._requests.wake(now.monotonic_ns)
         self._surveys.wake(now.monotonic_ns)
         self._cache.wake(now.monotonic_ns)
         self._streams.wake(now.monotonic_ns)
@@ -192,7 +196,7 @@ class Tasks:
             self._board_claims.deadline(), self._following.deadline(), self._step_client.deadline(),
             self._lookups.deadline(), self._surveys.deadline(), self._submissions.deadline(),
             self._imports.deadline(), self._cache.deadline(), self._streams.due,
-            self._failover.deadline(),
+            self._failover.deadline(), self._requests.deadline(),
         )  # fmt: skip
         return least if least < NEVER else None
 
@@ -224,6 +228,7 @@ class Tasks:
         self._worker.check()
         self._following.check()
         self._submissions.check()
+        self._requests.check()
         self._board_claims.check()
         self._cache.check()
         self._streams.check()
@@ -457,6 +462,7 @@ class Tasks:
 
     def _on_redirect(self, link: bytes, message: messages.Redirect, now: Now) -> None:
         self._lookups.redirected(link, message, now.monotonic_ns)
+        self._requests.answered(link, message, now.monotonic_ns)
         self._submissions.redirected(link, message, now)
 
     def _on_erased(self, link: bytes, message: messages.TasksErased, now: Now) -> None:
@@ -510,6 +516,7 @@ class Tasks:
     def _ask_again(self, now: Now, peer: bytes, partition: int = LOCAL) -> None:
         self._following.ask_again(peer, partition)
         self._lookups.leaders_changed()
+        self._requests.leaders_changed(partition, now.monotonic_ns)
         self._submissions.leaders_changed(now, partition)
         self._custodian.claims.leaders_changed()
         self._custodian.channels.leaders_changed()
@@ -588,6 +595,9 @@ class Tasks:
         commands.HostSkills: _on_host_skills,
         commands.AttachTasks: _on_attach,
         commands.AwaitTasks: _on_await,
+        commands.AskLeader: lambda self, command, now: self._requests.ask(
+            command, now.monotonic_ns
+        ),
         commands.ReadEnds: lambda self, command, now: self._ended_runs.read(command, now),
         **dict.fromkeys(
             (commands.LookUpTask, commands.CancelTasks, commands.AskAboutRun, commands.SendToTask),
@@ -628,6 +638,7 @@ class Tasks:
         messages.SubmitBatch: lambda of, link, message, now: of.forwarded.submit(
             link, message, now
         ),
+        messages.LeaderRequest: answer_request,
         messages.SwapWanted: lambda of, link, message, now: of.register_rows.wanted(
             link, message, now
         ),
@@ -680,6 +691,9 @@ class Tasks:
             lambda self, link, message, now: self._lookups.answered(link, message),
         ),
         messages.Redirect: _on_redirect,
+        messages.LeaderAnswer: lambda self, link, message, now: self._requests.answered(
+            link, message, now.monotonic_ns
+        ),
         messages.TasksErased: _on_erased,
         messages.EndsWanted: lambda self, link, message, _: self._ended_runs.wanted(link, message),
         messages.EndsTold: lambda self, link, told, now: self._ended_runs.told(link, told, now),

@@ -1,6 +1,6 @@
 """Gives the core numbered commands, and waits for the events that answer them."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
 import msgspec
@@ -32,16 +32,23 @@ class PendingRequests(Generic[Answer]):
         Raises:
             Refused: the core has refused the command.
         """
-        self._number += 1
-        number = self._number
-        answered, answers = self._waiting[number] = self._waits.event(), []
+        return (await self.ask_all((command_for,)))[0]
+
+    async def ask_all(self, commands: Iterable[Callable[[int], msgspec.Struct]]) -> list[Answer]:
+        """Do as `ask` does for several commands at once, and return the answers in their order."""
+        mine: dict[int, tuple[Happening, list[Answer]]] = {}
         try:
-            self._driver.submit(command_for(number))
+            for command_for in commands:
+                self._number += 1
+                mine[self._number] = self._waiting[self._number] = self._waits.event(), []
+                self._driver.submit(command_for(self._number))
             self._driver.flush()
-            await answered.wait()
+            for answered, _ in mine.values():
+                await answered.wait()
         finally:
-            del self._waiting[number]
-        return answers[0]
+            for number in mine:
+                del self._waiting[number]
+        return [answers[0] for _, answers in mine.values()]
 
     def answer(self, number: int, answer: Answer) -> None:
         """Hand over the answer to a request, unless nobody waits for it."""

@@ -52,11 +52,13 @@ from mesh.runtime.checkpoints import Checkpoints
 from mesh.runtime.driver import Core, Driver, SystemClock, end_hung_process
 from mesh.runtime.event_log import Accusations, EventLog
 from mesh.runtime.installed import installed_version
+from mesh.runtime.local_server.actors import ActorService
 from mesh.runtime.local_server.ballots import BallotService
 from mesh.runtime.local_server.blobs import BlobService
 from mesh.runtime.local_server.board import BoardService
 from mesh.runtime.local_server.ended_runs import EndedRunService
 from mesh.runtime.local_server.hints import until_partitions_are_known
+from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.partitions import PartitionService
 from mesh.runtime.local_server.queries import QueryService
 from mesh.runtime.local_server.questions import QuestionService
@@ -370,6 +372,7 @@ class PeerProcess:
         )  # fmt: skip
         self._reports = PartitionService(self._core, self._driver, self._views)
         self._ended_runs = EndedRunService(self._core, self._driver, self._views)
+        self._leaders = LeaderClient(self._core, self._driver)
         self._questions = QuestionService(
             self._driver, self._views, lambda: self._membership.credential
         )
@@ -390,7 +393,7 @@ class PeerProcess:
             self._draining, self._membership, self._invitations, self._ballots, self._board,
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
             self._teller, self._leaderships, self._departures, self._recovering, self._reports,
-            self._activity, self._ended_runs,
+            self._activity, self._ended_runs, self._leaders,
         )  # fmt: skip
         self._driver.attach(self)
         self._driver.answer_in(self._server.flusher)
@@ -587,6 +590,7 @@ class PeerProcess:
                 **self._blobs.verbs(),
                 **self._reports.verbs(),
                 **self._ended_runs.verbs(),
+                **ActorService(self._leaders).verbs(),
                 "renew": lambda arguments: self._renewal.renew(arguments),
                 replication.VERB: lambda _: replication.describe_replication(
                     self._core.peer, self._core.partitions

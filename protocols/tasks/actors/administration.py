@@ -1,0 +1,187 @@
+"""Lists, shows and deletes the actors of one partition, as handlers for `leader_answers.py`.
+
+They use only rows, so no task is paged in. Sensitive values do not leave the leader.
+"""
+
+from typing import Annotated, Literal
+
+import msgspec
+
+from mesh.limits import SENSITIVE_PREFIX
+from protocols.errors import Refused
+from protocols.machine import Now
+from protocols.tasks.actors.memory import Entry, Memory
+from protocols.tasks.actors.rows import ACTORS, Actor, actor_decoder, address_in
+from protocols.tasks.bounds import Address
+from protocols.tasks.custodian import Custodian
+from protocols.tasks.messages import KeyField
+from protocols.tasks.replication.partition import Partition
+from protocols.tasks.replication.tables import end_of
+from protocols.wire import CountField, NameField
+
+INTERNAL = "mesh."
+"""The types of the mesh's own actors begin with this. They are hidden, and cannot be deleted."""
+PAGE_ACTORS = 1000
+QUEUE_SHOWN, NAMES_SHOWN, ITEMS_SHOWN = 20, 50, 5
+"""How many waiting turns, names in the memory, and last items of each list are shown."""
+SHOWN_BYTES = 4096
+"""Of a larger value or item, only the size is shown."""
+SCANNED_BYTES = 4 * 1024 * 1024
+"""A preview ends with the name at which it has read this much."""
+
+AddressField = tuple[NameField, KeyField, NameField]
+
+
+class ListActors(msgspec.Struct, frozen=True, array_like=True, tag="actors.list"):
+    """Asks for the actors after an address, of one type or of all."""
+
+    actor: NameField
+    after: AddressField
+    limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_ACTORS)]
+
+
+class ActorPage(msgspec.Struct, frozen=True, array_like=True):
+    """Actors in the order of their addresses."""
+
+    actors: Annotated[tuple[tuple[Address, Actor], ...], msgspec.Meta(max_length=PAGE_ACTORS)]
+    has_more: bool
+
+
+class ShowActor(msgspec.Struct, frozen=True, array_like=True, tag="actors.show"):
+    """Asks for an actor, with the names in its memory that follow `after`, or with none."""
+
+    address: AddressField
+    after: KeyField | None = None
+
+
+class Preview(msgspec.Struct, frozen=True, array_like=True):
+    """One name in a memory, with its value or its last items.
+
+    Each of `values` is the encoded value, its size if it is too large, or None if it is sensitive.
+    """
+
+    name: KeyField
+    kind: Literal["value", "list"]
+    size: CountField
+    length: CountField
+    values: Annotated[tuple[bytes | int | None, ...], msgspec.Meta(max_length=ITEMS_SHOWN)]
+
+
+class ActorDetails(msgspec.Struct, frozen=True, array_like=True):
+    """An actor, the first turns in its mailbox, and a part of its memory."""
+
+    actor: Actor
+    queue: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=QUEUE_SHOWN)]
+    memory: Annotated[tuple[Preview, ...], msgspec.Meta(max_length=NAMES_SHOWN)]
+    has_more: bool
+
+
+class DeleteActor(msgspec.Struct, frozen=True, array_like=True, tag="actors.delete"):
+    """Deletes one revision of one memory, so that a late copy cannot delete anything newer."""
+
+    address: AddressField
+    memory: CountField
+    revision: CountField
+
+
+class ActorDeleted(msgspec.Struct, frozen=True, array_like=True):
+    """That memory no longer exists."""
+
+
+def list_actors(_: Custodian, partition: Partition, asked: ListActors, now: Now) -> ActorPage:
+    """Return one page of actors."""
+    prefix = ACTORS + (f"{asked.actor}\0".encode() if asked.actor else b"")
+    first = max(prefix, ACTORS + "\0".join(asked.after).encode() + b"\0")
+    last, hidden = end_of(prefix), ACTORS + INTERNAL.encode()
+    found: list[tuple[Address, Actor]] = []
+    for start, end in ((first, min(last, hidden)), (max(first, end_of(hidden)), last)):
+        while start < end and len(found) <= asked.limit:
+            rows = partition.rows.scan(start, end, asked.limit + 1 - len(found))
+            found += [
+                (address_in(k.removeprefix(ACTORS)), actor_decoder.decode(v)) for k, v in rows
+            ]
+            start = rows[-1][0] + b"\0" if rows else end
+    return ActorPage(tuple(found[: asked.limit]), len(found) > asked.limit)
+
+
+def show_actor(_: Custodian, partition: Partition, asked: ShowActor, now: Now) -> ActorDetails:
+    """Return one actor.
+
+    Raises:
+        Refused: UnknownActor.
+    """
+    address, actors = _visible(asked.address), partition.actors
+    actor = actors.get(address)
+    if not (actor.turns or actor.memory):
+        raise _unknown(address)
+    entries: dict[str, Entry] = {}
+    if asked.after is not None:
+        entries = Memory(actors, actor).entries("", asked.after, NAMES_SHOWN + 1)
+    previews: list[Preview] = []
+    scanned = 0
+    for name, entry in entries.items():
+        if len(previews) == NAMES_SHOWN or scanned >= SCANNED_BYTES:
+            break
+        values = [] if entry.list else Memory(actors, actor).get(name)
+        # Together the items could be more than one step of a turn may read.
+        for index in range(entry.length)[-ITEMS_SHOWN:]:
+            values += Memory(actors, actor).range(name, index, 1)
+        scanned += sum(map(len, values))
+        shown = tuple([_shown(bytes(value)) for value in values])
+        previews.append(
+            Preview(name, "list" if entry.list else "value", entry.size, entry.length, shown)
+        )
+    queue = tuple(actors.waiting(address, QUEUE_SHOWN))
+    return ActorDetails(actor, queue, tuple(previews), len(previews) < len(entries))
+
+
+def delete_actor(
+    custodian: Custodian, partition: Partition, asked: DeleteActor, now: Now
+) -> ActorDeleted:
+    """Delete an actor's memory, unless it is gone already.
+
+    Raises:
+        Refused: ActorBusy or UnknownActor.
+    """
+    address, actors = _visible(asked.address), partition.actors
+    actor = actors.get(address)
+    if actor.memory == asked.memory:
+        require_idle(address, actor)
+        if actor.revision != asked.revision:
+            text = f"the actor {address.name} was not deleted, because a turn has just changed it"
+            raise Refused("ActorBusy", f"{text}; try again")
+        actors.forget_memory(actor)
+        actors.put(address, actor)
+        custodian.cleaning.watch(actors, now)
+    return ActorDeleted()
+
+
+def require_idle(address: Address, actor: Actor) -> None:
+    """Refuse to delete an actor that has unfinished turns."""
+    if actor.turns:
+        raise Refused(
+            "ActorBusy",
+            f"the actor {address.name} was not deleted, because it has unfinished turns "
+            f"({actor.turns}); wait for them, or cancel them (see `mesh tasks --actor TYPE KEY`)",
+        )
+
+
+def _shown(value: bytes) -> bytes | int | None:
+    if value.startswith(SENSITIVE_PREFIX):
+        return None
+    return value if len(value) <= SHOWN_BYTES else len(value)
+
+
+def _visible(fields: AddressField) -> Address:
+    address = Address(*fields)
+    if address.type.startswith(INTERNAL):
+        raise _unknown(address)
+    return address
+
+
+def _unknown(address: Address) -> Refused:
+    return Refused(
+        "UnknownActor",
+        f"there is no actor {address.name}: it has no memory and no unfinished turn. "
+        "`mesh actors` lists those that exist",
+    )
