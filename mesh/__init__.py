@@ -39,6 +39,8 @@ if TYPE_CHECKING:
     from mesh.local.errors import TaskFailed as TaskFailed
     from mesh.local.escalating import Escalate as Escalate
     from mesh.local.options import Backoff as Backoff
+    from mesh.local.resumed_streams import Rewind as Rewind
+    from mesh.local.resumed_streams import StreamPart as StreamPart
     from mesh.local.sensitive import Sensitive as Sensitive
     from mesh.local.streams import Restart as Restart
     from mesh.models import Model as Model
@@ -72,8 +74,10 @@ _HOMES = {
     "Restart": "mesh.local.streams",
     "Result": "mesh.agent",
     "RetryAfter": "mesh.agent",
+    "Rewind": "mesh.local.resumed_streams",
     "Sensitive": "mesh.local.sensitive",
     "StepFailed": "mesh.agent",
+    "StreamPart": "mesh.local.resumed_streams",
     "TaskFailed": "mesh.local.errors",
     "Unanswered": "mesh.agent",
     "WorkflowChanged": "mesh.agent",

@@ -22,6 +22,7 @@ from mesh.agent.combining import ALL, How, combine
 from mesh.agent.history import Request
 from mesh.agent.notes import DONE, NOTE, Noted
 from mesh.agent.outcome import Cancelled, Missing, Partial
+from mesh.agent.parts import Yielded
 from mesh.agent.passing_refusals import of_ballot
 from mesh.agent.places import RACE, Race
 from mesh.agent.redaction import redactor, refuse_secrets
@@ -367,7 +368,8 @@ class Context(Spending):
 
         If the child's stream starts again, for example after a crash, a `Restart` marker is
         yielded: discard the values that came before it. If this handler yields the `Restart` in
-        turn, its own stream restarts too. Leaving the loop early leaves the child running.
+        turn, its own stream goes back to where this loop began. Leaving the loop early leaves the
+        child running.
 
         Raises:
             TaskFailed: The child ended without a result.
@@ -375,6 +377,7 @@ class Context(Spending):
         calls = None if self._journal is None else await self._started(skill, inputs)
         (child,) = await self._submit(skill, [inputs]) if calls is None else calls.children
         reader, child.read = StreamReader(child.id, reader_of(skill)), None
+        forward = iter if self._parts is None else self._parts.forwarder()
         # No slot until the end: the child may have the very one, and parts would wait for it.
         with contextlib.ExitStack() as afterwards:
             async with self._port.parking(self._job.job).waiting():
@@ -385,7 +388,7 @@ class Context(Spending):
                         told = await self._recorded_parts(calls, reader, number)
                     if told is None:
                         break
-                    for part in reader.take(told):
+                    for part in forward(reader.take(told)):
                         yield part
                 if self._journal is not None:  # No branch overtakes it while the slot comes back.
                     afterwards.enter_context(self._journal.scheduler.in_one_turn())
@@ -394,7 +397,7 @@ class Context(Spending):
         else:
             await calls.join()
             result = _raised(self._values_of(calls, ""))[0]
-        for part in reader.end(result):
+        for part in forward(reader.end(result)):
             yield part
 
     async def map(
@@ -578,11 +581,13 @@ class Context(Spending):
 
     # Inside.
 
-    def send_part(self, number: int, value: msgspec.Raw) -> None:
-        """Sends a value that a generator handler yielded to its stream's readers. Internal."""
+    def begin_stream(self) -> Yielded:
+        """Returns the stream to which a generator handler's parts are added. Internal."""
+        self._parts = Yielded(self._send_part)
+        return self._parts
+
+    def _send_part(self, number: int, value: msgspec.Raw) -> None:
         is_replay = self._journal is not None
-        if is_replay:
-            self._parts.add(number, value)
         self._port.send(
             Part(task=self.task, attempt=self.attempt, number=number, value=value, replay=is_replay)
         )

@@ -88,7 +88,7 @@ class Steps(Shared):
     _run: WorkflowRun | None = None
     _handler: Callable[..., Any] | None = None
     _in_thread: InThread | None = None
-    _parts: Yielded
+    _parts: Yielded | None = None
     _turn: TurnSteps | None = None
 
     # What only workflows have.
@@ -568,7 +568,7 @@ class Steps(Shared):
         self._journal = Journal(
             self._job, self._port.children, host, is_strict=strict, may_leave=self._may_leave
         )
-        self._handler, self._parts = function, Yielded()
+        self._handler = function
         self._run = WorkflowRun(self._journal)
         return self._run
 
@@ -825,9 +825,11 @@ def report_of(context: Steps, end: JobEnd) -> WorkflowReport | None:
     report = msgspec.structs.replace(
         run.report(), version=(end.workflow or WorkflowReport()).version
     )
-    if end.status == "away" and not report.is_compensating:
-        first, parts = context._parts.beyond(progress.parts)  # noqa: SLF001
-        report = msgspec.structs.replace(report, first_part=first, parts=parts)
+    yielded = context._parts  # noqa: SLF001
+    is_kept = end.status in ("away", "failed", "rejected", "spent") and not report.is_compensating
+    if is_kept and yielded is not None and (yielded.parts or progress.parts):
+        # All are sent, because any stored part may be of a step that has run again since.
+        report = msgspec.structs.replace(report, parts=encode_value(yielded.parts))
     return report
 
 

@@ -54,14 +54,17 @@ class _Parts:
         assert context is not None, "it runs as a handler"
         self.context = context
         self._signature = signature
-        self._size = 0
-        self.values: list[Any] = []
+        self._yielded = context.begin_stream()
+
+    @property
+    def values(self) -> list[Any]:
+        return list(map(decode_value, self._yielded.parts))
 
     def add(self, part: Any) -> None:
         if isinstance(part, Restart):
-            self.values, self._size = [], 0
+            self._yielded.restart()
             return
-        number = len(self.values)
+        number = len(self._yielded.parts)
         try:
             raw = self._signature.write_output([part])
         except InvalidOutput as error:
@@ -70,11 +73,9 @@ class _Parts:
             raise NoRetry(
                 f"part {number} holds {found}, which is not allowed because results are stored"
             )
-        self._size += len(raw)
-        if self._size > INPUT_LIMIT:
+        if self._yielded.size + len(raw) > INPUT_LIMIT:
             raise NoRetry(
                 f"the yielded parts are over the limit of {INPUT_LIMIT} bytes in total: store "
                 "large parts as blobs, and yield their references"
             )
-        self.values += decode_value(raw)
-        self.context.send_part(number, encode_value(self.values[-1]))
+        self._yielded.add(encode_value(decode_value(raw)[0]))

@@ -186,6 +186,7 @@ MESH = Group(
         "Work": {
             "call": Verb("work:call"),
             "submit": Verb("work:submit"),
+            "stream": Verb("work:read_stream"),
             "map": Verb("work:map_inputs"),
             "tasks": Verb("search:tasks"),
             "task": Verb("tasks:task"),

@@ -1,7 +1,5 @@
-"""The commands that submit tasks: call, submit, map."""
+"""The commands that submit tasks and read their results: call, submit, stream, map."""
 
-import contextlib
-import sys
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -19,16 +17,16 @@ from mesh.cli.output import (
     USAGE,
     Progress,
     fail,
-    plain,
     print_json,
     print_value,
     say,
     say_if_slow,
 )
+from mesh.cli.streams import print_stream
 
 if TYPE_CHECKING:
     from mesh.cli.input_files import InputFile
-    from mesh.client import Client
+    from mesh.client import Client, Handle
     from mesh.client.outcome import Outcome
 
 UNKNOWN_SKILL = "UnknownSkill"
@@ -193,24 +191,72 @@ def call(
         ):
             handle = view.submit(skill, **values)
         left = None if wait is None else max(0.0, begun + wait - time.monotonic())
+        parts = handle.parts(left) if stream else None
+        _print_end(client, handle, parts, wait=wait, left=left, folder=folder, as_json=as_json)
+
+
+def read_stream(
+    task: Annotated[str, typer.Argument(metavar="TASK", help="The task's id.")],
+    start: Annotated[
+        str,
+        typer.Option(
+            "--from",
+            metavar="N|POSITION",
+            help="The number of the first part to print, or the last position that --json printed.",
+        ),
+    ] = "0",
+    wait: WaitOption = None,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Print the parts that a task yields, from any point, until it ends.
+
+    Exits with status 1 if the task failed, and with status 4 if --wait ran out.
+    """
+    from mesh.client import Client
+    from mesh.local.resumed_streams import parse_start
+
+    with Client(dir=folder) as client:
         try:
-            with on_interrupt(lambda: one_goes_on(handle.id, folder)):
-                if stream:
-                    _print_parts(handle.parts(left), as_json)
-                outcome = handle.outcome(timeout=left)
-        except TimeoutError:
-            if as_json:
-                print_json(client.task(handle.id))
-            fail(
-                f"task {handle.id} has not ended within {wait:g} s and goes on: "
-                f"`mesh task {handle.id}` shows it, `mesh cancel {handle.id}` stops it",
-                TIMED_OUT,
-            )
+            parse_start(start)
+            handle = client.handle(task)
+        except ValueError as error:
+            fail(str(error), USAGE)
+        events = handle.stream(start, wait)
+        _print_end(client, handle, events, wait=wait, left=wait, folder=folder, as_json=as_json)
+
+
+def _print_end(
+    client: "Client",
+    handle: "Handle[Any]",
+    stream: Iterable[Any] | None,
+    *,
+    wait: float | None,
+    left: float | None,
+    folder: Path | None,
+    as_json: bool,
+) -> None:
+    """Prints a task's stream, if any, and its outcome. Of `wait` seconds, `left` remain."""
+    try:
+        with on_interrupt(lambda: one_goes_on(handle.id, folder)):
+            if stream is not None:
+                print_stream(stream, as_json)
+            outcome = handle.outcome(timeout=left)
+    except TimeoutError:
+        if wait is None:
+            raise  # The peer has not answered.
+        if as_json:
+            print_json(client.task(handle.id))
+        fail(
+            f"task {handle.id} has not ended within {wait:g} s and goes on: "
+            f"`mesh task {handle.id}` shows it, `mesh cancel {handle.id}` stops it",
+            TIMED_OUT,
+        )
     line = outcome_line(outcome)
     if as_json:
         print_json(line)
     elif line["state"] == "done":
-        if not stream:
+        if stream is None:
             print_value(line["result"])
         if line["incomplete"]:
             say_incomplete(line)
@@ -218,31 +264,6 @@ def call(
         if not as_json:
             say_failure(line)
         raise SystemExit(FAILED)
-
-
-def _print_parts(parts: Iterable[Any], as_json: bool) -> None:
-    """Prints a stream: texts run on, anything else has a line of its own."""
-    from mesh.local.errors import TaskFailed
-    from mesh.local.streams import Restart
-
-    number, unfinished = 0, ""
-    with contextlib.suppress(TaskFailed):  # its outcome tells
-        for part in parts:
-            is_restart = isinstance(part, Restart)
-            if as_json:
-                print_json({"restart": True} if is_restart else {"part": part, "number": number})
-            elif not isinstance(part, str):
-                print(end=unfinished, flush=True)
-                unfinished = ""
-                if is_restart:
-                    say("mesh: the stream has restarted; discard the output so far")
-                else:
-                    print_json(part)
-            elif part:
-                print(plain(part) if sys.stdout.isatty() else part, end="", flush=True)
-                unfinished = "" if part.endswith("\n") else "\n"
-            number = 0 if is_restart else number + 1
-    print(end=unfinished)
 
 
 def submit(

@@ -34,6 +34,7 @@ from mesh.local.errors import (
     ConnectionLost,
     NoPeer,
     Refused,
+    TaskFailed,
     may_have_arrived,
     with_unknown_outcome,
 )
@@ -48,9 +49,10 @@ from mesh.local.escalating import (
 from mesh.local.messages import Ask, Cancel, LocalMessage, Ping, SettledTask
 from mesh.local.options import Backoff, Options, SkillLike, skill_named, typed
 from mesh.local.replication import unheard
+from mesh.local.resumed_streams import ResumingReader, StreamEvent
 from mesh.local.schedules import LISTED, SCHEDULE, schedule_changes, schedule_input, schedule_row
 from mesh.local.searching import MeshList, Moment, StepList, TaskPage, page_of, selection
-from mesh.local.streams import PARTS, StreamReader
+from mesh.local.streams import PARTS, Cursor, StreamReader
 from mesh.local.values import decode_value, encode_inputs
 
 if TYPE_CHECKING:
@@ -149,6 +151,27 @@ class AsyncHandle(Generic[T]):
         """
         async for part in self._client.parts_of(self._entry, timeout):
             yield part
+
+    async def stream(
+        self, start: int | str = 0, timeout: float | None = None
+    ) -> AsyncIterator[StreamEvent]:
+        """Yields the task's stream from a given point, whether the task runs, waits or has ended.
+
+        Each item is a `StreamPart`, or a `Rewind` if parts that you already have were replaced,
+        for example after a crash. Leaving the loop early does not cancel the task.
+
+        Args:
+            start: The `position` of the last item that you have, or the number of the first part
+                that you want. Only a position detects changes that happened while you were away.
+            timeout: The number of seconds to wait for the task's end.
+
+        Raises:
+            ValueError: `start` is neither a position nor a part number.
+            TaskFailed: The task ended without a result.
+            TimeoutError: The task did not end within `timeout` seconds. It keeps running.
+        """
+        async for event in self._client.stream_of(self._entry, start, timeout):
+            yield event
 
     async def cancel(self, reason: str = "cancelled by the caller", *, force: bool = False) -> str:
         """Cancels the task and returns its state, as `Client.cancel` does."""
@@ -1344,15 +1367,49 @@ class AsyncCalls:
 
         Values that had not arrived when the task ended are taken from its result.
         """
+        async for part in self._read_stream(
+            entry, StreamReader(entry.id, entry.order.read), timeout
+        ):
+            yield part
+
+    async def stream_of(
+        self, entry: ClientTask, start: int | str, timeout: float | None
+    ) -> AsyncIterator[StreamEvent]:
+        """Yields a task's stream from a given point. This implements `Handle.stream`."""
+        reader = ResumingReader(entry.id, entry.order.read, start)
+        try:
+            async for event in self._read_stream(entry, reader, timeout):
+                yield event
+        except TaskFailed:
+            # There is no result, but the leader has the parts of a workflow for late readers.
+            with contextlib.suppress(Refused):
+                is_late = not reader.is_live
+                while is_late and (told := await self._next_parts(reader)):
+                    for event in reader.take(told):
+                        yield event
+            raise
+
+    async def _next_parts(self, cursor: Cursor, ends_with: ClientTask | None = None) -> Any:
+        ask = Ask(request=0, verb=PARTS, arguments=encode_arguments(cursor.wanted))
+        return await self._request(ask, ends_with=ends_with)
+
+    async def _read_stream(
+        self, entry: ClientTask, reader: StreamReader | ResumingReader, timeout: float | None
+    ) -> AsyncIterator[Any]:
         self.attach(entry)
-        reader, clock = StreamReader(entry.id, entry.order.read), self._core.clock
+        clock = self._core.clock
         until = None if timeout is None else clock() + timeout
-        while entry.outcome is None and (until is None or clock() < until):
-            ask = Ask(request=0, verb=PARTS, arguments=encode_arguments(reader.wanted))
+
+        def is_open() -> bool:
+            return entry.outcome is None and (until is None or clock() < until)
+
+        while is_open():
             try:
-                told = await self._request(ask, ends_with=entry)
+                told = await self._next_parts(reader, entry)
             except Refused:
                 break  # its home has no room, or is older: the result has them all
+            if told is None and not is_open():
+                break  # The stream has not paused.
             for part in reader.take(told):
                 yield part
         result = value_of(await self.wait_for(entry, until and max(0, until - clock())))

@@ -12,6 +12,8 @@ from mesh.local.repairs import may_hold_zones, without_zones
 
 PARTS = "parts"
 """The verb that waits for the next parts of a task."""
+STORED_TAKE = 1 << 32
+"""The take in an answer whose parts come from the task's leader, not from a running attempt."""
 
 
 class Restart(msgspec.Struct, frozen=True):
@@ -28,25 +30,46 @@ def _untyped(plain: Any) -> Any:
     return without_zones(plain, Any) if may_hold_zones(plain) else plain
 
 
-class StreamReader:
-    """Where one reader stands."""
+class Cursor:
+    """Which parts a reader asks for next, and where.
+
+    Attributes:
+        wanted: The arguments of `PARTS`.
+    """
 
     def __init__(self, task: str, read: ReadValue | None) -> None:
         """Takes the task, and what makes its result typed."""
         self._read = read or _untyped
+        self.wanted = {"task": task, "source": "", "attempt": 0, "take": 0, "count": 0}
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the last parts came from a running attempt."""
+        return self.wanted["take"] not in (0, STORED_TAKE)
+
+    def advance(self, told: dict[str, Any] | None) -> None:
+        """Moves past the parts of an answer."""
+        if told is None:
+            self.wanted["source"] = ""  # it may run elsewhere by now
+        else:
+            self.wanted |= {key: told[key] for key in ("source", "attempt", "take")}
+            self.wanted["count"] = told["first"] + len(told["parts"])
+
+
+class StreamReader(Cursor):
+    """Reads a stream from its start, and starts again if any part changes."""
+
+    def __init__(self, task: str, read: ReadValue | None) -> None:
+        super().__init__(task, read)
         self._given: list[bytes] = []
         """Encoded, for the reader may change what it was given."""
-        self.wanted = {"task": task, "source": "", "attempt": 0, "take": 0, "count": 0}
-        """The arguments of `PARTS`."""
 
     def take(self, told: dict[str, Any] | None) -> list[Any]:
         """What is new in an answer."""
+        self.advance(told)
         if told is None:
-            self.wanted["source"] = ""  # it may run elsewhere by now
             return []
         first, parts = told["first"], told["parts"]
-        self.wanted |= {key: told[key] for key in ("source", "attempt", "take")}
-        self.wanted["count"] = first + len(parts)
         # A workflow that goes through its steps again yields what it has yielded before.
         if (first or told["replay"]) and self._agrees(first, parts):
             return self._give(parts[len(self._given) - first :])

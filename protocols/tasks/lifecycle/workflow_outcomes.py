@@ -5,6 +5,8 @@ says, so that people see its warnings and a redrive knows which steps to run aga
 """
 
 from functools import partial
+from itertools import takewhile
+from operator import eq
 
 import msgspec
 
@@ -67,6 +69,7 @@ class WorkflowOutcomes:
                     task, now, failed_attempt=attempt.number, causes=report.causes,
                     objection=report.objection,
                 )  # fmt: skip
+                self._store_parts(task, report, now, is_whole=False)
             return False
         if report is not None and outcome.status == COMPENSATED:
             attempt.status, attempt.is_over = COMPENSATED, True
@@ -114,8 +117,7 @@ class WorkflowOutcomes:
             raise Refused("InvalidOutput", "was suspended, but is not waiting for any step")
         # The request to record its first step may have been lost. It then resumes at once.
         steps = task.steps = steps_of(task)
-        if report.parts != NIL:
-            self._store_parts(task, report, now)
+        self._store_parts(task, report, now, is_whole=True)
         # A step that the handler waits for may have ended without the handler seeing it.
         unseen = frozenset(awaited).intersection(steps.by_place).difference(steps.open)
         seen = len(steps.ended)
@@ -124,9 +126,14 @@ class WorkflowOutcomes:
         self._outcomes.update(task, now, seen=seen + 1)
         self._outcomes.put_away(task, awaited, now)
 
-    def _store_parts(self, task: Task, report: WorkflowReport, now: Now) -> None:
-        """Keep what a workflow has yielded, for readers who come while it is suspended."""
-        steps = steps_of(task)
+    def _store_parts(self, task: Task, report: WorkflowReport, now: Now, *, is_whole: bool) -> None:
+        """Keep what a workflow has yielded, for readers who come while no attempt runs.
+
+        Unless `is_whole`, the attempt may have ended before it had replayed all stored parts.
+        """
+        if report.parts == NIL:
+            return
+        steps = task.steps = steps_of(task)
         if fault_of(None, report.parts) is not None or report.first_part > len(steps.parts):
             return
         try:
@@ -135,10 +142,14 @@ class WorkflowOutcomes:
             return
         if sum(map(len, (*steps.parts[: report.first_part], *parts))) > INPUT_LIMIT:
             return
+        same = sum(takewhile(bool, map(eq, steps.parts[report.first_part :], parts)))
+        first, parts = report.first_part + same, parts[same:]
+        if not parts and (first == len(steps.parts) or not is_whole):
+            return
         before = steps.size
-        steps.put_parts(report.first_part, parts)
+        steps.put_parts(first, parts)
         self._store.steps_bytes += steps.size - before
-        record = StepsRecorded(now.wall_ns, task.id, (), first_part=report.first_part, parts=parts)
+        record = StepsRecorded(now.wall_ns, task.id, (), first_part=first, parts=parts)
         self._outbox.record(task, record)
 
 

@@ -1,9 +1,12 @@
 """Streams: the parts that a handler has yielded are read from the peer on which it runs.
 
 The parts are an early view of the result, which is the list of all parts. They are kept in memory
-only, except while a workflow is suspended, when its leader stores them. A reader's peer first asks
-all members, and after that the one that answered. A request waits there for new parts, and the
-reader is answered after `WAIT_NS` at most.
+only, except that a workflow's leader stores them when an attempt is suspended or raises an error. A
+reader's peer first asks all members, and after that the one that answered. A request waits there
+for new parts, and the reader is answered after `WAIT_NS` at most.
+
+A stand-in has no parts. Its leader redirects the reader's peer, by an answer without parts that
+names the task which it stands for.
 
 Invariants:
     bounded-streams: the size of the parts and the number of waiting requests are bounded.
@@ -22,6 +25,7 @@ from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.skills import fault_of
 from protocols.tasks.state.steps import busy
 from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import Task
 from protocols.tasks.stored.reading import peek_anywhere
 from protocols.tasks.worker.worker import Worker
 
@@ -47,6 +51,14 @@ class _Source(msgspec.Struct):
     size: int = 0
 
 
+class _Read(msgspec.Struct):
+    """A request of a reader at this peer. `wanted` names another `task` after a redirect."""
+
+    task: str
+    wanted: PartsWanted
+    until: int
+
+
 class Streams:
     """The parts that one peer's handlers have yielded, and the requests that wait for parts."""
 
@@ -70,8 +82,9 @@ class Streams:
         self._waiting: dict[str, list[tuple[bytes, PartsWanted, int]]] = {}
         """The waiting requests by task: the sender, the request, and when it expires."""
         self._waiting_count = 0
-        self._reading: dict[int, tuple[str, int]] = {}
-        """This peer's reads by request: the task, and when the read returns without parts."""
+        self._reading: dict[int, _Read] = {}
+        self._redirects: dict[str, str] = {}
+        """The tasks that stand-ins stand for. Over `READERS_LIMIT`, the oldest is evicted."""
         self.due = NEVER
 
     def add(self, command: AddPart, now: int) -> None:
@@ -110,12 +123,16 @@ class Streams:
                 f"this peer is already reading {READERS_LIMIT} streams, which is the limit: try "
                 "again shortly"
             )
-        wanted = command.wanted
-        self._reading[wanted.request] = (wanted.task, now + WAIT_NS)
+        task = command.wanted.task
+        read = self._reading[command.wanted.request] = _Read(task, command.wanted, now + WAIT_NS)
         self.due = min(self.due, now + LOOK_NS)
+        self._ask(read, self._redirects.get(task, task), command.source)
+
+    def _ask(self, read: _Read, task: str, source: bytes = b"") -> None:
+        read.wanted = msgspec.structs.replace(read.wanted, task=task)
         peers = dict.fromkeys((self._me, *self._catalogue.members))
-        for peer in (command.source,) if command.source in peers else peers:
-            self._outbox.send(peer, wanted, prompt=True)
+        for peer in (source,) if source in peers else peers:
+            self._outbox.send(peer, read.wanted, prompt=True)
 
     def wanted(self, link: bytes, message: PartsWanted, now: int) -> None:
         """Answer a peer's request for parts, or keep the request in case parts arrive here."""
@@ -123,7 +140,12 @@ class Streams:
         self._answer(link, message, now + WAIT_NS + LOOK_NS)
 
     def _answer(self, link: bytes, message: PartsWanted, until: int) -> None:
-        source = self._stored(message.task) or self._sources.get(message.task)
+        task = self._led_here(message.task)
+        if task is not None and task.envelope.stands_for:
+            redirect = PartsTold(message.request, task.envelope.stands_for, 0, 0, 0, (), False)
+            self._outbox.send(link, redirect, prompt=True)
+            return
+        source = _stored(task) or self._sources.get(message.task)
         known = (message.attempt, message.take)
         if source is not None and (source.attempt, source.take) >= known:
             first = message.count if (source.attempt, source.take) == known else 0
@@ -143,19 +165,26 @@ class Streams:
             self._waiting_count += 1
             self._waiting.setdefault(message.task, []).append((link, message, until))
 
-    def _stored(self, task_id: str) -> _Source | None:
-        """Return the stored parts of a workflow that is led here and has no running attempt."""
+    def _led_here(self, task_id: str) -> Task | None:
         task = self._store.tasks.get(task_id)
         if task is None and (peeked := peek_anywhere(self._partitions, task_id, with_steps=True)):
             task = peeked.task
-        if task is None or task.current is not None or task.steps is None or not task.steps.parts:
-            return None
-        return _Source(task.attempts, STORED_TAKE, True, list(task.steps.parts))
+        return task
 
     def told(self, link: bytes, message: PartsTold) -> None:
-        """Pass the parts that a peer has sent to their reader."""
-        if self._reading.get(message.request, ("",))[0] != message.task:
+        """Pass the parts that a peer has sent to their reader, or follow one redirect."""
+        read = self._reading.get(message.request)
+        if read is None:
             return
+        if message.task != read.wanted.task:
+            if not message.parts and read.task == read.wanted.task:
+                self._redirects[read.task] = message.task
+                if len(self._redirects) > READERS_LIMIT:
+                    del self._redirects[next(iter(self._redirects))]
+                self._ask(read, message.task)
+            return
+        if not message.parts:
+            return  # It repeats the redirect.
         if any(fault_of(None, part) for part in message.parts):
             self._outbox.blame(link, "a part of a stream that is no value")
             return
@@ -174,8 +203,8 @@ class Streams:
         for task, source in tuple(self._sources.items()):
             if self._worker.running(task, source.attempt) is None:
                 self._drop(task)
-        for request in [each for each, (_, until) in self._reading.items() if until <= now]:
-            del self._reading[request]
+        for request in [each for each, read in self._reading.items() if read.until <= now]:
+            self._redirects.pop(self._reading.pop(request).task, None)
             self._outbox.emit(PartsRead(request))
         self._waiting = {
             task: left
@@ -190,3 +219,11 @@ class Streams:
         size = sum([source.size for source in self._sources.values()])
         assert size == self._bytes <= STREAMS_BYTES, "bounded-streams: parts"
         assert sum(map(len, self._waiting.values())) <= READERS_LIMIT, "bounded-streams: readers"
+        assert len(self._redirects) <= READERS_LIMIT, "bounded-streams: redirects"
+
+
+def _stored(task: Task | None) -> _Source | None:
+    """Return the stored parts of a workflow that has no running attempt."""
+    if task is None or task.current is not None or task.steps is None or not task.steps.parts:
+        return None
+    return _Source(task.attempts, STORED_TAKE, True, list(task.steps.parts))
