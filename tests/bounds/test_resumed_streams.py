@@ -60,6 +60,23 @@ async def share(ctx: Context, key: str):
         yield part
 
 
+desk = agent.actor("desk", key="customer")
+
+
+@desk.handler(busy="steer")
+async def chat(ctx: Context, customer: str):
+    async for part in ctx.stream_step(tokens, "a"):
+        yield part
+    yield f"{len(await ctx.actor.steering())} more"
+    yield await ctx.ask("Is that all?")
+
+
+@relays.workflow
+async def front(ctx: Context):
+    async for part in ctx.stream("chat", customer="ada"):
+        yield part
+
+
 @pytest.fixture
 def mesh():
     hosts = {"peer-1": [], "peer-2": relays, "peer-3": agent, "peer-4": agent}
@@ -158,6 +175,16 @@ def test_children_in_other_partitions_stream_while_they_run(mesh):
         assert shown(islice(events, 6)) == answer("a1", "b1")
         mesh.client.send(child.id, "last", "end")
         assert shown(events) == ["end"]
+
+
+def test_an_actors_turn_streams_to_its_caller_and_to_the_calls_that_it_reads(mesh):
+    first = mesh.client.submit(front).stream(timeout=60)
+    assert next(first).value == "a1.0"
+    later = [mesh.client.submit(front), mesh.client.submit(chat, customer="ada")]
+    for handle in later:
+        assert shown(islice(handle.stream(timeout=60), 4)) == [*answer("a1"), "2 more"]
+    mesh.answer(mesh.questions()[0]["id"], "yes")
+    assert shown(first) == ["a1.1", "a1.2", "2 more", "yes"]
 
 
 def test_the_stream_of_an_unknown_task_is_refused(mesh):

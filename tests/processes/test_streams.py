@@ -7,7 +7,7 @@ import pytest
 from mesh import Restart, Rewind, TaskFailed
 from mesh.testing import replay
 from tests.models.scripted import ScriptedModel
-from tests.processes.agents import streamers
+from tests.processes.agents import streamers, trio_streamers
 from tests.processes.rig import PATIENCE_S, local_mesh
 
 pytestmark = pytest.mark.slow
@@ -15,7 +15,8 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def mesh(tmp_path_factory):
-    with local_mesh(tmp_path_factory.mktemp("streams"), 3, [streamers.__file__]) as running:
+    files = [streamers.__file__, trio_streamers.__file__]
+    with local_mesh(tmp_path_factory.mktemp("streams"), 3, files) as running:
         yield running
 
 

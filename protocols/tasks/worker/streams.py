@@ -5,8 +5,8 @@ only, except that a workflow's leader stores them when an attempt is suspended o
 reader's peer first asks all members, and after that the one that answered. A request waits there
 for new parts, and the reader is answered after `WAIT_NS` at most.
 
-A stand-in has no parts. Its leader redirects the reader's peer, by an answer without parts that
-names the task which it stands for.
+A stand-in has no parts, and neither has a call that an actor's running turn has read. Its leader
+redirects the reader's peer, by an answer without parts that names the task which has them.
 
 Invariants:
     bounded-streams: the size of the parts and the number of waiting requests are bounded.
@@ -39,6 +39,8 @@ STORED_TAKE = 1 << 32
 READERS_LIMIT = 8192
 """The maximum number of requests that wait at a peer, from its own readers and again from
 others."""
+REDIRECTS_LIMIT = 2
+"""The redirects of one read: from a stand-in to its call, and from there to the running turn."""
 
 
 class _Source(msgspec.Struct):
@@ -57,6 +59,7 @@ class _Read(msgspec.Struct):
     task: str
     wanted: PartsWanted
     until: int
+    redirects: int = 0
 
 
 class Streams:
@@ -84,7 +87,7 @@ class Streams:
         self._waiting_count = 0
         self._reading: dict[int, _Read] = {}
         self._redirects: dict[str, str] = {}
-        """The tasks that stand-ins stand for. Over `READERS_LIMIT`, the oldest is evicted."""
+        """Where tasks were redirected to. Over `READERS_LIMIT`, the oldest is evicted."""
         self.due = NEVER
 
     def add(self, command: AddPart, now: int) -> None:
@@ -141,8 +144,8 @@ class Streams:
 
     def _answer(self, link: bytes, message: PartsWanted, until: int) -> None:
         task = self._led_here(message.task)
-        if task is not None and task.envelope.stands_for:
-            redirect = PartsTold(message.request, task.envelope.stands_for, 0, 0, 0, (), False)
+        if task is not None and (other := task.envelope.stands_for or task.turn.joined):
+            redirect = PartsTold(message.request, other, 0, 0, 0, (), False)
             self._outbox.send(link, redirect, prompt=True)
             return
         source = _stored(task) or self._sources.get(message.task)
@@ -172,12 +175,13 @@ class Streams:
         return task
 
     def told(self, link: bytes, message: PartsTold) -> None:
-        """Pass the parts that a peer has sent to their reader, or follow one redirect."""
+        """Pass the parts that a peer has sent to their reader, or follow a redirect."""
         read = self._reading.get(message.request)
         if read is None:
             return
         if message.task != read.wanted.task:
-            if not message.parts and read.task == read.wanted.task:
+            if not message.parts and read.redirects < REDIRECTS_LIMIT:
+                read.redirects += 1
                 self._redirects[read.task] = message.task
                 if len(self._redirects) > READERS_LIMIT:
                     del self._redirects[next(iter(self._redirects))]

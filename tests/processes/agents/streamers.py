@@ -1,4 +1,4 @@
-"""Workflows with streaming steps, for both event loops."""
+"""Workflows with streaming steps."""
 
 import asyncio
 from contextlib import aclosing, suppress
@@ -9,7 +9,7 @@ from mesh import Agent, Context
 from mesh.agent import current_context
 from mesh.models import Model
 
-agent, on_trio = Agent("streamers"), Agent("trio-streamers", loop="trio")
+agent = Agent("streamers")
 
 
 async def tokens(name: str, gate: str = "/", failures: int = 0):
@@ -39,11 +39,6 @@ async def stumble(ctx: Context) -> list[str]:
 
 @agent.workflow(strict=True, retries=0)
 async def stumble_on_asyncio(ctx: Context) -> list[str]:
-    return await stumble(ctx)
-
-
-@on_trio.workflow(strict=True, retries=0)
-async def stumble_on_trio(ctx: Context) -> list[str]:
     return await stumble(ctx)
 
 
