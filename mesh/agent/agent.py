@@ -5,7 +5,7 @@ import json
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import cached_property
 from importlib import import_module
 from typing import Any, Literal, TypedDict, TypeVar, Unpack, overload
@@ -15,6 +15,7 @@ from mesh.agent.adapting import description_of, handler_of, name_of
 from mesh.agent.context import Context
 from mesh.agent.pricing import EVERY_S, HEALTH_TIMEOUT_S, TIMEOUT_S, Handler, asked
 from mesh.agent.signature import Signature, compile_signature
+from mesh.agent.subscribing import subscription_of
 from mesh.agent.turn import ActorTerms
 from mesh.agent.yielding import collecting, yields
 from mesh.local.amounts import REQUESTS, amounts_of, rate_of
@@ -30,6 +31,7 @@ from mesh.local.options import (
 )
 from mesh.local.options import labels as checked_labels
 from mesh.local.sizes import worker_limit
+from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -65,6 +67,7 @@ class Skill:
         is_strict: Whether any difference between a workflow and its history is an error.
         target: The latency target of a task in seconds, or None if there is none.
         actor: The actor that the skill is a handler or a query of, or None.
+        subscriptions: The subscriptions that deliver to it, by topic and name.
     """
 
     def __init__(
@@ -142,6 +145,7 @@ class Skill:
                 "a plain function as a step, use `await ctx.step(function, …)`"
             )
         self.actor = actor
+        self.subscriptions: dict[tuple[str, str], dict[str, Any]] = {}
         if actor is not None:
             self.function = as_turn(function, actor, lambda: self.signature)
             with suppress(NameError):  # A hint names a later class, so `declaration` checks it.
@@ -151,6 +155,18 @@ class Skill:
     def signature(self) -> Signature:
         """The handler's signature, compiled on first use so that forward references resolve."""
         return compile_signature(self.function, Context)
+
+    def subscribe(self, terms: dict[str, Any]) -> None:
+        """Adds a subscription. Use `Agent.subscribe` instead."""
+        if "cache_ms" in self._terms or (self.actor is not None and self.actor.query):
+            raise ValueError(
+                f"skill {self.name}: a subscriber has to act on every event, so it cannot have "
+                "cache= or be a query"
+            )
+        if len(self.subscriptions) >= SKILL_SUBSCRIPTIONS_LIMIT:
+            most = SKILL_SUBSCRIPTIONS_LIMIT
+            raise ValueError(f"skill {self.name}: a skill can have at most {most} subscriptions")
+        self.subscriptions[terms["topic"], terms["name"]] = terms
 
     def declaration(self) -> SkillDeclaration:
         """Returns the message that declares this skill to a peer."""
@@ -182,6 +198,8 @@ class Skill:
         if self.actor is not None:
             check_key(self.name, self.actor, schema)
             known["actor"] = self.actor._asdict()
+        if self.subscriptions:
+            known["subscriptions"] = list(self.subscriptions.values())
         if not known:
             return schema
         return json.dumps({**json.loads(schema), "x-mesh": known}, separators=(",", ":"))
@@ -399,6 +417,58 @@ class Agent:
         """
         return Actor(self.workflow, type, key, expire)
 
+    def subscribe(
+        self,
+        topic: str,
+        *,
+        name: str,
+        start: datetime | str | float = "beginning",
+        budget: Mapping[str, Any] | None = None,
+        principal: str = "",
+        **options: Any,
+    ) -> Callable[[F], F]:
+        """Registers a function that is called once for each event of a topic.
+
+        The event's fields are its inputs, and those that it does not take are left out. An async
+        function becomes a workflow, and a plain one a skill. To deliver to an actor's handler or
+        to another declared skill, put this decorator above the one that declares it.
+
+        Args:
+            topic: The topic's name.
+            name: The subscription's name, under which the mesh remembers how far it has got.
+            start: Where a new subscription begins: at the ``"beginning"`` of what the topic has
+                kept, at its ``"end"``, or at a time, which is a datetime, ISO 8601 text or seconds
+                since 1970. It has no effect on a subscription that exists.
+            budget: The budget of each delivery, as for `Client.options`.
+            principal: The name that deliveries are charged to. They then share the budget.
+            **options: The options of `workflow` or `skill`. The default for ``slots`` is 16.
+
+        Raises:
+            ValueError: An argument is invalid, or another skill has this subscription.
+        """
+        terms = subscription_of(topic, name, start, budget, principal)
+
+        def declare(handler: F) -> F:
+            if getattr(handler, "__mesh_skill__", None) not in self.skills.values():
+                kind: Any = self.workflow if inspect.iscoroutinefunction(handler) else self.skill
+                kind(**{"slots": WORKFLOW_SLOTS, **options})(handler)
+            elif options:
+                raise TypeError(
+                    f"subscription {name}: give {', '.join(options)} to the decorator below, which "
+                    "declares the skill"
+                )
+            skill: Skill = vars(handler)["__mesh_skill__"]
+            for other in self.skills.values():
+                if other.name != skill.name and (topic, name) in other.subscriptions:
+                    raise ValueError(
+                        f"the skill {other.name} has the subscription {name!r} to {topic!r} "
+                        f"already: give that of {skill.name} another name"
+                    )
+            skill.subscribe(terms)
+            return handler
+
+        return declare
+
     def _declared(
         self,
         function: Any,
@@ -420,7 +490,8 @@ class Agent:
             former = self.skills.get((skill.name, skill.version))
             if former is not None and not _is_redefined(former.function, handler):
                 taken = f"{skill.name}@{skill.version}"
-                raise ValueError(f"agent {self.name} has a skill {taken} already")
+                hint = ": put @agent.subscribe above other decorators" * bool(former.subscriptions)
+                raise ValueError(f"agent {self.name} has a skill {taken} already{hint}")
             self.skills[skill.name, skill.version] = skill
             handler.__mesh_skill__ = skill  # type: ignore[attr-defined]  # a mark for callers
             return handler

@@ -25,10 +25,11 @@ from mesh.agent.outcome import Cancelled, Missing, Partial
 from mesh.agent.parts import Yielded
 from mesh.agent.passing_refusals import of_ballot
 from mesh.agent.places import RACE, Race
+from mesh.agent.publishing import Publishing
 from mesh.agent.redaction import redactor, refuse_secrets
 from mesh.agent.scheduler import Wait
 from mesh.agent.shared import Asking
-from mesh.agent.spending import Meter, Spending
+from mesh.agent.spending import Meter
 from mesh.agent.steps import journal_of
 from mesh.agent.wording import text_of
 from mesh.local.board_requests import BoardAsked
@@ -122,7 +123,7 @@ class ChildHandle:
         self._context.cancel_child(self._child)
 
 
-class Context(Spending):
+class Context(Publishing):
     """The ``ctx`` argument of a handler: its interface to the mesh during one attempt at a task.
 
     A handler uses it to call other skills, ask people, report progress and share state. A workflow
@@ -160,6 +161,7 @@ class Context(Spending):
         self._stops: list[str] = []
         self._skipped: list[str] = []
         self._fraction = 0.0
+        self._published = {}
         self.meter = Meter()
         self.missing: list[str] = []
         self.task = job.task

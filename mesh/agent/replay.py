@@ -90,7 +90,7 @@ async def replay_history(
         job=0, task=history.task, attempt=attempt, skill=skill.name, version=skill.version,
         input=history.input.raw, parent=history.parent, steps=1 + len(steps),
         state=history.go_on_state.raw, budget=history.budget, scheduled_ms=history.scheduled_ms,
-        workflow=WorkflowProgress(is_redriven=history.is_redriven),
+        workflow=WorkflowProgress(is_redriven=history.is_redriven), event=history.event,
     )  # fmt: skip
     context = _Replaying(job, ReplayPort(steps, read_blob, secret))
     seen = _Watched(history.task, is_strict=False, is_redriven=history.is_redriven)

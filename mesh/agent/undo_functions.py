@@ -11,7 +11,7 @@ from typing import Any
 
 FUNCTIONS_LIMIT = 512
 """Functions that are searched for a mention of `compensate`."""
-UNDOING = ("call", "map", "send", "step")
+UNDOING = ("call", "map", "publish", "send", "step")
 """The methods of a context that may be registered as undo steps."""
 _STEPS = (*UNDOING, "ask", "receive", "submit", "stream", "gather", "first", "compensate", "memory")
 

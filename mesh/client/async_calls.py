@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, ParamSpec, Self, TypeV
 from mesh import local
 from mesh.client.async_batches import submit_all
 from mesh.client.async_moves import UNSETTLED, AsyncMove, Progress
+from mesh.client.async_topics import AsyncTopicCalls
 from mesh.client.async_waiting import (
     AsyncCarrier,
     as_they_end,
@@ -186,7 +187,7 @@ class AsyncHandle(Generic[T]):
         self._client.give_up(self._entry)
 
 
-class AsyncCalls:
+class AsyncCalls(AsyncTopicCalls):
     """The methods of `AsyncClient`, except those that open and close the connection."""
 
     _core: ClientCore

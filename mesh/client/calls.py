@@ -19,6 +19,7 @@ from mesh.client.core import OUTCOME_UNKNOWN, Awaited, ClientCore, ClientTask, Q
 from mesh.client.mapping import WINDOW, MapWindow
 from mesh.client.moves import UNSETTLED, Move, Progress
 from mesh.client.outcome import Outcome, outcome_of, value_of
+from mesh.client.topics import TopicCalls
 from mesh.client.waiting import (
     Carrier,
     as_they_end,
@@ -180,7 +181,7 @@ class Handle(Generic[T]):
         self._client.give_up(self._entry)
 
 
-class Calls:
+class Calls(TopicCalls):
     """The methods of `Client`, except those that open and close the connection."""
 
     _core: ClientCore

@@ -14,6 +14,7 @@ from typing import Annotated
 import msgspec
 
 from mesh.limits import AMOUNT_LIMIT, VALUE_LIMIT
+from mesh.topic_format import TopicEvent
 
 PROTOCOL = 1
 """The version of this protocol; a peer and its clients must agree on it."""
@@ -401,6 +402,7 @@ class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """None for a plain task, and where the task's custodian cannot withdraw steps."""
     scheduled_ms: int = 0
     """The time that a schedule fired it for, since 1970."""
+    event: TopicEvent | None = None
 
 
 class Run(LocalMessage, frozen=True, tag="run"):

@@ -17,6 +17,7 @@ import msgspec
 from mesh.limits import VALUE_LIMIT, check_value
 from mesh.local.errors import MeshError
 from mesh.local.messages import NIL, Amounts, KeptStep
+from mesh.topic_format import TopicEvent
 
 FORMAT = "mesh-history"
 FORMAT_VERSION = 1
@@ -118,6 +119,7 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
         parent: The id of the task that started the run, or "".
         budget: The run's budget limit for each unit, or None if it has no budget.
         scheduled_ms: The time for which a schedule started the run, in ms since 1970, or 0.
+        event: The event of a topic that the run handles, or None.
         input: The workflow's inputs.
         go_on_state: How often the run has continued as new and with which state, or nil if it never
             has. A fork adds the id from which its random numbers are drawn.
@@ -139,6 +141,7 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     parent: Name = ""
     budget: Amounts | None = None
     scheduled_ms: Count = 0
+    event: TopicEvent | None = None
     input: Value
     go_on_state: Value = NO_VALUE
     result: Value = NO_VALUE

@@ -23,6 +23,7 @@ from mesh.runtime.local_server.outcomes import OutcomeService
 from mesh.runtime.local_server.questions import QuestionService
 from mesh.runtime.local_server.registers import RegisterService
 from mesh.runtime.local_server.runs import RunService
+from mesh.runtime.local_server.topics import TopicService
 from mesh.runtime.local_server.views import Views
 from mesh.testing.blobs import VirtualBlobs
 from mesh.testing.coroutines import ENDED, DrivenCoroutine
@@ -67,6 +68,7 @@ class VirtualQuestions:
         self._people = QuestionService(driver, views, lambda: peer.credential, waits)
         self._verbs: dict[str, Callable[[Any], Any]] = {
             **{verb: partial(_by_tester, answer) for verb, answer in self._people.verbs().items()},
+            **TopicService(core, leaders).verbs(),
             **ActorService(leaders).verbs(),
             WITHDRAW: lambda _: {"withdrawn": False},
         }

@@ -7,6 +7,7 @@ from typing import Annotated, Literal, NamedTuple
 import msgspec
 
 from mesh.limits import AMOUNT_LIMIT, DURATION_LIMIT_MS, LATEST_MS, UNITS
+from mesh.topic_format import Name, TopicEvent
 from protocols.tasks.fingerprints import canonical_input
 from protocols.wire import CountField, NameField
 
@@ -115,6 +116,21 @@ class ActorTerms(msgspec.Struct, frozen=True):
     expire_ms: Duration = 0
 
 
+class SubscriptionTerms(msgspec.Struct, frozen=True):
+    """A subscription that a skill declares.
+
+    Attributes:
+        start_ms: The time of the first event that it gets, or None for the end of the log.
+        terms: The limits of each delivery.
+    """
+
+    topic: Name
+    name: Name
+    start_ms: Annotated[int, msgspec.Meta(ge=0, le=LATEST_MS)] | None = 0
+    terms: Terms | None = None
+    principal: NameField = ""
+
+
 class Address(NamedTuple):
     """Identifies an actor."""
 
@@ -199,6 +215,7 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
         deepest: The maximum depth of its descendants.
         turn: The actor whose key it needs.
         chain: The actors whose keys are held by the tasks that wait for it, outermost first.
+        event: The event of a topic that it delivers.
     """
 
     skill: SkillTerms = NO_SKILL_TERMS
@@ -209,6 +226,7 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
     deepest: CountField = 0
     turn: Turn | None = None
     chain: tuple[Address, ...] = ()
+    event: TopicEvent | None = None
 
     def below(self, task: str) -> "Bounds":
         """What the children of a task with these bounds inherit."""
@@ -292,6 +310,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         redriven_by: Who redrove it last, in the format of `records.KeptStep.by`.
         called_at: The place of its parent's step, if it is stored apart (`workflows/apart.py`).
         is_orphan: Its parent was erased, and it has stayed because another run shares it.
+        subscription: The number of the subscription that waits for this delivery to end, or 0.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -311,6 +330,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     called_at: str = ""
     is_orphan: bool = False
     turn: TurnState = NO_TURN
+    subscription: CountField = 0
 
     @property
     def spent(self) -> Amounts:

@@ -23,6 +23,7 @@ from protocols.tasks.skills import (
     ANYTHING,
     INDEX_TEXT,
     SKILL_SPEC_LIMIT,
+    SUBSCRIPTIONS,
     Compile,
     KnownSkill,
     Order,
@@ -83,6 +84,8 @@ class Catalogue:
         """The digest of the spec that was stored last, by skill and version."""
         self.indexed: dict[str, None] = {}
         """The skills of which some stored spec may ask for a text index."""
+        self.subscribers: dict[str, None] = {}
+        """The skills of which some stored spec may declare a subscription."""
         self._known: dict[bytes, KnownSkill | str] = {}
         self._wanted: dict[bytes, _Wanted] = {}
 
@@ -408,12 +411,16 @@ class Catalogue:
         self._latest[spec.name, spec.version] = digest
         if INDEX_TEXT.encode() in spec.input_schema:
             self.indexed[spec.name] = None
+        if SUBSCRIPTIONS.encode() in spec.input_schema:
+            self.subscribers[spec.name] = None
         if len(self._kept) > SPECS_LIMIT:
             used = {d for hosts in self._hosts.values() for d in hosts.values()}
             unused = [d for d in self._kept if d not in used] or list(self._kept)
             for old in unused[: max(1, len(unused) // 2)]:
                 self._drop(old)
             self.indexed = {name: None for name, _ in self._latest if name in self.indexed}
+            names = [each.name for each in self._specs.values()]
+            self.subscribers = {name: None for name in names if name in self.subscribers}
 
     def _drop(self, digest: bytes) -> None:
         del self._kept[digest]

@@ -3,6 +3,7 @@
 This module wires up its parts, cancels tasks, tracks members, and closes steps. A task
 passes through these folders:
 
+    topics/       creates it, if it delivers an event
     lifecycle/    accepts it, sends attempts, and ends or retries it
     limits/       enforces its budgets, rate limits and start times
     actors/       lets it wait for its actor's key, if it has one
@@ -87,6 +88,9 @@ from protocols.tasks.state.task import (
 )
 from protocols.tasks.state.timers import CLAIM, RETRY, Timers
 from protocols.tasks.state.waiting import awaits
+from protocols.tasks.topics.deliveries import Deliveries
+from protocols.tasks.topics.led_topics import LedTopics
+from protocols.tasks.topics.retention import Retention
 from protocols.tasks.workflows.all_questions import AllQuestions
 from protocols.tasks.workflows.answers import Answers
 from protocols.tasks.workflows.consequences import Consequences
@@ -191,13 +195,17 @@ class Custodian:
         self.cleaning = Cleaning(partitions, outbox)
         self.mailboxes = Mailboxes(catalogue, self)
         self.actor_calls = ActorCalls(self)
+        self.leaders = leaders
+        self.topics = LedTopics(catalogue, leaders, partitions)
+        self.deliveries = Deliveries(catalogue, leaders, self)
+        self.retention = Retention(self)
         self.budgets = Budgets(
             store, gate, registers, self.settlements, self.attempts, self.submissions,
             self.actor_calls,
         )  # fmt: skip
         self.gatekeeper = Gatekeeper(
             store, pools, gate, outcomes, registers, self.budgets, firing, cache, self.versions,
-            self.mailboxes, self.actor_calls,
+            self.mailboxes, self.actor_calls, self.deliveries,
         )  # fmt: skip
         forks = Forks(store, partitions, leaders, self.submissions, catalogue, outbox)
         self.run_requests = RunRequests(
@@ -295,12 +303,14 @@ class Custodian:
             self.attempts.peer_lost(member.peer, "its peer was started again", True, now)
         self.touch_spread()
         self.versions.follow_hosts(now)
+        self.deliveries.hosts_changed()
 
     def peer_down(self, command: MemberDown, now: Now) -> None:
         """Note that a member or its process is gone, and retry its attempts elsewhere."""
         self.pools.peer_down(command.peer)
         why = f"its peer is gone: {command.reason}"
         self.attempts.peer_lost(command.peer, why, command.has_ended, now)
+        self.deliveries.hosts_changed()
         self.touch_spread()
 
     def forget_peer(self, peer: bytes) -> None:
@@ -344,6 +354,8 @@ class Custodian:
         self.indexer.wake(mono)
         self.mailboxes.wake(mono)
         self.cleaning.wake(now)
+        self.deliveries.wake(mono)
+        self.retention.wake(now)
 
     def _run_task_timers(self, now: Now) -> None:
         mono = now.monotonic_ns
@@ -402,6 +414,8 @@ class Custodian:
             self.step_requests.keys_changed(news, now)
         self.shared.end_step(now)
         self.consequences.follow(now)
+        if self.deliveries.is_due:
+            self.deliveries.follow(now)
         if self.gate.touched or self.settlements.ready or self.gatekeeper.due <= mono:
             self._hold_to_bounds(now)
         self.open_steps.looked(now)
@@ -431,6 +445,8 @@ class Custodian:
         while True:
             self.gatekeeper.follow(now)
             self.consequences.follow(now)
+            if self.deliveries.is_due:
+                self.deliveries.follow(now)
             if not self.gate.touched:
                 break
         self.gatekeeper.end_step(now)
@@ -472,6 +488,7 @@ class Custodian:
             self.open_steps.deadline(), self.stopping.deadline(), self.step_requests.deadline(),
             self.promotion.deadline(), self.register_rows.due, self.channels.due,
             self.mailboxes.deadline(), self.cleaning.deadline(),
+            self.deliveries.deadline(), self.retention.due,
             0 if self.gate.touched or self.settlements.ready else self.gatekeeper.due,
         )  # fmt: skip
         return min(least, self._direct.deadline(), self.pager.deadline(), self.indexer.deadline())
@@ -485,6 +502,7 @@ class Custodian:
         self.gatekeeper.check()
         self.replies.check()
         self.mailboxes.check()
+        self.deliveries.check()
         self.open_steps.check()
         self.stopping.check()
         self.step_requests.check()

@@ -3,6 +3,7 @@
 import msgspec
 
 from mesh.limits import Tags
+from mesh.topic_format import TopicEvent
 from protocols.tasks.bounds import Amounts
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
@@ -670,6 +671,7 @@ class RunJob(msgspec.Struct, frozen=True):
     budget: Amounts | None = None
     workflow: WorkflowProgress | None = None
     scheduled_ms: int = 0
+    event: TopicEvent | None = None
 
 
 class RunJobs(msgspec.Struct, frozen=True, tag="tasks.run-jobs"):

@@ -173,6 +173,9 @@ class Failover:
         custodian.claims.leadership_started(number, now.monotonic_ns)
         custodian.channels.leadership_started(number)
         custodian.cleaning.leadership_started(partition.actors, now)
+        custodian.topics.load(partition)
+        custodian.retention.review(number, now)
+        custodian.deliveries.hosts_changed()
         custodian.register_rows.leadership_started(number, now.monotonic_ns)
 
     def _drop_twins_of_paged_out(self, number: int, now: Now) -> None:
@@ -193,6 +196,7 @@ class Failover:
             return []
         self._leaders.ended(number, now.monotonic_ns)
         custodian.claims.leadership_ended(number)
+        del custodian.topics.by_partition[number]
         custodian.promotion.leadership_ended(number)
         custodian.settlements.leadership_ended(number)
         tasks = {task.id: task for task in store.tasks.values() if task.partition == number}

@@ -24,6 +24,7 @@ from protocols.tasks.messages import NOT_HERE, PENDING, LeaderAnswer, LeaderRequ
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.tables import UNREADABLE
 from protocols.tasks.requests.leader_requests import BODY_BYTES
+from protocols.tasks.topics import requests as topics
 from protocols.wire import TEXT_LIMIT, encode
 
 Handler = Callable[[Custodian, Partition, Any, Now], msgspec.Struct | None]
@@ -31,6 +32,11 @@ HANDLERS: dict[type[msgspec.Struct], Handler] = {
     administration.ListActors: administration.list_actors,
     administration.ShowActor: administration.show_actor,
     administration.DeleteActor: administration.delete_actor,
+    topics.Publish: topics.publish,
+    topics.ListTopics: topics.list_topics,
+    topics.SetRetention: topics.set_retention,
+    topics.Unsubscribe: topics.unsubscribe,
+    topics.AwaitSubscription: topics.await_subscription,
 }
 _decoder: msgspec.msgpack.Decoder[Any] = msgspec.msgpack.Decoder(reduce(operator.or_, HANDLERS))
 

@@ -10,6 +10,7 @@ from typing import Annotated
 import msgspec
 
 from mesh.limits import TAG_NAME_LIMIT, TAG_VALUE_LIMIT, TAGS_LIMIT, VALUE_LIMIT
+from mesh.topic_format import TopicEvent
 from protocols.tasks.bounds import Amount, Amounts, Duration
 from protocols.tasks.ids import LOCAL
 from protocols.trace_context import TRACESTATE_LIMIT
@@ -135,6 +136,7 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     """None for a plain task, and from a custodian that cannot withdraw steps or compensate."""
     scheduled_ms: CountField = 0
     """The time that a schedule fired it for, since 1970."""
+    event: TopicEvent | None = None
 
 
 class Assign(Message, frozen=True, array_like=True, tag="tasks.assign"):
@@ -968,6 +970,7 @@ class RunSummary(msgspec.Struct, frozen=True, array_like=True):
     parent: NameField
     budget: Amounts | None
     scheduled_ms: CountField
+    event: TopicEvent | None = None
 
 
 class HistoryPage(msgspec.Struct, frozen=True, array_like=True):

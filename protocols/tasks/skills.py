@@ -11,11 +11,13 @@ import json
 import re
 from collections.abc import Callable
 from functools import lru_cache
+from typing import Annotated
 
 import msgspec
 
 from mesh.limits import DURATION_LIMIT_MS, NotAValue, TooMuchWork, check_value
-from protocols.tasks.bounds import NO_SKILL_TERMS, ActorTerms, SkillTerms
+from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
+from protocols.tasks.bounds import NO_SKILL_TERMS, ActorTerms, SkillTerms, SubscriptionTerms
 from protocols.wire import encode
 
 SKILL_SPEC_LIMIT = 48 * 1024
@@ -82,6 +84,7 @@ class KnownSkill:
     Attributes:
         retention_ms: How long the skill's ended tasks are kept, or 0 for the mesh's default.
         wants_index: Whether the text of its ended tasks is to be indexed.
+        input_names: The only inputs that a subscriber takes, or None if it takes any.
     """
 
     __slots__ = (
@@ -89,10 +92,12 @@ class KnownSkill:
         "backoff",
         "check_input",
         "check_output",
+        "input_names",
         "is_strict",
         "is_workflow",
         "retention_ms",
         "spec",
+        "subscriptions",
         "target_ms",
         "terms",
         "wants_index",
@@ -117,11 +122,19 @@ class KnownSkill:
         self.actor = _actor_of(parsed)
         if self.actor is not None and (self.terms.cache_ms or not self.is_workflow):
             raise ValueError("x-mesh: the skill of an actor must be a workflow without a cache")
+        self.subscriptions = _subscriptions_of(parsed)
+        self.input_names = _input_names_of(parsed)
+        if self.subscriptions and (self.terms.cache_ms or (self.actor and self.actor.query)):
+            raise ValueError("x-mesh: a subscriber cannot have a cache, or be an actor's query")
 
 
 KIND = b'"x-mesh"'
 """The key under which an input schema holds the skill's kind and options."""
 INDEX_TEXT = "index_text"
+SUBSCRIPTIONS = "subscriptions"
+_Subscriptions = Annotated[
+    tuple[SubscriptionTerms, ...], msgspec.Meta(max_length=SKILL_SUBSCRIPTIONS_LIMIT)
+]
 GROWTH_LIMIT = 1_000_000
 """The largest backoff coefficient, in thousandths: a delay grows at most a thousandfold."""
 
@@ -156,6 +169,23 @@ def _actor_of(schema: object) -> ActorTerms | None:
                 return msgspec.convert(actor, ActorTerms)
             except msgspec.ValidationError as error:
                 raise ValueError(f"x-mesh: actor: {error}") from None
+    return None
+
+
+def _subscriptions_of(schema: object) -> tuple[SubscriptionTerms, ...]:
+    match schema:
+        case {"x-mesh": {"subscriptions": declared}}:
+            try:
+                return tuple(msgspec.convert(declared, _Subscriptions))
+            except msgspec.ValidationError as error:
+                raise ValueError(f"x-mesh: subscriptions: {error}") from None
+    return ()
+
+
+def _input_names_of(schema: object) -> tuple[str, ...] | None:
+    match schema:
+        case {"additionalProperties": False, "properties": dict(properties), **others}:
+            return None if "patternProperties" in others else tuple(properties)
     return None
 
 

@@ -321,6 +321,11 @@ class Tasks:
         return self._custodian.lists.queued()
 
     @property
+    def declared_subscriptions(self) -> tuple[tuple[str, str], ...]:
+        """The topic and the name of each subscription that a hosted skill is known to declare."""
+        return tuple(self._custodian.topics.declared)
+
+    @property
     def importing(self) -> int:
         """How many tasks are on their way from the local store into their partitions."""
         promotion = self._custodian.promotion
@@ -459,6 +464,7 @@ class Tasks:
         self._submissions.specs_changed()
         self._custodian.step_requests.specs_changed(now)
         self._custodian.versions.follow_hosts(now)
+        self._custodian.deliveries.hosts_changed()
 
     def _on_redirect(self, link: bytes, message: messages.Redirect, now: Now) -> None:
         self._lookups.redirected(link, message, now.monotonic_ns)
@@ -474,6 +480,7 @@ class Tasks:
 
     def _on_routed(self, command: PartitionRouted, now: Now) -> None:
         self._leaders.routed(command, now.monotonic_ns)
+        self._custodian.deliveries.hosts_changed()
         self._custodian.pager.look_again()
         self._leaders_changed(now, partition=command.partition)
 

@@ -15,6 +15,7 @@ SOURCES = (
     "mesh/client/async_batches.py",
     "mesh/client/async_calls.py",
     "mesh/client/async_moves.py",
+    "mesh/client/async_topics.py",
     "mesh/client/async_waiting.py",
     "mesh/local/async_blobs.py",
     "mesh/local/async_board.py",

@@ -63,6 +63,7 @@ from mesh.runtime.local_server.partitions import PartitionService
 from mesh.runtime.local_server.queries import QueryService
 from mesh.runtime.local_server.questions import QuestionService
 from mesh.runtime.local_server.server import LocalServer
+from mesh.runtime.local_server.topics import TopicService
 from mesh.runtime.local_server.unix_socket import keep_socket
 from mesh.runtime.local_server.views import Views
 from mesh.runtime.log import get_logger
@@ -590,6 +591,7 @@ class PeerProcess:
                 **self._blobs.verbs(),
                 **self._reports.verbs(),
                 **self._ended_runs.verbs(),
+                **TopicService(self._core, self._leaders).verbs(),
                 **ActorService(self._leaders).verbs(),
                 "renew": lambda arguments: self._renewal.renew(arguments),
                 replication.VERB: lambda _: replication.describe_replication(

@@ -720,7 +720,7 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int) -> Job:
         task.lease.ends_ms if task.lease is not None else 0, envelope.tracestate,
         1 if steps is None else 1 + len(steps), NIL if steps is None else steps.state,
         None if envelope.bounds is None else envelope.bounds.limits, progress,
-        scheduled_wall_ns(task) // MILLISECOND_NS if task.key else 0,
+        scheduled_wall_ns(task) // MILLISECOND_NS if task.key else 0, task.bounds.event,
     )  # fmt: skip
 
 

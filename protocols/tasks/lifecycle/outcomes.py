@@ -219,6 +219,8 @@ class Outcomes:
         `by` and `signature` say who cancelled it, as in `records.End`. A workflow that may have
         undo steps runs them first, and ends like this afterwards.
         """
+        if state == FAILED and task.bounds.event is not None:
+            state = DEAD  # A delivery has no caller who could try again.
         end = End(
             task.id, state, 0 if attempt is None else attempt.number, "", NIL, kind,
             message[:MESSAGE_LIMIT], False, -1, 0, "", is_unasked, by, signature,

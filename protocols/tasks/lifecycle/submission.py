@@ -433,7 +433,7 @@ class Checks:
                 continue
             like = likeness_of(spec)
             if like != likeness:
-                made = _in_own_trace(groups, spec, like, likeness) or self._group(index, spec, now)
+                made = _in_own_trace(groups, spec, like, likeness) or self.group(index, spec, now)
                 if isinstance(made, bytes):
                     return made
                 likeness = like
@@ -519,7 +519,8 @@ class Checks:
             raise key_conflict(index, spec.key)
         return Planned(task_id, spec)
 
-    def _group(self, index: int, spec: TaskSpec, now: Now) -> Group | bytes:
+    def group(self, index: int, spec: TaskSpec, now: Now) -> Group | bytes:
+        """Check all of a task but its input. Return an empty group, or a missing spec's digest."""
         parent = self._store.tasks.get(spec.parent)
         if parent is not None and parent.partition == LOCAL and not self._may_submit(parent.id):
             raise Refused("Draining", "this peer is being stopped; submit to another one")

@@ -31,6 +31,7 @@ from protocols.tasks.state.steps import request_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, FAILED, WAITING, Task
 from protocols.tasks.state.timers import STALE_LIMIT
+from protocols.tasks.topics.deliveries import Deliveries
 
 LOOP = "LoopDetected"
 COUNTS_LIMIT = 65_536
@@ -57,6 +58,7 @@ class Gatekeeper:
         versions: Versions,
         mailboxes: Mailboxes,
         actor_calls: ActorCalls,
+        deliveries: Deliveries,
     ) -> None:
         self._store = store
         self._pools = pools
@@ -69,6 +71,7 @@ class Gatekeeper:
         self._versions = versions
         self._mailboxes = mailboxes
         self._actor_calls = actor_calls
+        self._deliveries = deliveries
         self._rates = Rates(gate, registers)
         self._counts: OrderedDict[tuple[str, bytes], int] = OrderedDict()
         """The number of equal calls, by run and digest."""
@@ -147,6 +150,8 @@ class Gatekeeper:
         if task.bounds.turn is not None:
             self._actor_calls.look(task)
             self._mailboxes.look(task, now)
+        if task.bounds.event is not None:
+            self._deliveries.look(task, task.bounds.event)
         if task.account.nth:
             self._count(task, task.account.nth)
         if task.bounds.skill.cache_ms and task.account.digest:
@@ -166,6 +171,8 @@ class Gatekeeper:
         if not (task.attempts or task.turn.has_arrived) and now.wall_ns < bounds.not_before_wall_ns:
             task.waits_for = "its time"
             self._put_off(task, bounds.not_before_wall_ns)
+            return False
+        if bounds.event is not None and not self._deliveries.admits(task, bounds.event, now):
             return False
         if bounds.turn is not None and not self._mailboxes.admits(task, now):
             return False

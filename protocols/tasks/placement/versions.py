@@ -1,8 +1,8 @@
 """Moves a task to another version of its skill.
 
 That happens when a workflow continues as new in another version, and when a call was accepted while
-no peer hosted its skill and a different version has come up since. An actor's turn takes the newest
-version when it starts.
+no peer hosted its skill and a different version has come up since. An actor's turn and the
+delivery of an event take the newest version when they start.
 """
 
 from contextlib import suppress
@@ -54,7 +54,8 @@ class Versions:
             raise Refused("UnknownSkill", f"cannot move to {name}: no peer has hosted that version")
         if old.is_workflow and task.attempts and not new.is_workflow:
             raise Refused("InvalidInput", f"cannot move to {name}: that version is not a workflow")
-        if (fault := fault_of(new.check_input, task.input)) is not None:
+        is_fitted_at_gate = task.bounds.event is not None and follows_deployments(task)
+        if not is_fitted_at_gate and (fault := fault_of(new.check_input, task.input)):
             raise Refused(
                 "InvalidInput", f"cannot move to {name}, which refuses its input: {fault}"
             )
@@ -71,7 +72,7 @@ class Versions:
             requires=tuple(sorted({*asked, *new.spec.requires})),
             is_workflow=new.is_workflow,
             retention_ms=new.retention_ms,
-            is_version_open=old.is_version_open and _is_unstarted_turn(task),
+            is_version_open=follows_deployments(task),
         )
 
     def move(self, task: Task, envelope: Envelope, now: Now) -> None:
@@ -102,7 +103,10 @@ class Versions:
             pool.queue.purge(moves)
             for task, envelope in moves.items():
                 self.move(task, envelope, now)
-                task.pool.queue.push(task)
+                if task.bounds.event is None:
+                    task.pool.queue.push(task)
+                else:
+                    self._gate.enter(task)
 
     def follow_host(self, task: Task, now: Now) -> None:
         """Do the same for a call that is about to pass the gate, and is in no queue yet."""
@@ -112,7 +116,7 @@ class Versions:
 
     def follow_deployment(self, task: Task, now: Now) -> None:
         """Move a turn that is about to start to the newest version, if that version can run it."""
-        if task.envelope.is_version_open and _is_unstarted_turn(task):
+        if follows_deployments(task):
             with suppress(Refused):
                 self.move(task, self.envelope_for(task, LATEST), now)
 
@@ -126,7 +130,7 @@ class Versions:
 
         If others in its lane may be able to move, it gives up its place in the window.
         """
-        is_unstarted = _is_unstarted_turn(task)
+        is_unstarted = follows_deployments(task)
         if not task.envelope.is_version_open or (task.is_resuming and not is_unstarted):
             return None
         try:
@@ -139,10 +143,11 @@ class Versions:
         return None
 
 
-def _is_unstarted_turn(task: Task) -> bool:
-    """Return whether a task belongs to an actor, and has no history that ties it to a version."""
-    steps = task.steps
-    return task.bounds.turn is not None and (steps is None or (not steps and steps.state == NIL))
+def follows_deployments(task: Task) -> bool:
+    """Return whether a task is a turn or a delivery, and nothing ties it to a version yet."""
+    steps, bounds = task.steps, task.bounds
+    is_open = task.envelope.is_version_open and (bounds.turn or bounds.event) is not None
+    return is_open and (steps is None or (not steps and steps.state == NIL))
 
 
 def _actor_in(known: KnownSkill) -> tuple[str, str, bool] | None:

@@ -227,6 +227,12 @@ class Partition:
         if task.steps is not None or written.steps is not None:
             self._write_steps(prefix, task.steps, written)
 
+    def rewrite_input(self, task: str) -> None:
+        """Have the next `write_task` store a task's input again, because it has changed."""
+        if (written := self._written.get(task)) is not None and written.has_input:
+            written.has_input = False
+            self._put(tables.prefix_of(task) + tables.INPUT, None)
+
     def write_steps(self, task: Task) -> None:
         """Bring the rows of a task up to date, of which only the steps have changed."""
         self._write_steps(tables.prefix_of(task.id), task.steps, self._written[task.id])

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from mesh.limits import TAGS_LIMIT, merged_tags
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.bounds import Terms
+from protocols.tasks.bounds import UNBOUND, Terms
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.ids import LOCAL
@@ -124,7 +124,8 @@ class Forks:
         self._leaders.require_space((original.partition,))
         if wanted.is_dry_run:
             return told
-        self._submissions.accept(command, [*map(_uncached, groups)], original.partition, link, now)
+        groups = [_as_fork(group, original) for group in groups]
+        self._submissions.accept(command, groups, original.partition, link, now)
         task = self._store.tasks[task_id]
         task.steps = steps
         # A redrive changes the order of a history, and only a redriven run's replay allows for it.
@@ -171,9 +172,11 @@ def _spec(original: Task, envelope: Envelope) -> TaskSpec:
     )  # fmt: skip
 
 
-def _uncached(group: Group) -> Group:
-    """A cached result would end the fork before its first step."""
+def _as_fork(group: Group, original: Task) -> Group:
+    """Give a fork its original's event, and no cache, which would end it before its first step."""
     bounds = group.envelope.bounds
+    if original.bounds.event is not None:
+        bounds = replace(bounds or UNBOUND, event=original.bounds.event)
     if bounds is not None:
         bounds = replace(bounds, skill=replace(bounds.skill, cache_ms=0))
     return replace(group, envelope=replace(group.envelope, bounds=bounds))

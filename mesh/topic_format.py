@@ -1,0 +1,67 @@
+"""What clients, workers and peers agree on about topics: names, limits, and a delivered event.
+
+Like `mesh.limits`, this module does no I/O, and both sides of the local socket import it.
+"""
+
+from typing import Annotated
+
+import msgspec
+
+NAME_PATTERN = r"\A[A-Za-z0-9_][A-Za-z0-9_.:/-]{0,127}\Z"
+"""The names of topics and of subscriptions."""
+LABEL_LIMIT = 256
+"""The most characters in the id of an event, and in its key."""
+EVENT_BYTES = 1024 * 1024
+BATCH_EVENTS, BATCH_BYTES = 1000, 4 * 1024 * 1024
+"""The most that one request publishes."""
+SKILL_SUBSCRIPTIONS_LIMIT = 16
+
+Name = Annotated[str, msgspec.Meta(pattern=NAME_PATTERN)]
+EventId = Annotated[str, msgspec.Meta(min_length=1, max_length=LABEL_LIMIT)]
+EventKey = Annotated[str, msgspec.Meta(max_length=LABEL_LIMIT)]
+Count = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
+
+
+class Missed(msgspec.Struct, frozen=True):
+    """Events that a topic's retention deleted before a subscription got them.
+
+    Attributes:
+        count: How many they were. Other events between the first and the last may have arrived.
+        first: The offset of the first of them.
+        last: The offset of the last of them.
+        since_ms: When the first was published, in milliseconds since 1970.
+        until_ms: When the last was published.
+    """
+
+    count: Count
+    first: Count
+    last: Count
+    since_ms: Count
+    until_ms: Count
+
+
+class TopicEvent(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The event that a subscriber is handling: ``ctx.event``. Its data are the handler's inputs.
+
+    Attributes:
+        topic: The topic to which it was published.
+        subscription: The name of the subscription that delivers it.
+        id: The id that its publisher gave it, or a generated one.
+        offset: Its position in the topic, counted from 0.
+        time_ms: When it was published, in milliseconds since 1970.
+        key: The key that orders it, or "".
+        missed: What the subscription has missed and has not been told of yet, or None.
+    """
+
+    topic: Name
+    subscription: Name
+    id: EventId
+    offset: Count
+    time_ms: Count
+    key: EventKey = ""
+    missed: Missed | None = None
+
+    @property
+    def time(self) -> float:
+        """When it was published, in seconds since 1970."""
+        return self.time_ms / 1000

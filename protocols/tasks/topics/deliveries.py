@@ -1,0 +1,268 @@
+"""Turns the events of subscriptions into tasks, which are called deliveries.
+
+A delivery lives in its topic's partition. It is created in the commit that marks its event as
+started, and its end is committed together with the release of its key. A delivery to an actor is a
+stand-in without a parent (`actors/calls.py`).
+
+Invariants:
+    one-delivery-a-key: a subscription has at most one unfinished delivery for each key, not
+        counting redriven ones.
+"""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.topic_format import TopicEvent
+from protocols.errors import Refused
+from protocols.machine import SECOND_NS, Now
+from protocols.tasks.actors.addressing import address_of, hint_of
+from protocols.tasks.bounds import UNBOUND, SubscriptionTerms, Turn
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.commands import SubmitTasks
+from protocols.tasks.ids import hint_for
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.submission import Group, Planned
+from protocols.tasks.options import TaskSpec
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.placement.versions import follows_deployments
+from protocols.tasks.skills import KnownSkill, fault_of
+from protocols.tasks.state.task import DEAD, DONE, SETTLED, Task
+from protocols.tasks.topics.log import Event
+from protocols.tasks.topics.subscription import Subscription, joined
+from protocols.wire import encode
+
+if TYPE_CHECKING:
+    from protocols.tasks.custodian import Custodian
+
+EVENTS_PER_WAKE, BYTES_PER_WAKE = 128, 4 * 1024 * 1024
+"""How much is read from the logs before the peer gets time for its other work."""
+WINDOW, WINDOW_NS = 256, SECOND_NS
+"""A subscription has this many unfinished deliveries. If they stay unfinished for this long, they
+no longer count, because they may be waiting for people or for retries."""
+STARTED_LIMIT = 10_000
+"""The most unfinished deliveries that a subscription has in all."""
+
+fields_decoder = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
+
+
+class Deliveries:
+    """The deliveries of one custodian's subscriptions.
+
+    Attributes:
+        is_due: Whether `follow` has work to do.
+    """
+
+    def __init__(self, catalogue: Catalogue, leaders: Leaders, custodian: "Custodian") -> None:
+        self._catalogue = catalogue
+        self._leaders = leaders
+        self._custodian = custodian
+        self._topics = custodian.topics
+        self._queue: dict[Subscription, None] = {}
+        """The subscriptions that may be able to start deliveries, in turn."""
+        self._full: dict[Subscription, int] = {}
+        """Those that have no room for more, and when they are looked at again."""
+        self._events, self._bytes = EVENTS_PER_WAKE, BYTES_PER_WAKE
+        self._must_declare = self.is_due = False
+
+    def hosts_changed(self) -> None:
+        """Have the declarations read again, because skills or leaderships have changed."""
+        if self._catalogue.subscribers:
+            self._must_declare = self.is_due = True
+
+    def touch(self, subscriptions: Iterable[Subscription]) -> None:
+        """Note that these subscriptions may be able to go on."""
+        for subscription in subscriptions:
+            if subscription.has_work:
+                self._queue[subscription] = None
+                self.is_due = True
+
+    def wake(self, now: int) -> None:
+        """Allow another portion, and open the windows that have been full for long enough."""
+        self._events, self._bytes = EVENTS_PER_WAKE, BYTES_PER_WAKE
+        for subscription in [each for each, due in self._full.items() if due <= now]:
+            del self._full[subscription]
+            is_short = self._leaders.is_short_of_space(subscription.partition)
+            subscription.recent = subscription.progress.started if is_short else 0
+            self.touch((subscription,))
+
+    def deadline(self) -> int:
+        """Return when to call `wake`."""
+        return 0 if self.is_due else min(self._full.values()) if self._full else NEVER
+
+    # Starting.
+
+    def follow(self, now: Now) -> None:
+        """Store the newly declared subscriptions, and start a portion of deliveries."""
+        topics = self._topics
+        if self._must_declare:
+            self._must_declare = False
+            topics.read_declarations()
+            for skill, terms in topics.declared.values():
+                if (partition := topics.partition_of(terms.topic)) in topics.by_partition:
+                    with suppress(Refused):  # `mesh up` and `mesh reload` ask, and are told why.
+                        topics.subscribe(partition, skill, terms, now)
+            self.touch(topics.subscriptions())
+        while self._queue and self._events > 0 and self._bytes > 0:
+            first = next(iter(self._queue))
+            del self._queue[first]
+            declared = topics.declared.get((first.log.topic, first.name))
+            if declared and self._find(first.partition, first.log.topic, first.name) is first:
+                self._serve(first, *declared, now)
+        self.is_due = bool(self._queue)
+
+    def _find(self, partition: int, topic: str, name: str) -> Subscription | None:
+        found = self._topics.by_partition.get(partition, {}).get(topic)
+        return None if found is None else found.subscriptions.get(name)
+
+    def _serve(
+        self, subscription: Subscription, skill: str, terms: SubscriptionTerms, now: Now
+    ) -> None:
+        custodian, partition = self._custodian, subscription.partition
+        room = min(WINDOW - subscription.recent, STARTED_LIMIT - subscription.progress.started)
+        if room <= 0 or custodian.outbox.is_full or not custodian.store.has_room(room, self._bytes):
+            self._full.setdefault(subscription, now.monotonic_ns + WINDOW_NS)
+            return
+        template = self._template(subscription, skill, terms, now)
+        if template is None:
+            return
+        custodian.partitions.change(partition)
+        taken = self._take(subscription, min(room, self._events))
+        if groups := [self._group(subscription, template, *each) for each in taken]:
+            accept = custodian.submissions.accept
+            for task in accept(SubmitTasks(0, ()), groups, partition, custodian.peer, now):
+                number = subscription.progress.number
+                custodian.gate.note(custodian.store.tasks[task], subscription=number)
+        subscription.recent += len(groups)
+        subscription.save()
+        self.touch((subscription,))
+
+    def _template(
+        self, subscription: Subscription, skill: str, terms: SubscriptionTerms, now: Now
+    ) -> Group | None:
+        """Return the options that deliveries have now, or None until the hosts have changed."""
+        spec = TaskSpec(skill, msgspec.Raw(), principal=terms.principal, terms=terms.terms)
+        try:
+            group = self._custodian.submissions.checks.group(0, spec, now)
+        except Refused as refused:
+            subscription.refusal = refused.message
+            return None
+        subscription.refusal = ""
+        return None if isinstance(group, bytes) else group
+
+    def _take(self, subscription: Subscription, most: int) -> list[tuple[int, Event]]:
+        """Read at most this many events, and return those that start, with their offsets."""
+        log, taken = subscription.log, []
+        ready = subscription.ready_offsets(most)
+        unread = range(subscription.progress.cursor, log.head.end)[: most - len(ready)]
+        for offset in (*ready, *unread):
+            event = log.read(offset)
+            if subscription.take(offset, event.key):
+                taken.append((offset, event))
+            self._events -= 1
+            self._bytes -= len(event.data)
+            if self._bytes <= 0:
+                break
+        return taken
+
+    def _group(
+        self, subscription: Subscription, template: Group, offset: int, event: Event
+    ) -> Group:
+        """Return the delivery of one event, ready to be accepted."""
+        ids, progress = self._custodian.submissions.ids, subscription.progress
+        envelope, topic = template.envelope, subscription.log.topic
+        missed, progress.untold = progress.untold, None
+        about = TopicEvent(
+            topic, subscription.name, event.id, offset, event.time_ms, event.key, missed
+        )
+        task, spec = ids.next(hint_for(subscription.partition)), TaskSpec("", event.data.copy())
+        turn, stands_for = None, ""
+        if template.known is not None and (actor := template.known.actor) is not None:
+            with suppress(Refused):  # Without a key it becomes a dead letter at the gate.
+                turn = Turn(address_of(spec, actor), expire_ms=actor.expire_ms)
+                stands_for = ids.next(hint_of(turn.address))
+        envelope = replace(
+            envelope, bounds=replace(envelope.bounds or UNBOUND, turn=turn, event=about),
+            stands_for=stands_for, is_version_open=True, traceparent=event.traceparent,
+            tags=(("event", event.id), ("topic", topic)),
+        )  # fmt: skip
+        return Group(envelope, template.known, [Planned(task, spec)])
+
+    # At the gate.
+
+    def admits(self, task: Task, event: TopicEvent, now: Now) -> bool:
+        """Fit a delivery to its skill's newest version. If that fails, it is a dead letter."""
+        if not follows_deployments(task):
+            return True
+        custodian = self._custodian
+        custodian.versions.follow_deployment(task, now)
+        known = self._catalogue.hosted_or_remembered(task.envelope.skill, task.envelope.version)
+        if known is None:
+            return True  # Its worker checks the input.
+        data = task.input if task.accepted_wall == now.wall_ns else self._data_of(task, event)
+        inputs = _inputs_in(data, known)
+        if fault := fault_of(known.check_input, inputs) or _fault_of_key(task, known):
+            text = (
+                f"the event {event.id!r} of the topic {event.topic!r} does not fit "
+                f"{task.envelope.skill}: {fault}; publish a corrected event, or change the "
+                "subscriber and redrive this task"
+            )
+            custodian.attempts.stop(task, DEAD, "InvalidInput", text, now)
+            return False
+        if inputs != task.input:
+            task.input = inputs
+            custodian.partitions.change(task.partition).rewrite_input(task.id)
+            custodian.outbox.touch(task)
+        return True
+
+    def _data_of(self, task: Task, event: TopicEvent) -> msgspec.Raw:
+        """Return the whole event if it is at hand, because a new version may take more fields."""
+        log = self._topics.get(task.partition, event.topic).log
+        found = log.read(event.offset) if log.head.first <= event.offset < log.head.end else None
+        is_same = found is not None and (found.id, found.time_ms) == (event.id, event.time_ms)
+        return found.data.copy() if found is not None and is_same else task.input
+
+    # Ending.
+
+    def look(self, task: Task, event: TopicEvent) -> None:
+        """Let the next event of a key follow, if its delivery has ended."""
+        if task.state not in SETTLED or not (number := task.account.subscription):
+            return
+        self._custodian.gate.note(task, subscription=0)
+        subscription = self._find(task.partition, event.topic, event.subscription)
+        if subscription is None or subscription.progress.number != number:
+            return
+        self._custodian.partitions.change(task.partition)
+        subscription.finish(event.key, task.state == DONE)
+        if event.missed is not None and task.state != DONE:
+            subscription.progress.untold = joined(subscription.progress.untold, event.missed)
+        subscription.save()
+        subscription.recent = max(0, subscription.recent - 1)
+        self.touch((subscription,))
+
+    def check(self) -> None:
+        """Check the invariant in the module docstring, for the tasks in memory."""
+        keys = [
+            (task.partition, task.account.subscription, event.key)
+            for task in self._custodian.store.tasks.values()
+            if task.account.subscription and (event := task.bounds.event) is not None and event.key
+        ]
+        assert len(keys) == len(set(keys)), "one-delivery-a-key: a key has two"
+
+
+def _inputs_in(data: msgspec.Raw, known: KnownSkill) -> msgspec.Raw:
+    """Return the fields of an event that a skill takes."""
+    if (names := known.input_names) is None:
+        return data
+    fields = fields_decoder.decode(data)
+    taken = {name: value for name, value in fields.items() if name in names}
+    return data if len(taken) == len(fields) else msgspec.Raw(encode(taken))
+
+
+def _fault_of_key(task: Task, known: KnownSkill) -> str:
+    if known.actor is None or task.bounds.turn is not None:
+        return ""
+    return f"its field {known.actor.key!r} was not a valid key of the actor {known.actor.type!r}"

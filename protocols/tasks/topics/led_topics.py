@@ -1,0 +1,145 @@
+"""The topics of the partitions that a peer leads, and the skills that subscribe to them.
+
+A skill declares its subscriptions in its schema. The leader of a topic's partition stores one when
+it first sees a peer host that skill, and keeps it until somebody removes it.
+"""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.bounds import SubscriptionTerms
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.replication.partition import Partition
+from protocols.tasks.topics.log import (
+    RETENTION_BYTES,
+    RETENTION_MS,
+    TOPICS,
+    Log,
+    LogHead,
+    partition_of_topic,
+)
+from protocols.tasks.topics.subscription import SUBSCRIPTIONS, Progress, Subscription
+
+TOPICS_LIMIT = SUBSCRIPTIONS_LIMIT = 1024
+"""How many of each one partition holds."""
+
+
+class Topic(NamedTuple):
+    """A log with its subscriptions, by name."""
+
+    log: Log
+    subscriptions: dict[str, Subscription]
+
+
+class LedTopics:
+    """The topics of one custodian. Their heads are in memory, and their events are not.
+
+    Attributes:
+        declared: By topic and name, the skill whose newest hosted version declares a subscription.
+    """
+
+    def __init__(self, catalogue: Catalogue, leaders: Leaders, partitions: LedPartitions) -> None:
+        self._catalogue = catalogue
+        self._leaders = leaders
+        self._partitions = partitions
+        self.by_partition: dict[int, dict[str, Topic]] = {}
+        self.declared: dict[tuple[str, str], tuple[str, SubscriptionTerms]] = {}
+
+    def load(self, partition: Partition) -> None:
+        """Read the topics of a partition whose leadership starts."""
+        rows = partition.rows
+        topics = self.by_partition[partition.number] = {}
+        for key, value in rows.all_before_step(TOPICS):
+            name = key.removeprefix(TOPICS).decode()
+            topics[name] = Topic(Log(rows, name, msgspec.msgpack.decode(value, type=LogHead)), {})
+        for key, value in rows.all_before_step(SUBSCRIPTIONS) if topics else ():
+            topic, name = key.removeprefix(SUBSCRIPTIONS).decode().split("\0")
+            log, subscriptions = topics[topic]
+            progress = msgspec.msgpack.decode(value, type=Progress)
+            subscriptions[name] = Subscription(partition.number, log, name, progress)
+
+    def partition_of(self, topic: str) -> int | None:
+        """Return the partition of a topic, or None while the number of partitions is unknown."""
+        return partition_of_topic(topic, self._leaders.count) if self._leaders.count else None
+
+    def get(self, partition: int, name: str) -> Topic:
+        """Return a topic. One that does not exist is empty, and exists once it is saved."""
+        rows = self._partitions.by_number[partition].rows
+        return self.by_partition[partition].get(name) or Topic(Log(rows, name, LogHead()), {})
+
+    def require_room(self, partition: int, name: str) -> None:
+        """Refuse a new topic in a partition that has too many."""
+        topics = self.by_partition[partition]
+        if name not in topics and len(topics) >= TOPICS_LIMIT:
+            raise Refused(
+                "TooMany",
+                f"the topic {name!r} cannot be created, because its partition has {TOPICS_LIMIT} "
+                "topics already; use one topic with keys instead of a topic for each key",
+            )
+
+    def save(self, partition: int, topic: Topic) -> None:
+        """Store a topic, or forget it if it has no events, subscriptions or settings."""
+        self._partitions.change(partition)
+        log, head = topic.log, topic.log.head
+        is_set = (head.retention_ms, head.retention_bytes) != (RETENTION_MS, RETENTION_BYTES)
+        if head.size or topic.subscriptions or is_set:
+            self.by_partition[partition][log.topic] = topic
+            log.save()
+        else:
+            self.by_partition[partition].pop(log.topic, None)
+            log.delete()
+
+    def subscriptions(self) -> Iterator[Subscription]:
+        """Yield all subscriptions."""
+        for topics in self.by_partition.values():
+            for topic in topics.values():
+                yield from topic.subscriptions.values()
+
+    def read_declarations(self) -> None:
+        """Find out what the hosted skills declare. Of two rivals, the first by name is used."""
+        catalogue, self.declared = self._catalogue, {}
+        for skill in sorted(catalogue.subscribers):
+            known = catalogue.skill(skill, catalogue.newest(skill) or "")
+            for terms in () if known is None else known.subscriptions:
+                self.declared.setdefault((terms.topic, terms.name), (skill, terms))
+
+    def subscribe(self, partition: int, skill: str, terms: SubscriptionTerms, now: Now) -> None:
+        """Store a declared subscription, unless it exists.
+
+        Raises:
+            Refused: The partition has no room for it.
+        """
+        topic = self.get(partition, terms.topic)
+        found = topic.subscriptions.get(terms.name)
+        if found is not None and found.progress.skill == skill:
+            return
+        found = found or self._create(partition, topic, terms, now)
+        found.progress.skill = skill
+        found.save()
+        self.save(partition, topic)
+
+    def _create(
+        self, partition: int, topic: Topic, terms: SubscriptionTerms, now: Now
+    ) -> Subscription:
+        self.require_room(partition, terms.topic)
+        count = sum([len(each.subscriptions) for each in self.by_partition[partition].values()])
+        if count >= SUBSCRIPTIONS_LIMIT:
+            raise Refused(
+                "TooMany",
+                f"the subscription {terms.name!r} to {terms.topic!r} cannot be created, because "
+                f"its partition has {count} already; remove unused ones with `mesh topics rm`",
+            )
+        log, start_ms = topic.log, terms.start_ms
+        progress = Progress(self._partitions.change(partition).actors.new_memory(), "", 0)
+        if start_ms is None or start_ms * MILLISECOND_NS > now.wall_ns:
+            progress.cursor, progress.start_ms = log.head.end, start_ms or 0
+        else:
+            progress.cursor = log.offset_at(start_ms) if start_ms else log.head.first
+        topic.subscriptions[terms.name] = Subscription(partition, log, terms.name, progress)
+        return topic.subscriptions[terms.name]

@@ -1,0 +1,126 @@
+r"""The log of one topic; see docs/reference/formats.md.
+
+    T/TOPIC            a `LogHead`
+    L/TOPIC\0OFFSET    an `Event`
+    K/HASH             the offset and the digest of the event that has an id
+    X/TIME HASH        the hashes of the ids that are forgotten at that time
+
+Ids are kept apart from events, so a short retention does not let a retry publish again.
+"""
+
+from bisect import bisect_left
+from hashlib import blake2b
+
+import msgspec
+
+from protocols.tasks.ids import partition_of_name
+from protocols.tasks.replication.index import number_key
+from protocols.tasks.replication.rows import PartitionRows
+from protocols.wire import encode
+
+TOPICS, EVENTS, IDS, ID_EXPIRIES = b"T/", b"L/", b"K/", b"X/"
+HASH_LENGTH = 32
+DAY_MS = 86_400_000
+RETENTION_MS, RETENTION_BYTES = 7 * DAY_MS, 1_000_000_000
+
+
+class LogHead(msgspec.Struct, array_like=True):
+    """The extent and the settings of a log.
+
+    Attributes:
+        first: The offset of its oldest event.
+        end: The offset that the next event gets.
+        size: The bytes of its events.
+        first_ms: When its oldest event was published.
+        revision: A number that changes with its retention.
+    """
+
+    first: int = 0
+    end: int = 0
+    size: int = 0
+    first_ms: int = 0
+    retention_ms: int = RETENTION_MS
+    retention_bytes: int = RETENTION_BYTES
+    revision: int = 0
+
+
+class Event(msgspec.Struct, frozen=True, array_like=True):
+    """An event in a log. Its time is that of the leader that appended it."""
+
+    id: str
+    key: str
+    time_ms: int
+    data: msgspec.Raw
+    traceparent: str = ""
+
+
+_event = msgspec.msgpack.Decoder(Event)
+_identity = msgspec.msgpack.Decoder(tuple[int, bytes])
+
+
+class Log:
+    """Reads and changes the events of one topic. After a change, the caller calls `save`."""
+
+    def __init__(self, rows: PartitionRows, topic: str, head: LogHead) -> None:
+        self.rows = rows
+        self.topic = topic
+        self.head = head
+        self._prefix = EVENTS + topic.encode() + b"\0"
+
+    def save(self) -> None:
+        """Store the head."""
+        self.rows.changes[TOPICS + self.topic.encode()] = encode(self.head)
+
+    def delete(self) -> None:
+        """Delete the head of an empty log."""
+        self.rows.changes[TOPICS + self.topic.encode()] = None
+
+    def read(self, offset: int) -> Event:
+        """Return an event that is in the log."""
+        return _event.decode(self.rows.value(self._prefix + number_key(offset)))
+
+    def offset_at(self, time_ms: int) -> int:
+        """Return the offset of the first event that was published at or after a time."""
+        offsets = range(self.head.first, self.head.end)
+        return offsets.start + bisect_left(offsets, time_ms, key=lambda at: self.read(at).time_ms)
+
+    def find(self, event_id: str) -> tuple[int, bytes] | None:
+        """Return the offset and the digest of the event with an id, if that id is remembered."""
+        value = self.rows.get(IDS + self._hash_of(event_id))
+        return None if value is None else _identity.decode(value)
+
+    def append(self, events: list[tuple[Event, bytes]], ids_until_wall_ns: int) -> None:
+        """Append new events, each with its digest, and remember their ids until a time."""
+        head, changes = self.head, self.rows.changes
+        if head.first == head.end:
+            head.first_ms = events[0][0].time_ms
+        hashes = [self._hash_of(event.id) for event, _ in events]
+        for hashed, (event, digest) in zip(hashes, events, strict=True):
+            changes[self._prefix + number_key(head.end)] = value = encode(event)
+            changes[IDS + hashed] = encode((head.end, digest))
+            head.end += 1
+            head.size += len(value)
+        changes[ID_EXPIRIES + number_key(ids_until_wall_ns) + hashes[0]] = b"".join(hashes)
+
+    def drop_first(self) -> Event:
+        """Delete the oldest event, and return it."""
+        head, key = self.head, self._prefix + number_key(self.head.first)
+        value = self.rows.value(key)
+        self.rows.changes[key] = None
+        head.first += 1
+        head.size -= len(value)
+        head.first_ms = self.read(head.first).time_ms if head.first < head.end else 0
+        return _event.decode(value)
+
+    def _hash_of(self, event_id: str) -> bytes:
+        return hash_of(f"{self.topic}\0{event_id}")
+
+
+def hash_of(text: str) -> bytes:
+    """Return what stands for an id or a key in the key of a row."""
+    return blake2b(text.encode(), digest_size=HASH_LENGTH // 2).hexdigest().encode()
+
+
+def partition_of_topic(topic: str, count: int) -> int:
+    """Return the partition that holds a topic."""
+    return partition_of_name(f"mesh/topics/{topic}", count)

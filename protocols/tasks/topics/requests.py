@@ -1,0 +1,262 @@
+"""The requests that a topic's leader answers; `leader_answers.py` has the rules for them."""
+
+from typing import TYPE_CHECKING, Annotated
+
+import msgspec
+
+from mesh.topic_format import BATCH_BYTES, BATCH_EVENTS, EVENT_BYTES, Count, EventId, EventKey, Name
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.bounds import Duration
+from protocols.tasks.fingerprints import fingerprint
+from protocols.tasks.options import TRACE_LIMIT
+from protocols.tasks.replication.partition import Partition
+from protocols.tasks.replication.tables import UNREADABLE
+from protocols.tasks.skills import fault_of
+from protocols.tasks.topics.deliveries import STARTED_LIMIT, fields_decoder
+from protocols.tasks.topics.led_topics import Topic
+from protocols.tasks.topics.log import DAY_MS, Event, LogHead, hash_of
+from protocols.tasks.topics.retention import expiry_of
+from protocols.tasks.topics.subscription import Progress, Subscription
+from protocols.trace_context import continued
+
+if TYPE_CHECKING:
+    from protocols.tasks.custodian import Custodian
+
+IDS_MS, HANDLERS_IDS_MS = DAY_MS, 90 * DAY_MS
+"""How long ids are remembered at least. A handler may repeat its request after a late redrive."""
+
+
+class NewEvent(msgspec.Struct, frozen=True, array_like=True):
+    """An event as its publisher sends it. Its data is an encoded object."""
+
+    id: EventId
+    key: EventKey
+    data: msgspec.Raw
+
+
+class Publish(msgspec.Struct, frozen=True, array_like=True, tag="topics.publish"):
+    """Append events in this order, all or none, except those whose ids are known.
+
+    Attributes:
+        is_from_handler: Running work publishes them, which a full quota does not stop.
+        may_differ: The ids name steps, whose retries may compute other data. The first data stay.
+    """
+
+    topic: Name
+    events: Annotated[tuple[NewEvent, ...], msgspec.Meta(max_length=BATCH_EVENTS)]
+    traceparent: Annotated[str, msgspec.Meta(max_length=TRACE_LIMIT)] = ""
+    is_from_handler: bool = False
+    may_differ: bool = False
+
+
+class Published(msgspec.Struct, frozen=True, array_like=True):
+    """The offset of each event of a `Publish`."""
+
+    offsets: tuple[int, ...]
+
+
+class ListTopics(msgspec.Struct, frozen=True, array_like=True, tag="topics.list"):
+    """Describe one topic, or all topics of the partition."""
+
+    topic: Name | None = None
+
+
+class SetRetention(msgspec.Struct, frozen=True, array_like=True, tag="topics.retain"):
+    """Change the retention of a topic that is still at this revision. 0 leaves a limit as it is."""
+
+    topic: Name
+    revision: Count
+    retention_ms: Duration
+    retention_bytes: Count
+
+
+class Unsubscribe(msgspec.Struct, frozen=True, array_like=True, tag="topics.unsubscribe"):
+    """Remove a subscription if it still has this number."""
+
+    topic: Name
+    name: Name
+    number: Count
+
+
+class AwaitSubscription(msgspec.Struct, frozen=True, array_like=True, tag="topics.await"):
+    """Answer once a subscription that the sender hosts is stored."""
+
+    topic: Name
+    name: Name
+
+
+class SubscriptionView(msgspec.Struct, frozen=True, array_like=True):
+    """A subscription, and why it starts no deliveries ("" if it does)."""
+
+    name: str
+    progress: Progress
+    stalled: str
+
+
+class TopicView(msgspec.Struct, frozen=True, array_like=True):
+    """A topic with its subscriptions."""
+
+    name: str
+    head: LogHead
+    subscriptions: tuple[SubscriptionView, ...]
+
+
+class TopicList(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to `ListTopics`."""
+
+    topics: tuple[TopicView, ...]
+
+
+def publish(custodian: "Custodian", partition: Partition, request: Publish, now: Now) -> Published:
+    """Append the new events of a request."""
+    topic = _topic_of(custodian, partition, request.topic)
+    _check(request.events)
+    log, time_ms = topic.log, now.wall_ns // MILLISECOND_NS
+    new: list[tuple[Event, bytes]] = []
+    known: dict[str, tuple[int, bytes]] = {}
+    for event in request.events:
+        digest = fingerprint(event.key, event.data)
+        found = known.get(event.id) or log.find(event.id)
+        known[event.id] = found or (log.head.end + len(new), digest)
+        if found is None:
+            trace = continued(request.traceparent) or _new_trace(request.topic, event.id, time_ms)
+            new.append((Event(event.id, event.key, time_ms, event.data, trace), digest))
+        elif found[1] != digest and not request.may_differ:
+            raise Refused(
+                "KeyConflict",
+                f"the id {event.id!r} belongs to an event of {request.topic!r} with other data or "
+                "another key, so nothing was published; give each event an id of its own",
+            )
+    if new:
+        custodian.topics.require_room(partition.number, request.topic)
+        custodian.leaders.require_space(() if request.is_from_handler else (partition.number,))
+        ids_ms = max(log.head.retention_ms, HANDLERS_IDS_MS if request.is_from_handler else IDS_MS)
+        ids_until = now.wall_ns + ids_ms * MILLISECOND_NS
+        log.append(new, ids_until)
+        _skip_early(topic, time_ms)
+        custodian.topics.save(partition.number, topic)
+        custodian.retention.watch(partition.number, min(ids_until, expiry_of(log.head)), now)
+        custodian.deliveries.touch(topic.subscriptions.values())
+    return Published(tuple([known[event.id][0] for event in request.events]))
+
+
+def _check(events: tuple[NewEvent, ...]) -> None:
+    sizes = [len(event.data) for event in events]
+    if sum(sizes) > BATCH_BYTES or max(sizes, default=0) > EVENT_BYTES:
+        raise Refused(
+            "TooLarge",
+            f"an event can have {EVENT_BYTES} bytes, and one request {BATCH_BYTES}; store large "
+            "values as blobs, and publish their references",
+        )
+    for event in events:
+        fault = fault_of(None, event.data)
+        try:
+            if fault is None:
+                fields_decoder.decode(event.data)
+                continue
+        except UNREADABLE:
+            fault = "it must be an object, whose fields become the inputs of its subscribers"
+        raise Refused("InvalidInput", f"the data of the event {event.id!r} is not valid: {fault}")
+
+
+def _new_trace(topic: str, event_id: str, time_ms: int) -> str:
+    """Return the trace context that the deliveries of an event share if it came without one."""
+    trace = hash_of(f"{topic} {event_id} {time_ms}").decode()
+    return f"00-{trace}-{trace[:16]}-01"
+
+
+def _skip_early(topic: Topic, time_ms: int) -> None:
+    """Move the subscriptions whose start has not come past the events that were just appended."""
+    for subscription in topic.subscriptions.values():
+        if (progress := subscription.progress).start_ms:
+            if time_ms < progress.start_ms:
+                progress.cursor = topic.log.head.end
+            else:
+                progress.start_ms = 0
+            subscription.save()
+
+
+def list_topics(
+    custodian: "Custodian", partition: Partition, request: ListTopics, now: Now
+) -> TopicList:
+    """Describe the topics that exist."""
+    topics = custodian.topics.by_partition[partition.number]
+    wanted = [topics[name] for name in topics if request.topic in (None, name)]
+    return TopicList(tuple([_view(custodian, topic) for topic in wanted]))
+
+
+def set_retention(
+    custodian: "Custodian", partition: Partition, request: SetRetention, now: Now
+) -> TopicView:
+    """Change a topic's retention, which creates the topic if necessary."""
+    topic = _topic_of(custodian, partition, request.topic)
+    head = topic.log.head
+    age = request.retention_ms or head.retention_ms
+    size = request.retention_bytes or head.retention_bytes
+    if (age, size) != (head.retention_ms, head.retention_bytes):
+        if request.revision != head.revision:
+            text = f"somebody else has just changed the retention of {request.topic!r}; try again"
+            raise Refused("Conflict", text)
+        custodian.topics.require_room(partition.number, request.topic)
+        head.retention_ms, head.retention_bytes = age, size
+        head.revision = partition.actors.new_memory()
+        custodian.topics.save(partition.number, topic)
+        custodian.retention.watch(partition.number, expiry_of(head), now)
+    return _view(custodian, topic)
+
+
+def unsubscribe(
+    custodian: "Custodian", partition: Partition, request: Unsubscribe, now: Now
+) -> TopicView:
+    """Remove a subscription. Its deliveries that have started go on."""
+    topic = _topic_of(custodian, partition, request.topic)
+    found = topic.subscriptions.get(request.name)
+    if found is not None and found.progress.number == request.number:
+        if (request.topic, request.name) in custodian.topics.declared:
+            raise Refused(
+                "InUse",
+                f"the skill {found.progress.skill} still declares the subscription "
+                f"{request.name!r}, and would create it again; remove that declaration and run "
+                "`mesh reload --all` first",
+            )
+        topic.subscriptions.pop(request.name).delete()
+        partition.actors.discard(found.prefix)
+        custodian.cleaning.watch(partition.actors, now)
+        custodian.topics.save(partition.number, topic)
+        custodian.deliveries.hosts_changed()  # Another one may have waited for its place.
+    return _view(custodian, topic)
+
+
+def await_subscription(
+    custodian: "Custodian", partition: Partition, request: AwaitSubscription, now: Now
+) -> TopicView | None:
+    """Describe a topic once it has a subscription, or say why that cannot be stored."""
+    if declared := custodian.topics.declared.get((request.topic, request.name)):
+        _topic_of(custodian, partition, request.topic)
+        custodian.topics.subscribe(partition.number, *declared, now)
+    topic = _topic_of(custodian, partition, request.topic)
+    custodian.deliveries.touch(topic.subscriptions.values())
+    return _view(custodian, topic) if request.name in topic.subscriptions else None
+
+
+def _topic_of(custodian: "Custodian", partition: Partition, name: str) -> Topic:
+    if custodian.topics.partition_of(name) != partition.number:
+        raise Refused("InvalidInput", f"the topic {name!r} is not in partition {partition.number}")
+    return custodian.topics.get(partition.number, name)
+
+
+def _view(custodian: "Custodian", topic: Topic) -> TopicView:
+    views = [
+        SubscriptionView(name, each.progress, _why_stalled(custodian, each))
+        for name, each in topic.subscriptions.items()
+    ]
+    return TopicView(topic.log.topic, topic.log.head, tuple(views))
+
+
+def _why_stalled(custodian: "Custodian", subscription: Subscription) -> str:
+    if (subscription.log.topic, subscription.name) not in custodian.topics.declared:
+        return "no live peer hosts its subscriber"
+    if subscription.progress.started >= STARTED_LIMIT:
+        return f"it has {STARTED_LIMIT} unfinished deliveries, which is the limit"
+    return subscription.refusal

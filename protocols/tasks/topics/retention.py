@@ -1,0 +1,110 @@
+"""Deletes the events that are too old or do not fit their topic's size, and forgets old ids."""
+
+from typing import TYPE_CHECKING
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
+from protocols.tasks.replication.index import NUMBER_LENGTH
+from protocols.tasks.replication.rows import PartitionRows
+from protocols.tasks.topics.led_topics import Topic
+from protocols.tasks.topics.log import HASH_LENGTH, ID_EXPIRIES, IDS, LogHead
+
+if TYPE_CHECKING:
+    from protocols.tasks.custodian import Custodian
+
+ROWS_PER_STEP, BYTES_PER_STEP = 1024, 4 * 1024 * 1024
+BATCHES_PER_STEP = 128
+PAUSE_NS = SECOND_NS
+"""Once nothing is left to delete, what falls due within this time shares the next commit."""
+
+
+class Retention:
+    """Trims the topics of one custodian, one portion in each step.
+
+    Attributes:
+        due: When to call `wake`.
+    """
+
+    def __init__(self, custodian: "Custodian") -> None:
+        self._custodian = custodian
+        self._topics = custodian.topics
+        self._walls: dict[int, int] = {}
+        """By partition, from when there may be something to delete."""
+        self.due = NEVER
+
+    def review(self, partition: int, now: Now) -> None:
+        """Work out when a partition next has something to delete."""
+        rows = self._custodian.partitions.by_number[partition].rows
+        walls = [expiry_of(each.log.head) for each in self._topics.by_partition[partition].values()]
+        walls += [_time_in(key) for key, _ in rows.first(ID_EXPIRIES, 1)]
+        self._walls.pop(partition, None)
+        self.watch(partition, min(walls, default=NEVER), now)
+
+    def watch(self, partition: int, wall: int, now: Now) -> None:
+        """Note that a partition has something to delete at a time."""
+        if wall < NEVER:
+            self._walls[partition] = min(wall, self._walls.get(partition, NEVER))
+            left = min(max(PAUSE_NS, wall - now.wall_ns), CLOCK_LOOK_NS)
+            self.due = min(self.due, now.monotonic_ns + left)
+
+    def wake(self, now: Now) -> None:
+        """Do one portion in the partition that has waited longest."""
+        if self.due > now.monotonic_ns:
+            return
+        self.due, walls, self._walls = NEVER, self._walls, {}
+        for partition, wall in walls.items():
+            if partition in self._topics.by_partition:
+                self.watch(partition, wall, now)
+        late = [partition for partition, wall in self._walls.items() if wall <= now.wall_ns]
+        if late and not self._custodian.outbox.is_full:
+            has_more = self._delete_portion(late[0], now.wall_ns)
+            self.review(late[0], now)
+            if has_more or len(late) > 1:
+                self.due = now.monotonic_ns + MILLISECOND_NS
+
+    def _delete_portion(self, partition: int, wall: int) -> bool:
+        """Delete some events and ids, and return whether more may be due."""
+        rows, size = ROWS_PER_STEP, BYTES_PER_STEP
+        for topic in tuple(self._topics.by_partition[partition].values()):
+            head, before = topic.log.head, rows
+            while rows > 0 and size > 0 and expiry_of(head) <= wall:
+                size -= _drop_first(topic)
+                rows -= 1 + len(topic.subscriptions)
+            if rows != before:
+                for subscription in topic.subscriptions.values():
+                    subscription.save()
+                self._topics.save(partition, topic)
+        has_more_ids = _forget_ids(self._custodian.partitions.change(partition).rows, wall)
+        return rows <= 0 or size <= 0 or has_more_ids
+
+
+def expiry_of(head: LogHead) -> int:
+    """Return the wall-clock time from which the oldest event of a log is to be deleted."""
+    if head.size > head.retention_bytes:
+        return 0
+    return (head.first_ms + head.retention_ms) * MILLISECOND_NS if head.size else NEVER
+
+
+def _drop_first(topic: Topic) -> int:
+    offset, event = topic.log.head.first, topic.log.drop_first()
+    for subscription in topic.subscriptions.values():
+        subscription.lose(offset, event)
+    return len(event.data)
+
+
+def _forget_ids(rows: PartitionRows, wall: int) -> bool:
+    """Forget a portion of the ids whose time has come, and return whether there were any."""
+    count = 0
+    if any(_time_in(key) <= wall for key, _ in rows.first(ID_EXPIRIES, 1)):
+        for key, hashes in rows.first(ID_EXPIRIES, BATCHES_PER_STEP):
+            if _time_in(key) > wall or count >= ROWS_PER_STEP:
+                break
+            rows.changes[key] = None
+            for at in range(0, len(hashes), HASH_LENGTH):
+                rows.changes[IDS + hashes[at : at + HASH_LENGTH]] = None
+                count += 1
+    return count > 0
+
+
+def _time_in(key: bytes) -> int:
+    return int(key.removeprefix(ID_EXPIRIES)[:NUMBER_LENGTH], 16)
