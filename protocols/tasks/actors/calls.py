@@ -4,7 +4,7 @@ A child lives in its caller's partition, and a turn in its actor's. So the calle
 a child that never runs, and ends as the turn does. The two exchange these messages over the durable
 channels between their partitions, so both can be paged out while they wait.
 
-    stand-in -> turn    Start, Cancel, Granted
+    stand-in -> turn    Start, Cancel, Awaited, Granted
     turn -> stand-in    Reserve, Ended
 
 `Reserve` and `Granted` are needed only if the caller's run has a budget.
@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from protocols.machine import Now
-from protocols.tasks.bounds import NOTHING, Amounts, Bounds, Budget
+from protocols.tasks.bounds import NOTHING, Address, Amounts, Bounds, Budget
 from protocols.tasks.events import Settled
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.following import failure
@@ -59,6 +59,12 @@ class Cancel(_About, frozen=True, tag="cancel"):
     why: TextField
 
 
+class Awaited(_About, frozen=True, tag="awaited"):
+    """The caller of a one-way call has long been waiting for it, while these keys are held."""
+
+    chain: tuple[Address, ...]
+
+
 class Reserve(_About, frozen=True, tag="reserve"):
     """The turn needs this much in all from its caller's budgets."""
 
@@ -79,7 +85,7 @@ class Ended(_About, frozen=True, tag="ended"):
     spent: Amounts = NOTHING
 
 
-_decoder = msgspec.msgpack.Decoder(Start | Cancel | Reserve | Granted | Ended)
+_decoder = msgspec.msgpack.Decoder(Start | Cancel | Awaited | Reserve | Granted | Ended)
 
 
 class ActorCalls:
@@ -114,6 +120,13 @@ class ActorCalls:
         return stand_in.bounds.turn is None or self._custodian.channels.is_delivered(
             stand_in.partition, stand_in.envelope.stands_for, stand_in.turn.ticket
         )
+
+    def report_wait(self, stand_in: Task, chain: tuple[Address, ...]) -> None:
+        """Tell the turn of a one-way call that its caller waits for it, and may be deadlocked."""
+        if stand_in.turn.is_forwarded:
+            self._post(
+                stand_in.partition, Awaited(stand_in.envelope.stands_for, stand_in.id, chain)
+            )
 
     def reserve(self, turn: Task, total: Amounts) -> None:
         """Ask the caller that pays for a turn to reserve this much in all."""
@@ -195,6 +208,8 @@ class ActorCalls:
         self._gate.touch(task)
         if isinstance(message, Granted):
             self._gate.note_turn(task, granted=message.total, ceiling=message.ceiling)
+        elif isinstance(message, Awaited):
+            self._custodian.mailboxes.end_if_stuck(task, message.chain, now)
         elif isinstance(message, Cancel):
             callers = tuple([each for each in task.turn.callers if each != message.sender])
             self._gate.note_turn(task, callers=callers, wanted=NOTHING)

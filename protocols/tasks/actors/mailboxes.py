@@ -20,13 +20,15 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.actors.addressing import chain_below
 from protocols.tasks.actors.rows import Actor
-from protocols.tasks.bounds import Turn
+from protocols.tasks.bounds import Address, Turn
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.outcomes import told_of
-from protocols.tasks.messages import ACQUIRE, DONE
+from protocols.tasks.messages import ACQUIRE, DONE, RELEASE
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.records import KeptStep
+from protocols.tasks.state.steps import steps_of
 from protocols.tasks.state.task import (
     CANCELLED,
     DEAD,
@@ -48,6 +50,8 @@ STOPPING_NS = 15 * SECOND_NS
 AGAIN_NS = 50 * MILLISECOND_NS
 HANDOVERS_PER_STEP = 128
 """Without this limit, a long mailbox of turns that fail at once would be emptied in one step."""
+AWAITED_LIMIT = 64
+"""How many of the steps that a suspended holder waits for are checked for a deadlock."""
 JOINED_LIMIT, JOINED_BYTES = 256, 4 * 1024 * 1024
 """How many calls one turn can read by steering, and how many bytes of them in one step."""
 
@@ -109,7 +113,12 @@ class Mailboxes:
         actor.turns += 1
         actor.used_wall_ns, actor.expire_ms = now.wall_ns, turn.expire_ms
         self.save(task, actor, now)
-        self._gate.note_turn(task, has_arrived=True)
+        # A redrive may have taken the turn back to before its last `release` or `acquire`.
+        is_released = _has_released(task)
+        self._gate.note_turn(
+            task, has_arrived=True, is_released=is_released, until_wall_ns=0,
+            seen=None if is_released else task.turn.seen,
+        )  # fmt: skip
 
     def _interrupt(self, task: Task, holder_id: str, now: Now) -> None:
         holder = self._load(holder_id, task, now)
@@ -151,18 +160,50 @@ class Mailboxes:
         """Follow a turn that has changed, has been loaded, or whose timer has ended."""
         if task.state in SETTLED and task.turn.has_arrived:
             self._leave(task, now)
+        elif task.turn.holds_key:
+            self._watch_holder(task, now)
         elif task.state in UNDECIDED and (until := task.turn.until_wall_ns):
             if now.wall_ns < until:
                 self._look_again(task, min(until - now.wall_ns, CLOCK_LOOK_NS), now)
                 return
-            path = " -> ".join([each.name for each in (*task.bounds.chain, turn_in(task).address)])
-            text = (
-                f"it waited {DEADLOCK_NS // SECOND_NS} s for a key that the task "
-                f"{self.actor_of(task).holder} holds, which may be a deadlock: {path}; call actors "
-                "in one order, use ctx.submit, or give the call a deadline to let it wait longer"
-            )
-            self._gate.note_turn(task, until_wall_ns=0)
-            self._custodian.attempts.stop(task, EXPIRED, "ActorDeadlock", text, now)
+            self._end_deadlock(task, task.bounds.chain, now)
+
+    def _watch_holder(self, task: Task, now: Now) -> None:
+        """Limit the wait of a holder for its one-way calls, which do not know that it waits."""
+        steps, until = steps_of(task), task.turn.until_wall_ns
+        awaited = [steps.by_place.get(place) for place in steps.awaited[:AWAITED_LIMIT]]
+        children = [step.child for step in awaited if step is not None and step.child]
+        if not children:
+            if until:
+                self._gate.note_turn(task, until_wall_ns=0)
+            return
+        if now.wall_ns >= until:
+            loaded = [self._load(child, task, now) for child in children]
+            calls = [each for each in loaded if each is not None and _is_one_way_call(each)]
+            if not (until or calls or None in loaded):
+                return
+            for call in calls if until else ():
+                self._custodian.actor_calls.report_wait(call, chain_below(task))
+            until = now.wall_ns + DEADLOCK_NS
+            self._gate.note_turn(task, until_wall_ns=until)
+        self._look_again(task, min(until - now.wall_ns, CLOCK_LOOK_NS), now)
+
+    def end_if_stuck(self, task: Task, chain: tuple[Address, ...], now: Now) -> None:
+        """End a turn that the holders of `chain` have long waited for, if it is still queued."""
+        is_old = now.wall_ns - task.accepted_wall >= DEADLOCK_NS
+        if task.turn.ticket and is_old and task.ending is None:
+            self._end_deadlock(task, chain, now)
+
+    def _end_deadlock(self, task: Task, chain: tuple[Address, ...], now: Now) -> None:
+        path = " -> ".join([each.name for each in (*chain, turn_in(task).address)])
+        text = (
+            f"it waited {DEADLOCK_NS // SECOND_NS} s for a key that the task "
+            f"{self.actor_of(task).holder} holds, which may be a deadlock: {path}; call actors "
+            "in one order, use ctx.submit without awaiting the result, or give the call a "
+            "deadline to let it wait longer"
+        )
+        self._gate.note_turn(task, until_wall_ns=0)
+        self._custodian.attempts.stop(task, EXPIRED, "ActorDeadlock", text, now)
 
     def _leave(self, task: Task, now: Now) -> None:
         if not self._end_joined(task, now) or self._may_still_run(task, now):
@@ -335,6 +376,23 @@ def _acquires(task: Task) -> list[KeptStep]:
     if steps is None:
         return []
     return [steps.by_place[place] for place in steps.open if steps.by_place[place].kind == ACQUIRE]
+
+
+def _is_one_way_call(child: Task) -> bool:
+    """Return whether a child stands for a turn that would wait for its key without any limit."""
+    return child.bounds.turn is not None and not (
+        child.bounds.chain or child.envelope.deadline_wall_ns
+    )
+
+
+def _has_released(task: Task) -> bool:
+    """Return whether a turn's history ends while its key is released."""
+    steps = steps_of(task)
+    for place in reversed(steps.ended):
+        step = steps.by_place[place]
+        if step.kind in (RELEASE, ACQUIRE) and step.state == DONE:
+            return step.kind == RELEASE
+    return False
 
 
 def _may_join(call: Task, holder: Task) -> bool:
