@@ -1,17 +1,17 @@
 """Which ended tasks the mesh may have deleted, judged by what was asked of it and done to it.
 
 A task may be gone once somebody has asked to erase it or all of its callers. While a disk is short
-of space, it may also be gone after the shortest retention, unless it has a caller's key.
+of space, it may also be gone after the shortest retention, unless it has a caller's key. A call of
+an actor may be gone after its skill's own retention, which is short for a query.
 """
 
 from typing import TYPE_CHECKING
 
 import msgspec
 
-from protocols.machine import Instant
+from protocols.machine import MILLISECOND_NS, Instant
 from protocols.partitions.space import LAPSE_ANNOUNCEMENTS
 from protocols.tasks.events import TasksSettled
-from protocols.tasks.ids import keyed_id
 from protocols.tasks.state.task import CANCELLED
 from simulations.clock import SKEW_MOST_NS
 from simulations.observations import Asked, CancelAsked, JobFinished, QuotaMeasured
@@ -43,10 +43,14 @@ class Deletions:
         """Return whether a task may have been erased, or deleted early to make room."""
         if task in world.promises.erasable:
             return True
+        error_ns = 2 * SKEW_MOST_NS + sum(peer.clocks.moved_ns for peer in world.peers)
+        if (call := world.turns.calls.get(task)) and task in self._ended_at:
+            ended_ns = world.now - self._ended_at[task] + error_ns
+            if 0 < call.retention_ms * MILLISECOND_NS <= ended_ns:
+                return True
         if not self._short_until or task not in self._ended_at or task in self._keyed:
             return False
         age_ns = min(world.now, self._short_until) - self._ended_at[task]
-        error_ns = 2 * SKEW_MOST_NS + sum(peer.clocks.moved_ns for peer in world.peers)
         return age_ns + error_ns >= world.settings.tasks.least_age_ns
 
     def may_be_replaced(self, world: "World", task: str) -> bool:
@@ -59,7 +63,7 @@ class Deletions:
             case Asked():
                 for spec in world.requests[event.request]:
                     if spec.key and not is_drawn(spec):
-                        self._keyed.add(keyed_id(spec.space, spec.key))
+                        self._keyed.add(world.turns.keyed_id(spec))
             case JobFinished() | CancelAsked():
                 self._ended_at.setdefault(event.task, world.now)
             case TasksSettled():

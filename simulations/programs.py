@@ -13,14 +13,16 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
+from simulations.counters import COUNTER_WORKFLOWS, PLAIN_VISIT
+
 FLOW, SAGA = "flow", "saga"
 """The workflows. A saga is strict, and has undo steps."""
-WORKFLOWS = (FLOW, SAGA)
+WORKFLOWS = (FLOW, SAGA, *COUNTER_WORKFLOWS)
 CREW, RELAY, NEST = "crew", "relay", "nest"
 """Plain skills that call others."""
 LEAF, BROKEN = "leaf", "broken"
 """Skills that call nobody; one of them never works."""
-RUN_SKILLS = (*WORKFLOWS, CREW, RELAY, LEAF, BROKEN)
+RUN_SKILLS = (*WORKFLOWS, CREW, RELAY, LEAF, BROKEN, PLAIN_VISIT)
 """Skills whose answers are others each time."""
 MESSAGES = ("red", "blue")
 """Names of the messages that workflows receive."""

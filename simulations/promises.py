@@ -60,7 +60,8 @@ class Promises:
 
     Attributes:
         changed_at: When a process or a leadership last started or ended.
-        shared: The tasks that handlers have called with a key.
+        shared: The tasks that handlers have called with a key, other than actors' turns.
+        stand_ins: For each turn of an actor, the children of the handlers that have called it.
     """
 
     hears = (
@@ -73,6 +74,7 @@ class Promises:
         """The peers that act as the leader of each partition. A deposed one may not know yet."""
         self.changed_at: Instant = 0
         self.shared: dict[str, None] = {}
+        self.stand_ins: dict[str, dict[str, None]] = {}
         self._replicated: set[str] = set()
         """Tasks that were on several disks when they were first acknowledged."""
         self._asked: set[str] = set()
@@ -135,12 +137,17 @@ class Promises:
         """Return whether a task was on only one disk at first."""
         return task in self._alone
 
-    def lineage(self, task: str) -> Iterator[str]:
-        """Yield a task, and every task that has called it or one of its callers."""
-        found = [task]
+    def lineage(self, task: str, *, across_actors: bool = False) -> Iterator[str]:
+        """Yield a task, and every task that has called it or one of its callers.
+
+        An actor's turn is a run of its own, but the redrive of its caller may resume it.
+        """
+        found, seen = [task], {task}
         for each in found:
             yield each
-            found += [parent for parent in self._parents.get(each, ()) if parent not in found]
+            callers = self._parents.get(each) or (across_actors and self.stand_ins.get(each)) or ()
+            found += [caller for caller in callers if caller not in seen]
+            seen.update(callers)
 
     def is_led(self) -> bool:
         """Return whether every partition has exactly one leader, and that one is running."""
@@ -157,6 +164,8 @@ class Promises:
     def asked(self, world: "World", peer: SimulatedPeer, command: SubmitTasks) -> None:
         """Note a submission that is about to be made."""
         for spec in command.tasks:
+            if world.turns.address_of(spec) is not None:
+                continue  # It starts in its actor's partition, and its key is never freed.
             if spec.parent and spec.key:
                 self.shared[keyed_id(spec.space, spec.key)] = None
             if not is_drawn(spec):
@@ -172,6 +181,12 @@ class Promises:
                 if len(self._leaders[partition_of(task, len(self._leaders))]) > 1:
                     self._end_fast_path(world, [task])
             self._asked.add(task)
+
+    def note_stand_in(self, parent: str, stand_in: str, turn: str) -> None:
+        """Note a handler's call of an actor."""
+        if parent:
+            self._parents.setdefault(stand_in, {})[parent] = None
+        self.stand_ins.setdefault(turn, {})[stand_in] = None
 
     def event(self, world: "World", peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Follow tasks, leaders and disks."""

@@ -1,11 +1,19 @@
 """What the disks of a simulated mesh hold of its partitions, read without asking any core."""
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 
 import msgspec
 
-from protocols.partitions.layout import PEER_SPACE, REPLICA_PREFIX, ReplicaRecord, decode_stored
+from protocols.partitions.layout import (
+    PEER_SPACE,
+    REPLICA_PREFIX,
+    ReplicaRecord,
+    RowChanges,
+    decode_stored,
+    entry_decoder,
+)
 from protocols.partitions.routes import peer_of
+from protocols.partitions.store import ChangeRows, Write
 from protocols.raft.configuration import Configuration
 from protocols.raft.storage import Entry
 from protocols.tasks.records import KeptTask
@@ -72,6 +80,20 @@ def committed_heads(peers: Iterable[SimulatedPeer], task: str) -> list[KeptTask]
     key = tables.prefix_of(task) + tables.HEAD
     heads = (each.rows.get(key) for peer in peers for each in replicas_in(image_of(peer)))
     return [tables.head_decoder.decode(head).task for head in heads if head]
+
+
+def logged_heads(write: Write) -> Iterator[KeptTask]:
+    """Yield the tasks, without their steps, in the log entries that a write stores."""
+    rows = (
+        row for each in write.operations if isinstance(each, ChangeRows) for row in each.changes
+    )
+    # Only the keys of a log, which are big-endian indexes, begin with NUL.
+    entries = (decode_stored(r.value, Entry) for r in rows if r.key.startswith(b"\0") and r.value)
+    for content in (entry_decoder.decode(entry.data) for entry in entries if entry.data):
+        for row in content.changes if isinstance(content, RowChanges) else ():
+            is_head = row.key.partition(b"\0")[2] == tables.HEAD
+            if is_head and row.value and row.key.startswith(tables.TASKS):
+                yield tables.head_decoder.decode(row.value).task
 
 
 def has_committed_undo(peers: Iterable[SimulatedPeer], task: str) -> bool:

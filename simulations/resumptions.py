@@ -64,7 +64,7 @@ class UntoldResumptions:
 
     def _went_on(self, world: "World", peer: "SimulatedPeer", task: str) -> None:
         del self._stopped[task]
-        _, *ancestors = world.promises.lineage(task)
+        _, *ancestors = world.promises.lineage(task, across_actors=True)
         if sum(self._uncertain[each] for each in ancestors) > self._inferred[task]:
             self._inferred[task] += 1
             world.coverage["a redrive of unknown outcome resumes a child"] += 1

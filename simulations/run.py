@@ -22,6 +22,7 @@ from simulations.adversaries import ADVERSARIES
 from simulations.agents import HostedSkill
 from simulations.checkers.accepted import AcceptedTasksEnd
 from simulations.checkers.acknowledged import AcknowledgedResultsCount
+from simulations.checkers.actor_rows import NoActorRowsAreLeft
 from simulations.checkers.agents import AgentsAreHeeded
 from simulations.checkers.answers import RequestsAreAnswered
 from simulations.checkers.archive import RunsAreArchivedOnce
@@ -36,6 +37,7 @@ from simulations.checkers.board import (
 )
 from simulations.checkers.children import ChildrenFollow
 from simulations.checkers.claims import ClaimsAreHonoured
+from simulations.checkers.counters import CountersAreLinearisable
 from simulations.checkers.cut_links import WorkPassesCutLinks, has_only_lasting_cuts
 from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons, NoLateStarts
 from simulations.checkers.keys import OneKeyOneTask
@@ -52,8 +54,10 @@ from simulations.checkers.replication import CopiesAreReal, PartitionsServeTasks
 from simulations.checkers.results import ResultsAreRight
 from simulations.checkers.revoked import RevokedStayOut
 from simulations.checkers.slots import OneWinnerPerSlot
+from simulations.checkers.turns import TurnsEndByTheRules
 from simulations.checkers.voting import voting_checkers
 from simulations.checkers.workflows import WorkflowsGoOn
+from simulations.clients.actors import ActorClients
 from simulations.clients.agents import AgentClients, AgentLoad
 from simulations.clients.archivers import Archivers
 from simulations.clients.blobs import BlobClients
@@ -178,6 +182,7 @@ def _can_fail(plan: Plan) -> bool:
     sick = plan.scenario.behaviour
     harm = sick.failing or sick.hanging or sick.crashing or sick.garbled or sick.slow
     harm = harm or plan.scenario.agents.poison or plan.scenario.runs.is_any
+    harm = harm or plan.scenario.actors.is_any
     is_slow = any(isinstance(fault, Slow) for fault in plan.faults)
     return bool(harm or plan.scenario.liars or not _is_peaceful(plan) or is_slow)
 
@@ -210,10 +215,13 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         ClaimsAreHonoured(),
         AcknowledgedResultsCount(),
         EndsHaveReasons(_can_fail(plan)),
+        TurnsEndByTheRules(),
         NoLateStarts(),
         CancelledStaysCancelled(),
         ChildrenFollow(plan.settings.tasks.claim_ns),
         WorkflowsGoOn(),
+        CountersAreLinearisable(),
+        NoActorRowsAreLeft(),
         RequestsAreAnswered(),
         WorkPassesCutLinks(has_only_lasting_cuts(plan)),
         LossesAreSeenAtOnce(_holds_nobody_up(plan) and not liars),
@@ -282,6 +290,12 @@ class Run:
         self.runners = RunClients(
             scenario.runs, callers, random.Random(f"{scenario.name} {plan.seed} runs")
         )
+        self.actors = ActorClients(
+            scenario.actors,
+            callers,
+            self.runners,
+            random.Random(f"{scenario.name} {plan.seed} actors"),
+        )
         self.people = People(scenario.people, random.Random(f"{scenario.name} {plan.seed} people"))
         self.home_clients = HomeClients(
             scenario.homes, callers, random.Random(f"{scenario.name} {plan.seed} homes")
@@ -302,7 +316,7 @@ class Run:
         self.voters = VotingClients(
             scenario.voting, random.Random(f"{scenario.name} {plan.seed} voting")
         )
-        self._handlers = Handlers(scenario.runs, bool(scenario.homes.clients))
+        self._handlers = Handlers(scenario)
         honest = scenario.peers - len(scenario.liars)
         self.world = World(
             plan.seed,
@@ -320,6 +334,7 @@ class Run:
                 callers,
                 *checkers_of(plan),
                 self.runners,
+                self.actors,
                 self.people,
                 self.injector,
             ),
@@ -361,6 +376,7 @@ class Run:
         self.writers.begin(world, duration_ns)
         self.blobs.begin(world, duration_ns)
         self.runners.begin(world, duration_ns)
+        self.actors.begin(world, duration_ns)
         self.people.begin(world, duration_ns)
         self.home_clients.begin(world, duration_ns)
         self.queries.begin(world, duration_ns)
@@ -378,6 +394,10 @@ class Run:
             left_ns = 0
         world.run(max(QUIET_NS, left_ns))
         if self._is_busy():  # with the tasks of a partition that had no leader at first
+            self._serve()
+            world.run(QUIET_NS)
+        if scenario.actors.is_any:
+            self.actors.audit(world)
             self._serve()
             world.run(QUIET_NS)
         self._ask_for_untold_ends()

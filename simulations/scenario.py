@@ -10,6 +10,7 @@ from mesh.core.settings import CoreSettings
 from mesh.local.texts import parse_toml, read_at_most
 from protocols.partitions.parameters import PARTITIONS_LIMIT
 from simulations.agents import Behaviour
+from simulations.clients.actors import ActorLoad
 from simulations.clients.agents import AgentLoad
 from simulations.clients.archivers import ArchiveLoad
 from simulations.clients.blobs import BlobLoad
@@ -171,6 +172,7 @@ class Scenario(
     load: Load = Load()
     agents: AgentLoad = AgentLoad()
     runs: RunLoad = RunLoad()
+    actors: ActorLoad = ActorLoad()
     people: PeopleLoad = PeopleLoad()
     homes: HomeLoad = HomeLoad()
     queries: QueryLoad = QueryLoad()

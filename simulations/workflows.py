@@ -63,7 +63,8 @@ class Workflows:
 
     def may_have_gone_on(self, world: "World", task: str) -> bool:
         """Whether a task may have been redriven, resumed by a redrive, or called once more."""
-        return any(each in self._reopened for each in world.promises.lineage(task))
+        lineage = world.promises.lineage(task, across_actors=True)
+        return any(each in self._reopened for each in lineage)
 
     def is_undoing(self, world: "World", task: str, at: "SimulatedPeer | None" = None) -> bool:
         """Whether any peer, or the given one, shows that a workflow ends after its undo steps."""

@@ -55,6 +55,7 @@ from simulations.peer import SimulatedPeer
 from simulations.promises import Promises
 from simulations.resumptions import UntoldResumptions
 from simulations.trace import FrameStrayed, Kind, TraceEntry, Tracer
+from simulations.turns import Turns
 from simulations.workflows import Workflows
 
 STRETCH_NS = 10 * SECOND_NS
@@ -147,9 +148,10 @@ class World:
         self.settings = settings or CoreSettings()
         self.layout = layout or Layout()
         self.workflows = Workflows()
+        self.turns = Turns()
         self.promises = Promises(self.layout.count)
         self.deletions = Deletions()
-        observers = (self.promises, self.workflows, self.deletions, UntoldResumptions())
+        observers = (self.turns, self.promises, self.workflows, self.deletions, UntoldResumptions())
         every: tuple[Checker, ...] = (*observers, *checkers)
         for checker in every:
             self.listen(checker)

@@ -32,6 +32,7 @@ from simulations.checkers.nothing_left import CoresHoldTheirInvariants, NothingI
 from simulations.checkers.ordered_log import LogIsLinearisable, OneLog
 from simulations.checkers.panels import PanelsAreDrawn
 from simulations.checkers.slots import OneWinnerPerSlot
+from simulations.checkers.turns import TurnsEndByTheRules
 from simulations.models.certificates import Electorate
 from simulations.observations import CancelAsked, PeerStarted
 from simulations.peer import SimulatedPeer
@@ -78,6 +79,7 @@ class Invariants:
             ClaimsAreHonoured(),
             AcknowledgedResultsCount(),
             EndsHaveReasons(can_fail=True),
+            TurnsEndByTheRules(),
             CancelledStaysCancelled(),
             ChildrenFollow(),
             RequestsAreAnswered(),

@@ -152,7 +152,7 @@ class AcceptedTasksEnd:
         if state == DONE:
             return False
         # A leader may crash before it says which children a redrive has resumed.
-        _, *above = world.promises.lineage(task)
+        _, *above = world.promises.lineage(task, across_actors=True)
         reopenings = self._resumptions[task] + sum(self._redrives[each] for each in above)
         if task in self._redrivable and state in (DEAD, FAILED):
             reopenings += self._redrives[task]

@@ -14,7 +14,6 @@ import msgspec
 
 from protocols.machine import SECOND_NS, Instant
 from protocols.tasks.events import ChildrenAccepted, SubmissionRefused, TasksAccepted
-from protocols.tasks.ids import keyed_id
 from simulations.observations import Asked, JobHanded, PeerStopped, RequestRefused
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World
@@ -84,4 +83,4 @@ class RequestsAreAnswered:
 def _keyed_tasks(world: World, request: int) -> list[str]:
     """Return the ids of the tasks of a request that have keys."""
     specs = world.requests.get(request, ())
-    return [keyed_id(spec.space, spec.key) for spec in specs if spec.key]
+    return [world.turns.keyed_id(spec) for spec in specs if spec.key]

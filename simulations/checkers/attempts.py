@@ -4,19 +4,17 @@ Invariants:
     one-peer-an-attempt: no two peers get the same attempt.
     one-run-an-attempt: a process hands an attempt to its agents once.
     earned-result: a task is done only by a peer whose own handler ended it well, or by people where
-        it is put to them.
+        it is put to them. A call of an actor may take its result from a turn that earned it.
 """
 
 import msgspec
 
 from protocols.partitions.events import LeadershipStarted
-from protocols.tasks.bounds import UNUSED
 from protocols.tasks.events import AttemptsStarted, QuestionOpened, TasksSettled
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.task import CANCELLED
 from simulations.observations import JobFinished, JobHanded
 from simulations.peer import SimulatedPeer
-from simulations.replica_disks import committed_heads
 from simulations.world import Violation, World
 
 
@@ -120,10 +118,14 @@ class ResultsAreEarned:
     def _check(self, world: World, peer: SimulatedPeer, task: str, producer: bytes) -> None:
         if not producer and any(view.is_cached for _, view in world.views(task)):
             return
-        if task not in self._latest and any(t in world.promises.shared for t, _ in self._finished):
+        if task in world.turns.calls:
+            turns = () if producer else world.turns.answerers(task)
+            if any((turn, each.peer) in self._finished for turn in turns for each in world.peers):
+                return
+        elif task not in self._latest and any(
+            t in world.promises.shared for t, _ in self._finished
+        ):
             return  # It stands in for a keyed child; see `keys.py`.
-        if not producer and self._shares_earned_result(world, task):
-            return
         key = (task, producer)
         attempt = self._finished.get(key, self._handed_to_liars.get(key))
         if attempt is None:
@@ -133,15 +135,6 @@ class ResultsAreEarned:
             self._told[task] = None
             if attempt < self._latest[task]:
                 world.coverage["a late result counts"] += 1
-
-    def _shares_earned_result(self, world: World, task: str) -> bool:
-        """Return whether a call of an actor was handled by a turn whose handler has returned."""
-        for head in committed_heads(world.peers, task):
-            turn = head.envelope.stands_for or (head.account or UNUSED).turn.joined
-            is_earned = any((turn, each.peer) in self._finished for each in world.peers)
-            if turn and (is_earned or self._shares_earned_result(world, turn)):
-                return True
-        return False
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""

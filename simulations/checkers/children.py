@@ -228,10 +228,13 @@ class ChildrenFollow:
                 # A leader that crashed right after a commit has not told whose child it accepted.
                 if view.parent and not each.parents:
                     self._link(view.parent, name)
-                for parent in each.parents if view.stands_for else ():
+                is_shared = view.stands_for and name not in world.turns.calls
+                for parent in each.parents if is_shared else ():
                     self._link(parent, view.stands_for)
-        is_asked = any(each.redriven_at for each in self._above(task))
-        if not is_asked and kept.parents and not world.promises.may_repeat(task):
+        above = (*self._lineage(task), *world.promises.lineage(task, across_actors=True))
+        is_asked = any(self._of(name).redriven_at for name in above)
+        has_caller = kept.parents or task in world.promises.stand_ins
+        if not is_asked and has_caller and not world.promises.may_repeat(task):
             raise Violation(f"resumed-by-redrive: {task} goes on, and nothing above was redriven")
         kept.state, kept.spent, kept.is_cancelled, kept.is_resumed = "", 0, False, True
 
@@ -327,6 +330,10 @@ class ChildrenFollow:
             kept.is_cancelled = True
         # A redrive that finishes the undo steps of a stopped child ends it in the same way again.
         is_again = kept.before[0] == CANCELLED and world.workflows.was_undone(settled)
+        # Why a turn was cancelled is for `turns.py` to judge, and its stand-ins end as it does.
+        call = world.turns.calls.get(task)
+        if state == CANCELLED and call and (not call.stands_for or world.turns.explains(settled)):
+            kept.is_cancelled = True
         if state == CANCELLED and not (kept.is_cancelled or is_again):
             # What its parent's attempt ended with is told right after.
             world.after(MILLISECOND_NS, partial(self._had_reason, world, task, kept))

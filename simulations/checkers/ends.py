@@ -29,7 +29,7 @@ from protocols.tasks.events import (
     TasksResumed,
     TasksSettled,
 )
-from protocols.tasks.ids import LOCAL, keyed_id
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNDECIDED
 from simulations.clock import SKEW_MOST_NS
 from simulations.observations import Asked, CancelAsked, JobHanded, RedriveAsked, RequestRefused
@@ -55,7 +55,7 @@ class EndsHaveReasons:
         self._asked_at: dict[int, Instant] = {}
         """When each request was made that may have had an effect."""
         self._requests: dict[str, list[int]] = {}
-        """By key. A request that was never answered may have started the task's deadline."""
+        """By keyed task. A request that was never answered may have started its deadline."""
         self._asked: dict[str, tuple[TaskSpec, Instant]] = {}
         """What was accepted, and when it was first asked for."""
         self._due: dict[str, Instant] = {}
@@ -74,7 +74,8 @@ class EndsHaveReasons:
                 self._asked_at[event.request] = world.now
                 for spec in world.requests[event.request]:
                     if spec.key:
-                        self._requests.setdefault(spec.key, []).append(event.request)
+                        task = world.turns.keyed_id(spec)
+                        self._requests.setdefault(task, []).append(event.request)
             case SubmissionRefused() | RequestRefused() if event.kind != "Unconfirmed":
                 self._asked_at.pop(event.request, None)
             case TasksAccepted() | ChildrenAccepted() if event.request:
@@ -93,7 +94,8 @@ class EndsHaveReasons:
             if task in self._asked or (spec.parent and isinstance(event, ChildrenAccepted)):
                 continue
             # The leader's clock begins when it is asked, and it answers after the commit.
-            requests = self._requests.get(spec.key, [event.request])
+            keyed = spec.key and world.turns.keyed_id(spec)
+            requests = self._requests.get(keyed, [event.request])
             asked_at = min(self._asked_at.get(each, world.now) for each in requests)
             self._asked[task] = (spec, asked_at)
             if task in world.promises.shared and (
@@ -161,6 +163,8 @@ class EndsHaveReasons:
             late_ns = world.now - self._due[task]
             raise Violation(f"deadline-kept: {task} ends {late_ns} ns after its deadline")
         self._due.pop(task, None)
+        if world.turns.explains(settled):
+            return
         if state == "expired":
             early_ns = _early_ns(world, task, spec, asked_at)
             earliest = asked_at + spec.deadline_ms * MILLISECOND_NS - early_ns
@@ -222,7 +226,7 @@ class NoLateStarts:
                 # The key may make a new task, if the one before it was lost or forgotten.
                 for spec in world.requests[event.request]:
                     if spec.key:
-                        self._accepted.pop(keyed_id(spec.space, spec.key), None)
+                        self._accepted.pop(world.turns.keyed_id(spec), None)
             case TasksAccepted() | ChildrenAccepted() if event.request:
                 for task, spec in zip(event.tasks, world.requests[event.request], strict=True):
                     if spec.deadline_ms and not spec.parent:
@@ -297,7 +301,7 @@ class CancelledStaysCancelled:
     def _check(self, world: World, task: str, state: str) -> None:
         # The end that a task had before a redrive may be told late.
         is_earlier = state in (DEAD, FAILED) and world.workflows.may_have_gone_on(world, task)
-        _, *above = world.promises.lineage(task)
+        _, *above = world.promises.lineage(task, across_actors=True)
         is_resumed = any(world.workflows.may_have_gone_on(world, each) for each in above)
         if not (is_earlier or is_resumed or world.promises.may_repeat(task)):
             raise Violation(f"cancelled-stays: {task} is {state} after all")

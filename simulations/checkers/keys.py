@@ -1,5 +1,7 @@
 """One idempotency key names one task, wherever and however often it is submitted.
 
+The key of a call of an actor is scoped to that actor.
+
 The other checkers know a task by its id alone, so they notice two tasks under one id.
 
 Invariants:
@@ -50,9 +52,11 @@ class OneKeyOneTask:
         for index, (task, spec) in enumerate(zip(tasks, world.requests[request], strict=True)):
             if spec.parent:
                 continue  # A later attempt is given the same child.
-            if spec.key:
-                self._named(spec.key, task, peer)
-            name = spec.key or (request, index)
+            address = world.turns.address_of(spec) if spec.key else None
+            key = spec.key if address is None else f"{spec.key} of {tuple(address)}"
+            if key:
+                self._named(key, task, peer)
+            name = key or (request, index)
             if self._name_of.setdefault(task, name) != name:
                 raise Violation(f"one-key-one-task: {task} is given twice by {peer.name}")
 

@@ -46,7 +46,7 @@ from simulations.world import Violation, World
 
 EXPECTED = (
     "ConnectionError", "NoRetry", "StepFailed", "Unanswered", "OutcomeUnknown", "TaskFailed",
-    "Refused", "Cancelled",
+    "Refused", "Cancelled", "BudgetExceeded",
 )  # fmt: skip
 """The errors that the handlers of runs raise themselves, or get from their context."""
 

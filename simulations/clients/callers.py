@@ -28,7 +28,6 @@ from protocols.tasks.events import (
     TasksAttached,
     TasksSettled,
 )
-from protocols.tasks.ids import keyed_id
 from simulations.observations import PeerStopped, RequestRefused
 from simulations.peer import SimulatedPeer
 from simulations.promises import is_drawn
@@ -107,13 +106,13 @@ class Callers:
         submission = _Submission(specs, manner, then, peer)
         self._open[submission] = None
         if specs[0].key:
-            self._await(submission, [keyed_id(spec.space, spec.key) for spec in specs])
+            self._await(submission, [world.turns.keyed_id(spec) for spec in specs])
         elif manner != "keyless":
-            self._draw_keys(submission, peer.core.tasks.hint(self._rng.getrandbits(16)))
+            self._draw_keys(world, submission, peer.core.tasks.hint(self._rng.getrandbits(16)))
         self._look_later(world)
         self._send(world, submission)
 
-    def _draw_keys(self, submission: _Submission, hint: str) -> None:
+    def _draw_keys(self, world: World, submission: _Submission, hint: str) -> None:
         """Give the tasks new keys. Half of all submissions number them, as the clients do."""
         drawn = self._rng.getrandbits(64)
         series = f"{drawn:x}{NUMBER_MARK if drawn & 1 else '-'}"
@@ -121,7 +120,7 @@ class Callers:
             msgspec.structs.replace(spec, key=f"{series}{number}{DRAWN_MARK}{hint}")
             for number, spec in enumerate(submission.specs)
         )
-        self._await(submission, [keyed_id(spec.space, spec.key) for spec in specs])
+        self._await(submission, [world.turns.keyed_id(spec) for spec in specs])
 
     def _await(self, submission: _Submission, tasks: list[str]) -> None:
         submission.open = dict.fromkeys(tasks)
@@ -140,7 +139,7 @@ class Callers:
             return
         specs = submission.specs
         if submission.is_acknowledged:
-            specs = tuple(s for s in specs if keyed_id(s.space, s.key) in submission.open)
+            specs = tuple(s for s in specs if world.turns.keyed_id(s) in submission.open)
         world.coverage["a client submits again"] += bool(homes)
         is_awaited = submission.manner == "awaited"
         command = SubmitTasks(0, specs, bool(homes), homes, is_awaited, submission.is_local)
@@ -243,7 +242,7 @@ class Callers:
             submission.is_connected = False
             if is_drawn(submission.specs[0]) and not submission.is_local and core is not None:
                 submission.is_local = True
-                self._draw_keys(submission, core.tasks.local_hint())
+                self._draw_keys(world, submission, core.tasks.local_hint())
 
     def _ended(self, submission: _Submission, tasks: list[str]) -> None:
         for task in tasks:

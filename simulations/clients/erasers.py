@@ -26,7 +26,6 @@ from protocols.tasks.events import (
     TasksListed,
     TasksSettled,
 )
-from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import EraseWanted
 from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT
 from simulations.clients.callers import Callers
@@ -83,7 +82,7 @@ class Erasers:
             case Asked() if self._load.erased:
                 for spec in world.requests[event.request]:
                     if spec.key and not spec.parent:
-                        self._runs.setdefault(task := keyed_id(spec.space, spec.key), False)
+                        self._runs.setdefault(task := world.turns.keyed_id(spec), False)
                         self._specs.setdefault(task, spec)
             case TasksAccepted() | ChildrenAccepted():
                 self._accepted.update(dict.fromkeys(event.tasks))

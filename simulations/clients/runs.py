@@ -93,14 +93,14 @@ class RunClients:
         self._callers.submit(world, rng.choice(running), (spec,), manner, then)
 
     def _plan_cancel(self, world: World, peer: SimulatedPeer, tasks: tuple[str, ...]) -> None:
-        cancel = partial(self._cancel, world, peer, tasks[0])
+        cancel = partial(self.cancel, world, peer, tasks[0])
         world.after(self._rng.randrange(CANCELLED_WITHIN_NS), cancel)
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Has some of the tasks redriven that may be."""
         assert isinstance(event, TasksSettled), "it hears nothing else"
         rng, load = self._rng, self._load
-        for settled in event.settled if load.is_any else ():
+        for settled in event.settled if load.is_any or world.turns.calls else ():
             end = (settled.task, settled.attempts)
             if end not in self._considered and world.workflows.may_be_redriven(settled):
                 self._considered.add(end)
@@ -108,7 +108,8 @@ class RunClients:
                     delay = rng.randrange(REDRIVEN_WITHIN_NS)
                     world.after(delay, partial(self._redrive, world, settled.task))
 
-    def _cancel(self, world: World, peer: SimulatedPeer, task: str) -> None:
+    def cancel(self, world: World, peer: SimulatedPeer, task: str) -> None:
+        """Cancels a task at this peer, or at another one if it is not running."""
         running = world.homes
         at = peer if peer.is_running else self._rng.choice(running) if running else None
         if at is not None:

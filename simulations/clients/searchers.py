@@ -13,7 +13,6 @@ import msgspec
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import ListTasks
 from protocols.tasks.events import TasksListed, TasksSettled
-from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import Selection
 from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT
 from protocols.tasks.replication.text_rows import SUMMARIES, range_of
@@ -50,7 +49,7 @@ class Searchers:
         match event:
             case Asked() if self._is_indexed:
                 specs = [spec for spec in world.requests[event.request] if spec.skill == SKILL]
-                self._unended.update(keyed_id(spec.space, spec.key) for spec in specs if spec.key)
+                self._unended.update(world.turns.keyed_id(spec) for spec in specs if spec.key)
             case TasksSettled():
                 for task in [end.task for end in event.settled if end.task in self._unended]:
                     self._unended.discard(task)

@@ -16,30 +16,34 @@ from mesh.local.messages import Ask, Cancel, JobEnd, Keep, Part, Recall, Submit
 from mesh.runtime.local_server.connection import InsideLink
 from mesh.testing.agents import HandlerSkill, HostedAgents
 from mesh.testing.executor import HandlerExecutor, Job
-from protocols.machine import SECOND_NS
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.actors import mailboxes
 from protocols.tasks.events import ChildrenAccepted, RunJobs, TasksAccepted
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import NOTE, Noted
 from simulations.agents import Key, Workers
-from simulations.clients.runs import RunLoad
-from simulations.handlers import plain, workflows
+from simulations.handlers import counters, plain, workflows
 from simulations.handlers.attempt import ATTEMPT, Attempt
 from simulations.observations import ChildTold, HandlerRaised
 from simulations.peer import SimulatedPeer
 from simulations.programs import RACED, encoded
+from simulations.scenario import Scenario
 from simulations.world import World
 
 
 class Handlers:
     """The real handlers of one run, which every peer hosts."""
 
-    def __init__(self, load: RunLoad, has_clients: bool) -> None:
+    def __init__(self, scenario: Scenario) -> None:
         """The skills of runs are hosted where there are runs, or clients who call one of them."""
-        self._load = load
+        self._load = load = scenario.runs
+        self._deadlock_ns = scenario.actors.deadlock_ms * MILLISECOND_NS or mailboxes.DEADLOCK_NS
         self._agent = agent = Agent("simulated")
         self._hosted: HostedAgents | None = None
         agent.skill(slots=1, retries=5, timeout=60)(plain.nest)
-        if load.is_any or has_clients:
+        if scenario.actors.is_any:
+            counters.declare(agent)
+        if load.is_any or scenario.homes.clients:
             slots = load.slots
             agent.workflow(slots=slots, retries=3, timeout=20)(workflows.flow)
             agent.workflow(slots=slots, retries=3, timeout=20, strict=True)(workflows.saga)
@@ -67,9 +71,13 @@ class Handlers:
 
     @contextmanager
     def running(self, world: World) -> Iterator[None]:
-        """Suspend workflows as soon as the scenario says, and unwind what is left at the end."""
+        """Shorten waits as the scenario says, and unwind what is left at the end."""
         away_s = self._load.patience_ms / 1000 or scheduler.AWAY_S
-        with patch.object(scheduler, "AWAY_S", away_s), closing(self._agents(world)):
+        with (
+            patch.object(scheduler, "AWAY_S", away_s),
+            patch.object(mailboxes, "DEADLOCK_NS", self._deadlock_ns),
+            closing(self._agents(world)),
+        ):
             yield
 
 
@@ -156,10 +164,12 @@ class _ObservedExecutor(HandlerExecutor):
             return
         generation = (msgspec.msgpack.decode(job.run.state) or (0,))[0]
         for given, spec in zip(event.tasks, specs, strict=True):
-            child = keyed_id(spec.space, spec.key) if spec.key else given
+            # The child of a call of an actor is its stand-in, which is never shared.
+            key = "" if given in self._world.turns.calls else spec.key
+            child = keyed_id(spec.space, key) if key else given
             call = _call(spec.skill, spec.input)
             told = ChildTold(
-                *job.key, generation, spec.place, child, call, spec.fresh, spec.key,
+                *job.key, generation, spec.place, child, call, spec.fresh, key,
                 self._calls[*parent, call], RACED in msgspec.msgpack.decode(spec.input),
                 "" if given == child else given,
             )  # fmt: skip
@@ -167,7 +177,8 @@ class _ObservedExecutor(HandlerExecutor):
 
 
 def _call(skill: str, inputs: msgspec.Raw) -> str:
-    return f"{skill} {msgspec.msgpack.decode(inputs)['index']}"
+    given = msgspec.msgpack.decode(inputs)
+    return f"{skill} {given.get('counter', '')}{given['index']}"
 
 
 def _first_line(text: str) -> str:

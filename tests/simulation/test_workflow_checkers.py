@@ -42,6 +42,7 @@ from simulations.observations import (
     UndoRegistered,
 )
 from simulations.programs import CREW, SAGA, Choose, Step, Stumble, encoded, program_of, state_after
+from simulations.scenario import Scenario
 from simulations.world import Violation, World
 
 ONE, TWO = b"\x01", b"\x02"
@@ -58,7 +59,8 @@ class Task:
         self.world = World(1, 1, checkers=(checker or WorkflowsGoOn(),))
         (self.peer,) = self.world.peers
         self.key = (self.peer.peer, "t")
-        self.peer.skills = Handlers(RunLoad(workflows=1), False).skills(self.world, self.peer)
+        scenario = Scenario(name="one", runs=RunLoad(workflows=1))
+        self.peer.skills = Handlers(scenario).skills(self.world, self.peer)
         self.tell(AgentsTold(), JobHanded(*self.key, 1, skill))
         for attempt in (1, 2, 3):
             self.tell(AttemptBegan(*self.key, attempt, 0, None))

@@ -1,0 +1,124 @@
+"""What several checkers need to know of actors: which tasks are their calls, and who answers them.
+
+Clients are not told which turn a stand-in stands for, or which turn has read a call by steering.
+Both are read from the log entries as they are written, so they are known before any commit, and
+stay known after the tasks have been deleted.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from mesh.core.schemas import compile_schema
+from protocols.errors import Refused
+from protocols.machine import Instant
+from protocols.tasks.actors.addressing import address_of, turn_id
+from protocols.tasks.bounds import UNBOUND, UNUSED, ActorTerms, Address, Turn
+from protocols.tasks.commands import TaskSpec
+from protocols.tasks.events import Settled
+from protocols.tasks.ids import Ids, keyed_id
+from protocols.tasks.records import KeptTask
+from protocols.tasks.skills import KnownSkill
+from simulations.observations import AgentsTold, WriteBegan
+from simulations.replica_disks import logged_heads
+
+if TYPE_CHECKING:
+    from simulations.peer import SimulatedPeer
+    from simulations.world import World
+
+BUSY, INTERRUPTED, DEADLOCK = "ActorBusy", "Interrupted", "ActorDeadlock"
+_UNUSED_IDS = Ids(b"", 0, 0)
+
+
+class ActorCall(msgspec.Struct):
+    """A turn, or the stand-in of one.
+
+    Attributes:
+        may_deadlock: Its caller holds a key, and it has no deadline.
+        readers: The turns that have read it by steering. All but one were lost in failovers.
+        ends: The states in which it was stored as ended.
+    """
+
+    turn: Turn
+    stored_at: Instant
+    key: str
+    stands_for: str
+    retention_ms: int
+    may_deadlock: bool = False
+    readers: dict[str, None] = {}
+    ends: set[str] = set()
+
+
+class Turns:
+    """Hears every event before the checkers do."""
+
+    hears = (AgentsTold, WriteBegan)
+
+    def __init__(self) -> None:
+        self.calls: dict[str, ActorCall] = {}
+        self._versions: set[tuple[str, str]] = set()
+        self._actors: dict[tuple[str, str], ActorTerms] = {}
+        """By skill and version. The version "" is the one that was hosted last."""
+
+    def address_of(self, spec: TaskSpec) -> Address | None:
+        """Return the actor that a call is for, if any."""
+        if (actor := self._actors.get((spec.skill, spec.version))) is not None:
+            with suppress(Refused):
+                return address_of(spec, actor)
+        return None
+
+    def keyed_id(self, spec: TaskSpec) -> str:
+        """Return the id of a task with an idempotency key, which an actor scopes to itself."""
+        if (address := self.address_of(spec)) is None:
+            return keyed_id(spec.space, spec.key)
+        return turn_id(address, spec.key, _UNUSED_IDS)
+
+    def answerers(self, task: str) -> Iterator[str]:
+        """Yield the other turns whose end a call of an actor takes for its own."""
+        if (call := self.calls.get(task)) is not None:
+            yield from call.readers
+            if call.stands_for:
+                yield call.stands_for
+                yield from self.answerers(call.stands_for)
+
+    def explains(self, end: Settled) -> bool:
+        """Return whether an end follows from the rules of actors; see `checkers/turns.py`."""
+        if end.task not in self.calls:
+            return False
+        others = filter(None, map(self.calls.get, self.answerers(end.task)))
+        is_passed_on = any(end.state in each.ends for each in others)
+        return is_passed_on or end.error_kind in (BUSY, INTERRUPTED, DEADLOCK)
+
+    def event(self, world: "World", peer: "SimulatedPeer", event: msgspec.Struct) -> None:
+        """Take note of actors' skills and calls."""
+        if isinstance(event, WriteBegan):
+            for head in logged_heads(event.write) if self._actors else ():
+                self._stored(world, head)
+            return
+        for spec in (skill.spec() for skill in peer.skills):
+            if (spec.name, spec.version) not in self._versions:
+                self._versions.add((spec.name, spec.version))
+                self._actors.pop((spec.name, ""), None)
+                if (actor := KnownSkill(spec, compile_schema).actor) is not None:
+                    self._actors[spec.name, spec.version] = self._actors[spec.name, ""] = actor
+
+    def _stored(self, world: "World", head: KeptTask) -> None:
+        envelope, bounds = head.envelope, head.envelope.bounds or UNBOUND
+        if bounds.turn is None:
+            return
+        new = ActorCall(
+            bounds.turn, world.now, head.accepted.key, envelope.stands_for, envelope.retention_ms
+        )
+        call = self.calls.setdefault(head.accepted.task, new)
+        call.may_deadlock |= bool(bounds.chain) and not envelope.deadline_wall_ns
+        if head.end is not None:
+            call.ends.add(head.end.state)
+        if reader := (head.account or UNUSED).turn.joined:
+            call.readers[reader] = None
+        if envelope.stands_for:
+            world.promises.note_stand_in(envelope.parent, head.accepted.task, envelope.stands_for)
+
+    def finish(self, world: "World") -> None:
+        """Do nothing, because the checkers judge."""
