@@ -163,7 +163,7 @@ class Model:
         context = current_context()
 
         async def model_stream(request: dict[str, Any]) -> AsyncGenerator[str]:  # names the step
-            exchange = await self._prepare(request | http, None, context)
+            exchange = await self._prepare(request | http, None, current_context())
             async with aclosing(self._run(exchange)) as texts:
                 async for text in texts:
                     yield text
