@@ -38,11 +38,12 @@ class Publishing(Spending):
         """Appends an event to a topic, with the arguments and the result of `Client.publish`.
 
         In a workflow this is a step, which publishes once. The retry of a plain skill does not
-        publish an equal event again. During an outage this keeps waiting.
+        publish an equal event again. During an outage this keeps waiting, unless a workflow sets
+        the option ``timeout`` or ``deadline``.
 
         Raises:
             Refused: Nothing was published, for example because the id belongs to a different event
-                (``KeyConflict``).
+                (``KeyConflict``). If `outcome_unknown` is set, it may have been published anyway.
         """
         topic, event = checked_name("topic", topic), event_of(data, key, id)
         refuse_secrets(f"the topic {topic}", f"{key} {id}", [event["data"]])

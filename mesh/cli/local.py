@@ -195,6 +195,7 @@ def _why_none(folder: Any) -> str:
 def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> None:
     import msgspec
 
+    from mesh.cli.topics import await_subscriptions
     from mesh.local.discovery import read_note
     from mesh.runtime.process import converging, launcher
 
@@ -209,6 +210,9 @@ def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> N
     # A revoked peer answers for a moment before it stops.
     statuses = {name: each for name, each in convergence.statuses.items() if name not in revoked}
     convergence = msgspec.structs.replace(convergence, statuses=statuses)
+    for name in statuses if convergence.converged else ():
+        if not await_subscriptions(folder.peer(name)):
+            break
     summary = converging.summary(folder, convergence, seconds)
     if as_json:
         print_json(summary)

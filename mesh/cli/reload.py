@@ -9,6 +9,7 @@ import typer
 
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import FAILED, NO_PEER, TIMED_OUT, USAGE, fail, print_json, say
+from mesh.cli.topics import await_subscriptions
 
 if TYPE_CHECKING:
     from mesh.local.discovery import PeerEntry
@@ -74,6 +75,7 @@ def _round(entries: list["PeerEntry"], file: Path | None, as_json: bool) -> str:
             _say(entry.name, row, as_json)
         if not all(row["replaced"] for row in rows):
             return f"{entry.name} keeps its previous agents; the remaining peers were not reloaded"
+        await_subscriptions(entry)
     return ""
 
 

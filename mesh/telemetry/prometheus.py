@@ -27,6 +27,8 @@ from mesh.telemetry.measures import BOUNDS_S, Gauge, Measures
 
 GATHER_S = 1.0
 ASK_S = 1.0
+TOPICS_S = 5.0
+"""A peer waits four seconds for a partition without a leader, and then lists the other topics."""
 WORK = (
     ("slots", "mesh_slots", "Number of task attempts that the peer's agents can run at once."),
     ("running", "mesh_jobs_running", "Number of task attempts that are running at the peer."),
@@ -68,6 +70,18 @@ PARTITIONS = (
         "Number of the partition's replicas that respond and are up to date; 0 without a leader.",
     ),
     ("term", "mesh_partition_term", "The partition's Raft term, which grows with each election."),
+)
+TOPICS = (
+    ("events", "mesh_topic_events", "Number of events that the topic keeps."),
+    ("bytes", "mesh_topic_bytes", "Bytes of the events that the topic keeps."),
+    ("published", "mesh_topic_published_total", "Number of events published to the topic."),
+)
+SUBSCRIPTIONS = (
+    ("lag", "mesh_subscription_lag", "Number of events that the subscription has yet to handle."),
+    ("in_flight", "mesh_subscription_in_flight", "Number of deliveries that have not ended."),
+    ("done", "mesh_subscription_done_total", "Number of deliveries that succeeded."),
+    ("failed", "mesh_subscription_failed_total", "Number of deliveries that did not succeed."),
+    ("missed", "mesh_subscription_missed_total", "Number of events deleted before their delivery."),
 )
 COUNTERS = (
     ("accepted", "mesh_tasks_accepted", "Number of tasks that the peer accepted as leader.", ""),
@@ -279,6 +293,23 @@ def _states(folder: Path, peers: list[PeerEntry], spent: dict[str, Spent]) -> It
     if members_here:
         asked = members_here[0]
         yield from _partitions(asked.name, ask_partitions([Path(asked.socket)], ASK_S) or [])
+        yield from _topics(asked)
+
+
+def _topics(asked: PeerEntry) -> Iterator[Metric]:
+    """These cover the whole mesh. The label ``peer`` is the peer that was asked."""
+    try:
+        rows = ask(Path(asked.socket), "topics", timeout_s=TOPICS_S)["topics"]
+    except (NoAnswer, QuestionRefused):
+        return
+    for metrics, labels in ((TOPICS, ["topic"]), (SUBSCRIPTIONS, ["topic", "subscription"])):
+        series = {tuple(row[label] for label in labels): row for row in rows if row[labels[-1]]}
+        for key, name, text in metrics:
+            kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
+            family = kind(name, text, labels=["peer", *labels])
+            for values, row in series.items():
+                family.add_metric([asked.name, *values], row[key])
+            yield family
 
 
 def _partitions(asked: str, rows: list[dict[str, Any]]) -> Iterator[Metric]:

@@ -76,7 +76,11 @@ class TopicService:
             asked.topic, tuple(events), continued(asked.traceparent), asked.from_handler,
             asked.may_differ,
         )  # fmt: skip
-        return {"offsets": (await self._ask(asked.topic, request, requests.Published)).offsets}
+        try:
+            return {"offsets": (await self._ask(asked.topic, request, requests.Published)).offsets}
+        except Refused as refused:
+            # Without a time to retry at, the refusal reaches the publisher, who has a time limit.
+            raise Refused(refused.kind, refused.message) from None
 
     async def topics(self, arguments: Any) -> dict[str, Any]:
         """Return a row for each subscription, and for each topic that has none."""
@@ -115,12 +119,14 @@ class TopicService:
         )
 
     async def ready(self, arguments: Any) -> dict[str, Any]:
-        """Answer once the subscriptions of the skills that this peer knows are stored."""
-        declared = self._core.tasks.declared_subscriptions
-        for topic, name in declared:
+        """Answer once the subscriptions that this peer knows are stored, or say why not."""
+        for topic, name in self._core.tasks.declared_subscriptions:
             request = requests.AwaitSubscription(topic, name)
-            await self._ask(topic, request, TopicView, is_write=False)
-        return {"subscriptions": len(declared)}
+            try:
+                await self._ask(topic, request, TopicView, is_write=False)
+            except Refused as refused:
+                return {"problem": f"{name} on {topic}: {refused.message}"}
+        return {"problem": None}
 
     async def _find(self, topic: str) -> list[TopicView]:
         found = await self._ask(topic, requests.ListTopics(topic), TopicList, is_write=False)

@@ -181,6 +181,7 @@ class Deliveries:
         task, spec = ids.next(hint_for(subscription.partition)), TaskSpec("", event.data.copy())
         turn, stands_for = None, ""
         if template.known is not None and (actor := template.known.actor) is not None:
+            spec = TaskSpec("", _inputs_in(spec.input, template.known))
             with suppress(Refused):  # Without a key it becomes a dead letter at the gate.
                 turn = Turn(address_of(spec, actor), expire_ms=actor.expire_ms)
                 stands_for = ids.next(hint_of(turn.address))
@@ -204,6 +205,10 @@ class Deliveries:
             return True  # Its worker checks the input.
         data = task.input if task.accepted_wall == now.wall_ns else self._data_of(task, event)
         inputs = _inputs_in(data, known)
+        if inputs != task.input:
+            task.input = inputs
+            custodian.partitions.change(task.partition).rewrite_input(task.id)
+            custodian.outbox.touch(task)
         if fault := fault_of(known.check_input, inputs) or _fault_of_key(task, known):
             text = (
                 f"the event {event.id!r} of the topic {event.topic!r} does not fit "
@@ -212,10 +217,6 @@ class Deliveries:
             )
             custodian.attempts.stop(task, DEAD, "InvalidInput", text, now)
             return False
-        if inputs != task.input:
-            task.input = inputs
-            custodian.partitions.change(task.partition).rewrite_input(task.id)
-            custodian.outbox.touch(task)
         return True
 
     def _data_of(self, task: Task, event: TopicEvent) -> msgspec.Raw:
@@ -254,7 +255,7 @@ class Deliveries:
 
 
 def _inputs_in(data: msgspec.Raw, known: KnownSkill) -> msgspec.Raw:
-    """Return the fields of an event that a skill takes."""
+    """Return the fields of an event that a skill takes. It could not mask any others."""
     if (names := known.input_names) is None:
         return data
     fields = fields_decoder.decode(data)
