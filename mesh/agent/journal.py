@@ -17,10 +17,21 @@ from typing import TYPE_CHECKING, NoReturn, TypeVar
 import msgspec
 
 from mesh.agent.causes import Causes
+from mesh.agent.deferred_steps import DeferredSteps
 from mesh.agent.event_loop import time_until
 from mesh.agent.history import History, Request
 from mesh.agent.loop_timeouts import LoopTimeouts, canceller
-from mesh.agent.notes import BEGIN, DONE, NOTE, OPEN, SLEEP, UNKNOWN_OUTCOME, WITHDRAW, Noted
+from mesh.agent.notes import (
+    BEGIN,
+    DONE,
+    MEMORY,
+    NOTE,
+    OPEN,
+    SLEEP,
+    UNKNOWN_OUTCOME,
+    WITHDRAW,
+    Noted,
+)
 from mesh.agent.outcome import Cancelled, WorkflowChanged
 from mesh.agent.places import (
     BRANCH,
@@ -127,12 +138,16 @@ class Journal:
         self._cancels: dict[str, Event] = {}
         """Children whose cancel no leader has confirmed yet, by id."""
         self._is_reading = False
+        self._deferred: DeferredSteps | None = None
 
     async def begin(self) -> None:
         """Read the history, and watch the event loop's time limits from here on."""
         # An empty history is read too: the answer shows that no other attempt has taken over, as
         # one has if this peer was frozen while the job was on its way.
-        if self.job.steps:
+        if self.job.workflow is not None and self.job.workflow.memory:
+            self._deferred = DeferredSteps(self.job.workflow.memory)
+            self.chore(self._record_deferred)
+        elif self.job.steps:
             self.history.load(await self.children.recall(self.job))
         self._outer_deadline = self.host.deadline()
         self._timeouts.watch()
@@ -464,7 +479,7 @@ class Journal:
             await self.refused(wait, error)
             raise
         # Beside other branches or tasks, the handler may have been working in the meantime.
-        if kind in (NOTE, BEGIN) and self.scheduler.current is self.scheduler.root:
+        if kind in (NOTE, BEGIN, MEMORY) and self.scheduler.current is self.scheduler.root:
             self.recording_s += self.host.clock() - began
         if not self.has_ended(place):
             self.history.steps[place] = step
@@ -479,6 +494,44 @@ class Journal:
             self.fail(error)
         if error.kind == COMPENSATING:
             await self.scheduler.hang(wait)
+
+    # Deferred memory steps.
+
+    def defer(self, request: Request, body: msgspec.Raw) -> msgspec.Raw | None:
+        """Return the results of a memory step without waiting, or None if that is not possible."""
+        # A second chore announces undo steps, and no write may overtake it.
+        is_first_work = self.scheduler.held == 1 and not self.scheduler.activity
+        if self._deferred is None or not (is_first_work and self.is_alone):
+            return None
+        if (before := self.claim(request)) is not None:
+            return before.value  # The handler has used the same key for the same step.
+        results = self._deferred.defer(request, body)
+        if results is not None:
+            place, kind, label, fingerprint, _ = request
+            step = KeptStep(
+                place=place, kind=kind, label=label, state=DONE, value=results,
+                fingerprint=fingerprint.text,
+            )  # fmt: skip
+            self.history.take((step,))
+        return results
+
+    def take_deferred(self) -> bytes:
+        """Return the steps that go with the result, because the handler has never waited."""
+        if self._deferred is None or self.scheduler.held > 1:
+            return b""
+        deferred, self._deferred = self._deferred, None
+        return deferred.encoded()
+
+    async def _record_deferred(self) -> None:
+        deferred, self._deferred = self._deferred, None
+        if deferred is None:
+            return
+        if not deferred.steps:
+            await self.confirm_attempt()
+        for (place, kind, label, fingerprint, _), body in deferred.steps:
+            step = await self.children.keep(self.job, place, kind, label, body, fingerprint.text)
+            if step.state != DONE:
+                raise Refused(step.error_kind, step.error_message)
 
     # Retries of a function.
 

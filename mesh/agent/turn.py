@@ -13,7 +13,7 @@ import msgspec
 from mesh.agent.fingerprints import Fingerprint
 from mesh.agent.history import Request
 from mesh.agent.journal import Journal
-from mesh.agent.notes import ACQUIRE, DONE, RELEASE, STEER
+from mesh.agent.notes import ACQUIRE, DONE, MEMORY, RELEASE, STEER
 from mesh.agent.places import RACE, below
 from mesh.agent.scheduler import Patience
 from mesh.agent.signature import Signature
@@ -63,6 +63,8 @@ class TurnSteps(NamedTuple):
         Raises:
             Refused: The step failed, and changed nothing.
         """
+        if request.kind == MEMORY and (results := self.journal.defer(request, body)) is not None:
+            return results
         step = await self.journal.kept(request, body, patience, 0)
         if step.state != DONE:
             raise self.journal.blame(Refused(step.error_kind, step.error_message), step.place)

@@ -51,6 +51,7 @@ class WorkflowRun:
         self._is_compensating = False
         self._causes: list[str] = []
         self._objection = ""
+        self._deferred = b""
 
     async def run(self, handler: Handler, function: Callable[..., Any]) -> Any:
         """Run the handler, or its undo steps where these are due."""
@@ -75,6 +76,7 @@ class WorkflowRun:
             if journal.failure is not None and journal.failure is not error:
                 raise journal.failure from None
             raise
+        self._deferred = journal.take_deferred()
         journal.scheduler.let_go()
         await journal.finish_chores()
         if journal.failure is not None:
@@ -141,7 +143,7 @@ class WorkflowRun:
         causes = journal.revived or self._causes
         return WorkflowReport(
             journal.history.warnings, causes, self._objection, self._is_compensating,
-            recording_us=int(journal.recording_s * 1_000_000),
+            recording_us=int(journal.recording_s * 1_000_000), deferred=self._deferred,
         )  # fmt: skip
 
     # Undo steps.

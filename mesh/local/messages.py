@@ -354,11 +354,13 @@ class WorkflowProgress(msgspec.Struct, frozen=True, omit_defaults=True):
             suspended; 0 where it never was.
         parts: how many parts of its stream are stored.
         is_redriven: some steps were made anew, so the order of the history has changed.
+        memory: a snapshot of its actor's memory, if the attempt may defer its memory steps.
     """
 
     seen: int = 0
     parts: int = 0
     is_redriven: bool = False
+    memory: bytes = b""
 
 
 class WorkflowReport(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -372,6 +374,7 @@ class WorkflowReport(msgspec.Struct, frozen=True, omit_defaults=True):
     first_part: int = 0
     parts: msgspec.Raw = NIL
     recording_us: int = 0
+    deferred: bytes = b""
 
 
 class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

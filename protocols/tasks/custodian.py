@@ -156,11 +156,12 @@ class Custodian:
         self.promotion = promotion = Promotion(leaders, store, partitions, self.questions, outbox)
         self._direct = DirectTasks(parameters, catalogue, store, pools, self.backlog, outcomes)
         self.versions = Versions(catalogue, pools, gate, outbox)
+        self.mailboxes = Mailboxes(catalogue, self)
+        turn_steps = TurnSteps(store, partitions, gate, self.mailboxes)
         self.attempts = Attempts(
             parameters, store, partitions, pools, breakers, exclusion, gate, outcomes,
             WorkflowOutcomes(store, outcomes, self.versions, outbox), catalogue, timers, leaders,
-            promotion,
-            outbox,
+            promotion, turn_steps, outbox,
         )  # fmt: skip
         self.reclaiming = Reclaiming(store, catalogue, outbox)
         ids = Ids(me, boot, drawn)
@@ -193,7 +194,6 @@ class Custodian:
         )
         self.channels = Channels(leaders, partitions, outbox)
         self.cleaning = Cleaning(partitions, outbox)
-        self.mailboxes = Mailboxes(catalogue, self)
         self.actor_calls = ActorCalls(self)
         self.leaders = leaders
         self.topics = LedTopics(catalogue, leaders, partitions)
@@ -229,7 +229,7 @@ class Custodian:
             self.claims,
             promotion,
             self.gatekeeper,
-            TurnSteps(partitions, gate, self.mailboxes),
+            turn_steps,
             outbox,
         )
         self.erasure = Erasure(parameters, catalogue, self)

@@ -9,7 +9,7 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.limits import TAG_NAME_LIMIT, TAG_VALUE_LIMIT, TAGS_LIMIT, VALUE_LIMIT
+from mesh.limits import DEFERRED_BYTES, TAG_NAME_LIMIT, TAG_VALUE_LIMIT, TAGS_LIMIT, VALUE_LIMIT
 from mesh.topic_format import TopicEvent
 from protocols.tasks.bounds import Amount, Amounts, Duration
 from protocols.tasks.ids import LOCAL
@@ -66,11 +66,13 @@ class WorkflowProgress(msgspec.Struct, frozen=True, array_like=True):
             dealt with when it was last suspended; 0 where it never was.
         parts: how many parts of its stream the custodian has stored.
         is_redriven: a redrive has reset some steps, so the order of the history has changed.
+        memory: a snapshot of its actor's memory, if the attempt may defer its memory steps.
     """
 
     seen: CountField = 0
     parts: CountField = 0
     is_redriven: bool = False
+    memory: Annotated[bytes, msgspec.Meta(max_length=DEFERRED_BYTES)] = b""
 
 
 class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
@@ -85,6 +87,7 @@ class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
         first_part: the number of the first of `parts`.
         parts: the parts of its stream that the custodian does not have, as an encoded list.
         recording_us: how long the attempt did nothing but wait for its steps to be recorded.
+        deferred: the encoded memory steps that are to be committed with the outcome.
     """
 
     warnings: Annotated[tuple[TextField, ...], msgspec.Meta(max_length=WARNINGS_LIMIT)] = ()
@@ -95,6 +98,7 @@ class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
     first_part: CountField = 0
     parts: msgspec.Raw = NIL
     recording_us: CountField = 0
+    deferred: Annotated[bytes, msgspec.Meta(max_length=DEFERRED_BYTES)] = b""
 
 
 NO_TIME_MS = 1
@@ -226,7 +230,7 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
         size, report = len(self.value) + len(self.error_message), self.workflow
         if report is not None:
             texts = (*report.warnings, *report.causes, report.objection)
-            size += len(report.parts) + sum(map(len, texts))
+            size += len(report.parts) + len(report.deferred) + sum(map(len, texts))
         return size
 
 

@@ -31,6 +31,7 @@ BENCHMARKS = (
     "decisions",
     "workflows",
     "replication",
+    "actors",
     "backlog",
     "batches",
     "large_runs",

@@ -7,12 +7,13 @@ stopping, or as ``cancelled`` when its process was killed for another one.
 """
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any
 
 import msgspec
 import trio
 
-from mesh.limits import DURATION_LIMIT_MS, NotAValue, check_value
+from mesh.limits import DEFERRED_BYTES, DURATION_LIMIT_MS, NotAValue, check_value
 from mesh.local.messages import NIL, JobEnd, LocalJob, Log, Park, Progress, Run, WorkflowProgress
 from mesh.local.sizes import shown
 from mesh.runtime.driver import CommandSink
@@ -172,15 +173,17 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
 
 
 def _report_of(end: JobEnd) -> WorkflowReport | None:
-    """A workflow's report as the core is given it; None where the wire would not take it."""
-    if end.workflow is None or len(end.workflow.parts) > INPUT_LIMIT:
+    """Return a workflow's report for the core, or only its steps if the wire would refuse it."""
+    if end.workflow is None:
         return None
-    try:
-        check_value(end.workflow.parts)
-        encoded = msgspec.msgpack.encode(msgspec.structs.astuple(end.workflow))
-        return msgspec.msgpack.decode(encoded, type=WorkflowReport)
-    except (NotAValue, msgspec.MsgspecError):
-        return None
+    if len(end.workflow.parts) <= INPUT_LIMIT:
+        with suppress(NotAValue, msgspec.MsgspecError):
+            check_value(end.workflow.parts)
+            encoded = msgspec.msgpack.encode(msgspec.structs.astuple(end.workflow))
+            return msgspec.msgpack.decode(encoded, type=WorkflowReport)
+    # A result must not count without its steps. If they are cut here, the leader rejects it.
+    deferred = end.workflow.deferred[:DEFERRED_BYTES]
+    return WorkflowReport(deferred=deferred) if deferred else None
 
 
 def stop_status(reason: str) -> str:

@@ -27,6 +27,8 @@ ITEMS_LIMIT = 10_000
 """How many items and names one step may read or append."""
 SCANNED_ITEMS = 32
 """A list is read in pages of this many items, so that large items reach `READ_BYTES` early."""
+SNAPSHOT_NAMES, SNAPSHOT_VALUE_BYTES = 16, 1024
+"""A memory with at most this many names is sent with each turn, with the values up to this size."""
 READS = ("get", "length", "range", "names")
 INVALID = "InvalidMemory"
 
@@ -135,6 +137,25 @@ class Memory:
             found |= {k.removeprefix(table).decode(): _entry_decoder.decode(v) for k, v in page}
             key, count = page[-1][0] + b"\0", count - len(page)
         return found
+
+    def snapshot(self) -> bytes:
+        """Return all names with their small values or their lengths, unless there are too many."""
+        rows = (
+            self._rows.first(self._key(b"n", ""), SNAPSHOT_NAMES + 1) if self._actor.memory else []
+        )
+        if len(rows) > SNAPSHOT_NAMES:
+            return b""
+        found: dict[str, bytes | int | None] = {}
+        for key, value in rows:
+            name, entry = (
+                key.removeprefix(self._key(b"n", "")).decode(),
+                _entry_decoder.decode(value),
+            )
+            is_small = not entry.list and entry.size <= SNAPSHOT_VALUE_BYTES
+            found[name] = (
+                self._rows.get(self._key(b"v", name)) if is_small else entry.length or None
+            )
+        return encode(found)
 
     def _entry(self, name: str) -> Entry:
         """Return the entry of a name. Its size is 0 if the name is not in use."""

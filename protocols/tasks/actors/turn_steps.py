@@ -4,9 +4,12 @@ A step's effect and its record are one commit, so the effect happens exactly onc
 cannot be carried out is recorded as failed, so that a replay sees the same error.
 """
 
+from typing import Annotated
+
 import msgspec
 from msgspec.structs import replace
 
+from mesh.limits import DEFERRED_STEPS
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.actors.mailboxes import Mailboxes, turn_in
@@ -15,17 +18,24 @@ from protocols.tasks.messages import ACQUIRE, DONE, MEMORY, OPEN, RELEASE, Opera
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.records import KeptStep
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.state.steps import busy
+from protocols.tasks.replication.tables import UNREADABLE
+from protocols.tasks.state.steps import body_of, busy, steps_of
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import FAILED, Task
 from protocols.wire import encode
+
+_deferred = msgspec.msgpack.Decoder(Annotated[list[Step], msgspec.Meta(max_length=DEFERRED_STEPS)])
 
 
 class TurnSteps:
     """Carries out the steps of one custodian's turns."""
 
-    def __init__(self, partitions: LedPartitions, gate: Gate, mailboxes: Mailboxes) -> None:
+    def __init__(
+        self, store: TaskStore, partitions: LedPartitions, gate: Gate, mailboxes: Mailboxes
+    ) -> None:
         self._partitions = partitions
         self._gate = gate
+        self._store = store
         self._mailboxes = mailboxes
 
     def carry_out(self, task: Task, step: Step, operations: Operations, now: Now) -> KeptStep:
@@ -58,6 +68,31 @@ class TurnSteps:
         except Refused as error:
             return replace(kept, state=FAILED, error_kind=error.kind, error_message=error.message)
         return replace(kept, value=msgspec.Raw(encode(value)))
+
+    def snapshot(self, task: Task) -> bytes:
+        """Return the memory from which a new attempt may defer its steps, or no bytes."""
+        if not task.turn.holds_key or task.steps is not None or not task.envelope.is_workflow:
+            return b""
+        actors = self._partitions.by_number[task.partition].actors
+        return Memory(actors, self._mailboxes.actor_of(task)).snapshot()
+
+    def commit_deferred(self, task: Task, encoded: bytes, now: Now) -> str:
+        """Carry out and record the steps that came with an outcome. Return what failed, or ""."""
+        steps = task.steps = steps_of(task)
+        before = steps.size
+        try:
+            for step in _deferred.decode(encoded):
+                operations = body_of(step)
+                if not isinstance(operations, tuple) or step.place in steps.by_place:
+                    return "only new memory steps can be deferred"
+                steps.put(kept := self.carry_out(task, step, operations, now))
+                if kept.state != DONE:
+                    return kept.error_message
+        except (Refused, ValueError, *UNREADABLE) as error:
+            return str(error)
+        finally:
+            self._store.steps_bytes += steps.size - before
+        return ""
 
     def _apply(self, task: Task, operations: Operations, now: Now) -> list[object]:
         reads = [operation.verb in READS for operation in operations]

@@ -12,6 +12,7 @@ import msgspec
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import CompletionObserved
+from protocols.tasks.actors.turn_steps import TurnSteps
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
@@ -102,6 +103,7 @@ class Attempts:
         timers: Timers,
         leaders: Leaders,
         promotion: Promotion,
+        turn_steps: TurnSteps,
         outbox: CustodianOutbox,
     ) -> None:
         self._parameters = parameters
@@ -116,6 +118,7 @@ class Attempts:
         self._catalogue = catalogue
         self._leaders = leaders
         self._promotion = promotion
+        self._turn_steps = turn_steps
         self._outbox = outbox
         self._suspected: dict[bytes, None] = {}
         """Peers with attempts in flight that gossip suspects, and that have been silent since."""
@@ -166,12 +169,14 @@ class Attempts:
             self._store.take_off(peer, task)
             keys.append(JobKey(task.id, number))
             job_size = task.size + JOB_BYTES + len(task.envelope.tracestate)
+            memory = b"" if task.envelope.bounds is None else self._turn_steps.snapshot(task)
+            job_size += len(memory)
             if number > 1:
                 job_size += self._begin_again(task, now)
             if jobs and size + job_size > MESSAGE_BYTES:
                 outbox.send(peer, Assign(shown, pool.skill, pool.version, tuple(jobs)))
                 jobs, size = [], 0
-            jobs.append(job_of(task, attempt, wall, self._term_of(task)))
+            jobs.append(job_of(task, attempt, wall, self._term_of(task), memory))
             size += job_size
         pool.running += len(tasks)
         pool.seat(slots, tasks)
@@ -436,6 +441,9 @@ class Attempts:
     def _decide(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
         pool = task.pool
         self._dirty[pool] = None
+        deferred = b"" if outcome.workflow is None else outcome.workflow.deferred
+        if deferred and (failure := self._turn_steps.commit_deferred(task, deferred, now)):
+            outcome = Outcome(task.id, attempt.number, "rejected", NIL, 0, "InvalidStep", failure)
         if outcome.error_message and task.steps is not None:
             message = redacted(outcome.error_message, task, self._store.tasks, self._catalogue)
             outcome = msgspec.structs.replace(outcome, error_message=message)
@@ -471,6 +479,8 @@ class Attempts:
     def _late(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
         """Accept the result of an attempt that was given up, if it is valid."""
         pool = task.pool
+        if outcome.workflow is not None and outcome.workflow.deferred:
+            return  # Only the current attempt may change an actor's memory.
         if self._fault(pool, outcome) is not None:
             return
         self._dirty[pool] = None
@@ -702,7 +712,7 @@ def _delays_undo_steps(task: Task, attempt: Attempt) -> bool:
     return attempt.started_wall < steps[UNDO].ended_wall_ns and not any(map(is_undo, steps))
 
 
-def job_of(task: Task, attempt: Attempt, wall: int, term: int) -> Job:
+def job_of(task: Task, attempt: Attempt, wall: int, term: int, memory: bytes = b"") -> Job:
     """Return the job for an attempt, with the time that remains until its deadline."""
     envelope = task.envelope
     deadline_ms = 0
@@ -711,7 +721,7 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int) -> Job:
     steps, progress = task.steps, None
     if envelope.is_workflow:
         seen, parts = (0, 0) if steps is None else (steps.status.seen, len(steps.parts))
-        progress = WorkflowProgress(seen, parts, task.redriven_wall > 0)
+        progress = WorkflowProgress(seen, parts, task.redriven_wall > 0, memory)
     return Job(
         task.id, term, attempt.number, task.input,
         envelope.timeout_ms, deadline_ms,

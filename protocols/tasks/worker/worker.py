@@ -464,7 +464,7 @@ class Worker:
             if outcome.status == RETURNED:
                 returned[job] = None
                 continue
-            outcome = fit_to_send(job, outcome)
+            outcome = fit_to_send(outcome)
             entry = sums.setdefault(job.hosted, [0, 0])
             entry[0] += 1
             entry[1] += outcome.elapsed_us
@@ -675,22 +675,29 @@ def run_of(held: HeldJob, now: int) -> RunJob:
     )  # fmt: skip
 
 
-def fit_to_send(job: HeldJob, outcome: Outcome) -> Outcome:
+def fit_to_send(outcome: Outcome) -> Outcome:
     """Return an outcome that can be sent, replacing an oversized or invalid value by an error."""
     if len(outcome.value) > INPUT_LIMIT:
         text = (
             f"a result of {len(outcome.value)} bytes is over the limit of {INPUT_LIMIT} bytes: "
             "store it as a blob, and return the reference"
         )
-        return outcome_without_value(job, "rejected", "TooLarge", text)
+        return _rejected(outcome, "TooLarge", text)
     try:
         check_value(outcome.value)
     except NotAValue as error:
-        return outcome_without_value(job, "rejected", "InvalidOutput", str(error))
+        return _rejected(outcome, "InvalidOutput", str(error))
     if not len(outcome.value):
         # An empty value would corrupt the message that contains it.
         return msgspec.structs.replace(outcome, value=NIL)
     return outcome
+
+
+def _rejected(outcome: Outcome, kind: str, message: str) -> Outcome:
+    """Replace an outcome's value by an error. Its report may hold steps, and is kept."""
+    return msgspec.structs.replace(
+        outcome, status="rejected", value=NIL, error_kind=kind, error_message=message
+    )
 
 
 def outcome_without_value(job: HeldJob, status: str, kind: str, message: str) -> Outcome:
