@@ -36,6 +36,8 @@ class Reply:
     headers: dict = field(default_factory=dict)
     breaks_after: int | None = None
     """A stream's connection is closed after so many words."""
+    pause: "Hold | None" = None
+    """A stream waits for this after its words."""
     raw: dict | list | None = None
     """Sent as it is: a body, or the events of a stream as data or as text."""
 
@@ -209,6 +211,9 @@ class _Handler(BaseHTTPRequestHandler):
         delta(role="assistant")
         for word in words[: reply.breaks_after]:
             delta(content=word)
+        if reply.pause is not None:
+            reply.pause.arrived.set()
+            reply.pause.ended.wait(PATIENCE_S)
         if reply.breaks_after is not None:
             return
         for number, call in enumerate(calls):

@@ -11,8 +11,8 @@ program has imported it.
 
 import math
 import sys
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
+from contextlib import aclosing, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import cache, lru_cache, wraps
@@ -127,9 +127,22 @@ class _Negotiation:
         """Notes what worked, and returns the client's result."""
         if self._rejected:
             self._request.lengths.accepted = self._fields
-        for choice in (getattr(result, "choices", None) or ())[:1]:
-            self._request.finish_reason = getattr(choice, "finish_reason", None)
+        self._note_end(result)
+        chunks = getattr(result, "_iterator", None)
+        if _SENDING.get() is not None and isinstance(chunks, AsyncGenerator):
+            result._iterator = self._watched(chunks)  # noqa: SLF001
         return result
+
+    async def _watched(self, chunks: AsyncGenerator[Any]) -> AsyncGenerator[Any]:
+        async with aclosing(chunks):
+            async for chunk in chunks:
+                self._note_end(chunk)
+                yield chunk
+
+    def _note_end(self, completion: Any) -> None:
+        for choice in (getattr(completion, "choices", None) or ())[:1]:
+            if reason := getattr(choice, "finish_reason", None):
+                self._request.finish_reason = reason
 
 
 @lru_cache(ENDPOINTS_REMEMBERED)

@@ -176,7 +176,10 @@ def kept_stream(
     async def request(emit: Emit) -> Any:
         body = partial(_sent, partial(send_once, emit), retries)
         step, raised = await _requested(label, identity, details, body, with_chunks)
-        for chunk in decode_value(step.value)["chunks"][shown:]:
+        record = decode_value(step.value)
+        if "chunks" not in (record or ()):  # An earlier release recorded only the outcome.
+            return _value_of(step, raised)
+        for chunk in record["chunks"][shown:]:
             emit(chunk)
         return _value_of(step, raised)["answer"]
 

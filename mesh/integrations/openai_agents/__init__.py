@@ -3,6 +3,12 @@
 from mesh.integrations.durable.extras import needs_extra
 
 with needs_extra("openai-agents"):
-    from mesh.integrations.openai_agents.running import durable_call, run_agent
+    from mesh.integrations.openai_agents.running import (
+        StreamedRun,
+        durable_call,
+        run_agent,
+        run_agent_streamed,
+    )
+    from mesh.integrations.openai_agents.session import MeshSession
 
-__all__ = ["durable_call", "run_agent"]
+__all__ = ["MeshSession", "StreamedRun", "durable_call", "run_agent", "run_agent_streamed"]

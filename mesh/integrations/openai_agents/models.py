@@ -1,9 +1,10 @@
 """Charges the Agents SDK's model requests to the budget, and records them in a durable run."""
 
+import asyncio
 import dataclasses
 import json
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
+from contextlib import aclosing, contextmanager
 from contextvars import ContextVar
 from functools import wraps
 from typing import Any
@@ -13,11 +14,13 @@ from agents.run_internal.turn_preparation import get_model
 from openai.types.responses import Response
 from pydantic import TypeAdapter
 
-from mesh.agent import Context, Refused, current_context
+from mesh.agent import Context, current_context
+from mesh.agent.live import Emit
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.durable.metering import Meter
+from mesh.integrations.openai_agents.events import EventCodec
 from mesh.models.bounds import prompt_bound
 
 _PARAMETERS = (
@@ -25,20 +28,23 @@ _PARAMETERS = (
     "tracing",
 )  # fmt: skip
 """Those of `Model.get_response` and `Model.stream_response` that may come by position."""
+_LAST_EVENTS = (
+    "response.completed", "response.incomplete", "response.failed", "response.error", "error",
+)  # fmt: skip
 USAGE = TypeAdapter(Usage)
 MAIN, IN_TOOL = "main", "tool"
-_ORIGIN = ContextVar("mesh_request_origin", default=MAIN)
+ORIGIN = ContextVar("mesh_request_origin", default=MAIN)
 """Who sends requests here: the agents of the run itself, a tool's code, or a guardrail by name."""
 
 
 @contextmanager
 def sent_by(origin: str) -> Iterator[None]:
     """Labels the model requests inside a ``with`` block with their origin, such as a guardrail."""
-    reset = _ORIGIN.set(origin)
+    reset = ORIGIN.set(origin)
     try:
         yield
     finally:
-        _ORIGIN.reset(reset)
+        ORIGIN.reset(reset)
 
 
 def naming_requests(run: Callable[..., Any]) -> Callable[..., Any]:
@@ -73,25 +79,47 @@ class _Proxy:
         async def send() -> Any:
             return _dumped(await self._send(request))
 
-        # One agent may run in several conversations at once, as a guardrail or within a tool.
-        items = request["input"]
-        identity = json.dumps([items[:1], [item.get("call_id") for item in items]], default=str)
         label, details = f"{self._agent}.request", _details(request, self._name)
-        response = _loaded(await units.kept_request(label, identity, send, details=details))
-        names = {getattr(tool, "name", None) for tool in request["tools"]}
-        names |= {handoff.tool_name for handoff in request["handoffs"]}
-        if any(getattr(item, "name", "") in names for item in response.output):
-            current_answers().settle(units.workflow()[1].branch, only_latest=True)
+        record = await units.kept_request(label, _identity(request), send, details=details)
+        response = _loaded(record)
+        _settle_calls(request, response.output)
         return response
 
-    async def stream_response(self, *given: Any, **named: Any) -> AsyncIterator[Any]:
-        if units.in_run():
-            raise Refused(
-                "NotDurable",
-                f"{self._agent} uses streaming, which a durable run cannot record: leave out "
-                "`on_stream` and `run_streamed`, or stream in a plain skill",
-            )
-        meter, request = self._meter({**dict(zip(_PARAMETERS, given, strict=False)), **named})
+    def stream_response(self, *given: Any, **named: Any) -> AsyncIterator[Any]:
+        request = {**dict(zip(_PARAMETERS, given, strict=False)), **named}
+        return self._kept_stream(request) if units.in_run() else self._stream(request)
+
+    async def _kept_stream(self, request: dict[str, Any]) -> AsyncGenerator[Any]:
+        # By default the SDK asks only OpenAI itself for the usage of a streamed chat completion.
+        if (settings := request["model_settings"]).include_usage is None:
+            request["model_settings"] = dataclasses.replace(settings, include_usage=True)
+
+        async def send(emit: Emit) -> None:
+            writer = EventCodec()
+            async with aclosing(self._stream(request)) as events:
+                async for event in events:
+                    emit(writer.dump(event))
+
+        label, details = f"{self._agent}.stream", _details(request, self._name)
+        stream = units.kept_stream(label, _identity(request), send, details=details)
+        reader = EventCodec()
+        output: list[Any] = []
+        async with aclosing(stream):
+            async for chunk in stream:
+                event = reader.load(chunk)
+                if event.type in _LAST_EVENTS:
+                    await stream.finish()  # The SDK acts on these, so they are recorded first.
+                if event.type == "response.completed":
+                    output += event.response.output or ()
+                elif event.type == "response.output_item.done":
+                    output.append(event.item)
+                yield event
+                # The SDK drops unread events after an error, so a replay lets the reader keep up.
+                await asyncio.sleep(0)
+        _settle_calls(request, output)
+
+    async def _stream(self, request: dict[str, Any]) -> AsyncGenerator[Any]:
+        meter, request = self._meter(request)
         usage, is_empty = None, True
         async with meter.reserved():
             async for event in self._model.stream_response(**request):
@@ -134,13 +162,27 @@ class _Proxy:
         return meter, {**request, "model_settings": settings}
 
 
+def _identity(request: dict[str, Any]) -> str:
+    # One agent may run in several conversations at once, as a guardrail or within a tool.
+    items = request["input"]
+    return json.dumps([items[:1], [item.get("call_id") for item in items]], default=str)
+
+
+def _settle_calls(request: dict[str, Any], output: list[Any]) -> None:
+    """Keeps a retry from replacing an answer whose tool calls or handoff are about to run."""
+    names = {getattr(tool, "name", None) for tool in request["tools"]}
+    names |= {handoff.tool_name for handoff in request["handoffs"]}
+    if any(getattr(item, "name", "") in names for item in output):
+        current_answers().settle(units.workflow()[1].branch, only_latest=True)
+
+
 def _details(request: dict[str, Any], model: str) -> str:
     """What tells apart the requests of agents that have one name and run side by side.
 
     The agents of the run itself take turns, so their instructions and tools may change while the
     run waits. A guardrail runs in every replay, and its instructions may hold the time.
     """
-    origin, output = _ORIGIN.get(), request["output_schema"]
+    origin, output = ORIGIN.get(), request["output_schema"]
     if origin == MAIN:
         return origin
     schema = None if output is None or output.is_plain_text() else output.json_schema()

@@ -1,32 +1,40 @@
 """Runs an OpenAI Agents SDK agent in a workflow, and asks people when it needs an approval.
 
 The SDK has no interface for durable engines: its hooks can watch a request or a tool call, but
-not answer it. So the two internal functions by which its run loop finds models and calls tools
-are wrapped, and the extra names the versions that have them. That reaches handoffs, agents as
+not answer it. So the internal functions by which its run loop finds models, calls tools and takes
+turns are wrapped, and the extra names the versions that have them. That reaches handoffs, agents as
 tools, guardrails and the tools of MCP servers, without copies of the user's agents.
 """
 
-from collections.abc import Awaitable, Callable
-from typing import Any
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import nullcontext
+from typing import Any, TypeVar
 
 from agents import (
     Agent,
     InputGuardrail,
+    ItemHelpers,
     ModelBehaviorError,
     OutputGuardrail,
     Runner,
     RunResult,
+    RunResultStreaming,
+    StreamEvent,
     ToolApprovalItem,
     TResponseInputItem,
+    run,
 )
 from agents.run_internal import run_loop, tool_execution
 from pydantic_core import to_json
 
 from mesh.agent import Refused
+from mesh.agent.live import Emit, Feed, live
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.approvals import ToolCall, approved
+from mesh.integrations.durable.conversations import Steer
 from mesh.integrations.durable.runs import durable_run
+from mesh.integrations.openai_agents.conversation import CONVERSATION, Conversation, steered
 from mesh.integrations.openai_agents.models import (
     IN_TOOL,
     MAIN,
@@ -34,11 +42,18 @@ from mesh.integrations.openai_agents.models import (
     naming_requests,
     sent_by,
 )
+from mesh.integrations.openai_agents.session import MeshSession, continued
 from mesh.integrations.openai_agents.tools import call_tool
+
+Result = TypeVar("Result", bound=RunResult | RunResultStreaming)
 
 for _module, _name, _wrapper in (
     (run_loop, "get_model", find_model),
     (tool_execution, "_invoke_function_tool_with_metadata", call_tool),
+    (run, "run_single_turn", steered(run_loop.run_single_turn)),
+    (run, "resolve_interrupted_turn", steered(run_loop.resolve_interrupted_turn)),
+    (run_loop, "run_single_turn_streamed", steered(run_loop.run_single_turn_streamed)),
+    (run_loop, "resolve_interrupted_turn", steered(run_loop.resolve_interrupted_turn)),
     (InputGuardrail, "run", naming_requests(InputGuardrail.run)),
     (OutputGuardrail, "run", naming_requests(OutputGuardrail.run)),
 ):
@@ -48,7 +63,12 @@ for _module, _name, _wrapper in (
 
 
 async def run_agent(
-    agent: Agent[Any], input: str | list[TResponseInputItem], *, who: str = "", **how: Any
+    agent: Agent[Any],
+    input: str | list[TResponseInputItem],
+    *,
+    who: str = "",
+    steer: Steer | None = None,
+    **how: Any,
 ) -> RunResult:
     """Runs an OpenAI Agents SDK agent durably inside a workflow, and returns its `RunResult`.
 
@@ -59,38 +79,124 @@ async def run_agent(
         agent: The agent that starts the run.
         input: A prompt, or the items of a conversation.
         who: The role that a peer must have to approve a tool call.
-        **how: Further arguments of `Runner.run`, such as ``context``, ``max_turns`` and
-            ``run_config``.
+        steer: In an actor's handler with ``busy="steer"``, the name of the input that holds the
+            user's message, or a function from a call's inputs to a prompt or to items. The run
+            then takes the waiting calls before each model request.
+        **how: Further arguments of `Runner.run`, such as ``session``, ``context``, ``max_turns``
+            and ``run_config``.
 
     Raises:
-        Refused: This was called outside a workflow, or a ``session`` was passed.
+        Refused: This was called outside a workflow, or ``session`` is not a `MeshSession`.
     """
-    if how.get("session") is not None:
+    return await _run(Runner.run, agent, input, who=who, steer=steer, **how)
+
+
+def run_agent_streamed(
+    agent: Agent[Any], input: str | list[TResponseInputItem], **how: Any
+) -> "StreamedRun":
+    """Runs an agent like `run_agent`, with the same arguments, and streams its events.
+
+    Use it instead of `Runner.run_streamed`. The run starts when its first event is asked for.
+    """
+    return StreamedRun(agent, input, how)
+
+
+class StreamedRun:
+    """A durable streamed run, whose events continue across approvals.
+
+    Once all events are read, it has the attributes of the SDK's `RunResultStreaming`, such as
+    ``final_output``. Before that they are refused, because a replay runs ahead of its reader.
+
+    Attributes:
+        is_complete: Whether all events have been read.
+    """
+
+    def __init__(self, agent: Agent[Any], input: Any, how: dict[str, Any]) -> None:
+        async def produce(emit: Emit) -> RunResultStreaming:
+            async def streamed(*given: Any, **named: Any) -> RunResultStreaming:
+                result = Runner.run_streamed(*given, **named)
+                async for event in result.stream_events():
+                    emit(event)
+                return result
+
+            return await _run(streamed, agent, input, **how)
+
+        self.is_complete = False
+        self._feed = (
+            Feed(units.workflow()[1], produce)
+            if units.in_run()
+            else live(f"the run of {agent.name}", produce)
+        )
+
+    async def stream_events(self) -> AsyncIterator[StreamEvent]:
+        """Yields the SDK's events. The run goes on to its end even if the loop is left early."""
+        async for event in self._feed:
+            yield event
+        self.is_complete = True
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        if not self.is_complete:
+            raise Refused(
+                "NotDurable",
+                f"`{name}` cannot be used before a durable run's events have ended, because a "
+                "replay would be at another point of the run: read `stream_events()` to its end "
+                "first. To stop a run, cancel its task",
+            )
+        return getattr(self._feed.value, name)
+
+
+async def _run(
+    runner: Callable[..., Awaitable[Result]],
+    agent: Agent[Any],
+    input: Any,
+    *,
+    who: str = "",
+    steer: Steer | None = None,
+    **how: Any,
+) -> Result:
+    session = how.get("session")
+    if session is not None and not isinstance(session, MeshSession):
         raise Refused(
             "NotDurable",
-            "a durable run cannot use a session, because each replay would add its items to the "
-            "session again: pass the conversation as input, such as `result.to_input_list()`",
+            f"a durable run cannot use a {type(session).__name__}, because each replay would add "
+            "its items again: use a `MeshSession` in an actor's handler, or pass the conversation "
+            "as input, such as `result.to_input_list()`",
         )
 
     async def first_input() -> Any:
         return input
 
     origin = IN_TOOL if units.in_run() else MAIN
-    async with durable_run(agent.name, repr(input)) as lane:
+    async with (
+        durable_run(agent.name, repr(input)) as lane,
+        nullcontext() if session is None else continued(session),
+    ):
         # Requests go by their first item, which has to be the same in each replay.
         given = await units.kept(f"{agent.name}.input", "", first_input)
+        conversation = Conversation(session, steer, lane, origin)
+        if waiting := await conversation.new_items():
+            given = [*ItemHelpers.input_to_new_input_list(given), *waiting]
+        reset = CONVERSATION.set(conversation)
         try:
             with sent_by(origin):
-                return await _run_with_approvals(agent, given, who, how)
+                return await _run_with_approvals(runner, agent, given, who, how)
         except ModelBehaviorError as error:
             current_answers().blame(lane, error)
             raise
+        finally:
+            CONVERSATION.reset(reset)
 
 
 async def _run_with_approvals(
-    agent: Agent[Any], input: Any, who: str, how: dict[str, Any]
-) -> RunResult:
-    result = await Runner.run(agent, input, **how)
+    runner: Callable[..., Awaitable[Result]],
+    agent: Agent[Any],
+    input: Any,
+    who: str,
+    how: dict[str, Any],
+) -> Result:
+    result = await runner(agent, input, **how)
     how.pop("context", None)  # the state has it
     while items := result.interruptions:
         answers = await approved([_call_of(item) for item in items], who)
@@ -100,7 +206,7 @@ async def _run_with_approvals(
                 state.approve(item)
             else:
                 state.reject(item)
-        result = await Runner.run(agent, state, **how)
+        result = await runner(agent, state, **how)
     return result
 
 

@@ -16,7 +16,9 @@ from pydantic import TypeAdapter
 from pydantic_core import to_json, to_jsonable_python
 
 from mesh.integrations.durable import units
+from mesh.integrations.openai_agents.conversation import own_conversation
 from mesh.integrations.openai_agents.models import IN_TOOL, USAGE, sent_by
+from mesh.integrations.openai_agents.session import note_call
 
 
 async def call_tool(
@@ -26,6 +28,8 @@ async def call_tool(
     call = partial(invoke, function_tool=function_tool, context=context, arguments=arguments)
     if not units.in_run():
         return await call()
+    if (conversation := own_conversation()) and conversation.session is not None:
+        await note_call(conversation.session, function_tool.name, context.tool_call_id, arguments)
     identity = f"{context.tool_call_id}/{arguments}"
     if function_tool._is_agent_tool:  # noqa: SLF001
         # Its run may stop for approval, which no output tells. It is replayed from its own steps.

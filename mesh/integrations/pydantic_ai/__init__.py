@@ -4,5 +4,6 @@ from mesh.integrations.durable.extras import needs_extra
 
 with needs_extra("pydantic-ai"):
     from mesh.integrations.pydantic_ai.durability import MeshDurability, durable_call
+    from mesh.integrations.pydantic_ai.history import MeshHistory
 
-__all__ = ["MeshDurability", "durable_call"]
+__all__ = ["MeshDurability", "MeshHistory", "durable_call"]

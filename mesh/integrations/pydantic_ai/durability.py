@@ -32,7 +32,7 @@ from pydantic_ai.durable_exec import (
     record_durable_unit,
     replay_scope,
 )
-from pydantic_ai.models import Model
+from pydantic_ai.models import Model, ModelRequestContext
 from pydantic_ai.tools import AgentDepsT
 
 from mesh.agent import WorkflowChanged, current_context
@@ -44,6 +44,7 @@ from mesh.integrations.durable.approvals import ToolCall, approved
 from mesh.integrations.durable.descriptions import described
 from mesh.integrations.durable.runs import durable_run
 from mesh.integrations.pydantic_ai.models import as_json, details_of, metered
+from mesh.integrations.pydantic_ai.streaming import LiveModel, kept_events, record_events
 
 _RUN: ContextVar[Branch | None] = ContextVar("mesh_pydantic_ai_run", default=None)
 """The lane of the run here, unless that is within another."""
@@ -62,7 +63,7 @@ class MeshDurability(BaseDurabilityCapability[AgentDepsT]):
         name: The name under which the steps are recorded. The default is the agent's name.
         models: The model objects that runs use besides the agent's own, by their id.
         event_stream_handler: A function that gets the events of each run. It is called inside
-            steps.
+            steps, and the run itself then gets each answer in one piece.
         retries: How often a model request is retried after a transient error.
         who: The role that a peer must have to approve a tool call.
     """
@@ -94,6 +95,7 @@ class MeshDurability(BaseDurabilityCapability[AgentDepsT]):
         super().__init__(name=name, models=models, event_stream_handler=event_stream_handler)
         self._retries = retries
         self._who = who
+        self._is_live = event_stream_handler is None
 
     @property
     def in_durable_context(self) -> bool:
@@ -106,7 +108,10 @@ class MeshDurability(BaseDurabilityCapability[AgentDepsT]):
             agent_name=self.name,
             default_model_id=self.default_model_id,
             config=RoleBasedOperationConfig(
-                model={"retries": self._retries}, event={}, capability={}, tool={}
+                model={"retries": self._retries, "is_live": self._is_live},
+                event={},
+                capability={},
+                tool={},
             ),
         )
 
@@ -128,6 +133,15 @@ class MeshDurability(BaseDurabilityCapability[AgentDepsT]):
         """
         ctx = current_context()
         return None if ctx is None else metered(model, ctx)
+
+    async def _build_durable_model(
+        self, ctx: RunContext[AgentDepsT], request_context: ModelRequestContext
+    ) -> Any:
+        model = await super()._build_durable_model(ctx, request_context)
+        return LiveModel(model) if self._is_live else model
+
+    def _model_stream_event_handler(self) -> EventStreamHandler[AgentDepsT] | None:
+        return record_events if self._is_live else super()._model_stream_event_handler()
 
     async def durable_sleep(self, seconds: float) -> None:
         """Sleeps as a recorded workflow step, so that a replay does not wait again."""
@@ -225,9 +239,9 @@ class _Backend(JournalCallableOperationBackend[dict[str, int]]):
                 # Runs within a run can go side by side with one name and prompt.
                 request: list[Any] = [each for each in cache_key if each is not ctx]
                 details = details_of(*request) if _RUN.get() is None else ""
-                return await units.kept_request(
-                    name, identity, run, details=details, retries=config["retries"]
-                )
+                is_live = operation_id.streaming and config["is_live"]
+                kept = kept_events if is_live else units.kept_request
+                return await kept(name, identity, run, details=details, retries=config["retries"])
             if isinstance(operation_id, ToolsetCallToolId) and ctx is not None:
                 return await _kept_call(name, identity, run, ctx)
             return await units.kept(name, identity, run)

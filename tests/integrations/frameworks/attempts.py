@@ -23,11 +23,14 @@ class FreePort(Port):
 
 
 class Workflow(Custody):
+    port = FreePort
+
     def __init__(self, body, **skills):
         async def handler(ctx: Context):
             return await body(ctx)
 
         super().__init__(handler, **skills)
+        self.inputs = {}
 
     def run(self):
         """The value of one attempt, or `AWAY`."""
@@ -38,11 +41,11 @@ class Workflow(Custody):
             CURRENT.set(lambda: context)
             skill = self.skill
             return await context.follow(
-                skill.function, {}, leave=task.cancel, strict=skill.is_strict
+                skill.function, self.inputs, leave=task.cancel, strict=skill.is_strict
             )
 
         async with anyio.create_task_group() as group:
-            context = Context(self.job({}), FreePort(self, group.start_soon))
+            context = Context(self.job(self.inputs), self.port(self, group.start_soon))
             task = asyncio.create_task(follow())
             await asyncio.wait([task], timeout=PATIENCE_S)
             await anyio.wait_all_tasks_blocked()

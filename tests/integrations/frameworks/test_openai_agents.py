@@ -191,13 +191,6 @@ def test_an_approval_does_not_cover_a_later_call_with_the_same_id():
     assert paid == [1]
 
 
-def test_a_session_is_refused():
+def test_a_session_outside_the_mesh_is_refused():
     with pytest.raises(Refused, match="to_input_list"):
         workflow_of(Agent("a", model=Calling()), session=object()).run()
-
-
-def test_a_stream_is_refused():
-    inner = Agent("b", model=Calling())
-    tool = inner.as_tool("b", "", on_stream=lambda event: None, failure_error_function=None)
-    with pytest.raises(Exception, match="streaming, which a durable run cannot record"):
-        workflow_of(Agent("a", model=Calling(("b", {"input": "x"})), tools=[tool])).run()

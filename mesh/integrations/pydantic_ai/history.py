@@ -1,0 +1,226 @@
+"""Keeps a pydantic-ai agent's message history in an actor's memory.
+
+Messages are stored as the run goes on, so that a turn which is interrupted keeps what it did. But a
+model's answer is stored only once a retry can no longer replace it: when one of its tools is about
+to run, when a steering message follows it, or when the run has succeeded.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Sequence
+from contextvars import ContextVar
+from typing import Any
+
+from pydantic_ai import (
+    AgentRunResult,
+    ModelMessage,
+    ModelMessagesTypeAdapter,
+    ModelRequest,
+    RunContext,
+    SystemPromptPart,
+    ToolCallPart,
+    ToolDefinition,
+    UserPromptPart,
+    _agent_graph,
+)
+from pydantic_ai.capabilities import AbstractCapability, ValidatedToolArgs
+from pydantic_ai.messages import repair_messages
+from pydantic_ai.models import ModelRequestContext
+from pydantic_core import to_json
+
+from mesh.agent import Refused
+from mesh.integrations.durable import units
+from mesh.integrations.durable.answers import current_answers
+from mesh.integrations.durable.conversations import (
+    REMOVED,
+    Steer,
+    Transcript,
+    excerpt,
+    steering_messages,
+)
+
+_FINAL_RESULTS: ContextVar[list[ModelRequest]] = ContextVar("mesh_final_tool_results")
+"""The results of the tool calls in a run's last answer, which `run_stream` shows to no hook."""
+
+
+class MeshHistory(AbstractCapability[Any]):
+    """A pydantic-ai capability that continues the conversation in the running actor's memory.
+
+    Give it to an agent with `MeshDurability`, or to one of its runs, in place of
+    ``message_history=``. One object serves all keys.
+
+    Args:
+        name: The name of the list in the actor's memory.
+        limit: The most earlier messages that a run starts with, besides the system prompt.
+        steer: In a handler with ``busy="steer"``, the name of the input that holds the user's
+            message, or a function from a call's inputs to a prompt. The run then takes the
+            waiting calls before each model request.
+    """
+
+    def __init__(
+        self, name: str = "messages", *, limit: int | None = None, steer: Steer | None = None
+    ) -> None:
+        if limit is not None and limit < 1:
+            raise ValueError(f"limit must be at least 1, or None for all messages, not {limit}")
+        self._transcript = Transcript(name)
+        self._limit = limit
+        self._steer = steer
+
+    @classmethod
+    def get_serialization_name(cls) -> str | None:
+        """Returns None, because an agent's spec cannot describe this capability."""
+        return None
+
+    async def messages(self) -> list[ModelMessage]:
+        """Returns all stored messages. A query may call this."""
+        return _loaded(await self._transcript.read())
+
+    async def replace(self, messages: Sequence[ModelMessage]) -> None:
+        """Replaces the stored messages in one step, for example with a summary or with nothing."""
+
+        async def dumped() -> list[Any]:
+            return _dumped(messages)
+
+        # New messages hold the time, so a replay needs those of the first run.
+        with units.run("MeshHistory.replace"):
+            await self._transcript.replace(await units.kept("new history", "", dumped))
+
+    async def for_run(self, ctx: RunContext[Any]) -> AbstractCapability[Any]:
+        """Returns the capability that loads and stores the messages of one run."""
+        return _RunHistory(self._transcript, self._limit, self._steer)
+
+
+class _RunHistory(AbstractCapability[Any]):
+    def __init__(self, transcript: Transcript, limit: int | None, steer: Steer | None) -> None:
+        self._transcript = transcript
+        self._limit = limit
+        self._steer = steer
+        self._stored: Counter[object] = Counter()
+        self._storing = asyncio.Lock()
+        self._is_settled = True
+        """Whether a retry would keep all answers so far."""
+        self._final_results: list[ModelRequest] = []
+
+    async def before_run(self, ctx: RunContext[Any]) -> None:
+        self._lane = units.workflow()[1].branch
+        if not ctx.in_durable_context:
+            raise Refused(
+                "NotDurable",
+                "MeshHistory needs a durable run: add MeshDurability() to the agent's capabilities",
+            )
+        if ctx.messages:
+            raise Refused(
+                "InvalidOption",
+                "the run has both MeshHistory and earlier messages: leave out message_history=, "
+                "and store those messages once with `await history.replace(messages)`",
+            )
+        _FINAL_RESULTS.set(self._final_results)
+        await self._transcript.remove_refused(_without_content)
+        # Without a prompt, the run continues the open tool calls instead of closing them.
+        has_prompt = ctx.prompt is not None
+        ctx.messages[:] = repair_messages(await self._recent(), repair_last_response=has_prompt)
+        self._take_new(ctx, ctx.messages)  # An earlier run may have had the same id.
+
+    async def before_model_request(
+        self, ctx: RunContext[Any], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        for prompt in await steering_messages(self._steer):
+            ctx.enqueue(UserPromptPart(prompt))
+            self._is_settled = True
+        return request_context
+
+    async def prepare_model_request(
+        self, ctx: RunContext[Any], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        if self._is_settled:
+            await self._store(ctx, ctx.messages)
+            self._is_settled = False
+        return request_context
+
+    async def before_tool_execute(
+        self,
+        ctx: RunContext[Any],
+        *,
+        call: ToolCallPart,
+        tool_def: ToolDefinition,
+        args: ValidatedToolArgs,
+    ) -> ValidatedToolArgs:
+        self._is_settled = True
+        await self._store(ctx, ctx.messages)
+        return args
+
+    async def after_run(
+        self, ctx: RunContext[Any], *, result: AgentRunResult[Any]
+    ) -> AgentRunResult[Any]:
+        messages = result.all_messages()
+        unseen = [each for each in self._final_results if each not in messages]
+        await self._store(ctx, [*messages, *unseen])
+        return result
+
+    async def on_run_error(
+        self, ctx: RunContext[Any], *, error: BaseException
+    ) -> AgentRunResult[Any]:
+        await self._transcript.note_failure(error)
+        raise error
+
+    async def _recent(self) -> list[ModelMessage]:
+        """Reads the system prompt, and as many whole turns as the limit allows."""
+        if self._limit is None:
+            return _loaded(await self._transcript.read())
+        messages = _loaded(await self._transcript.read(-self._limit - 1))
+        if len(messages) <= self._limit:
+            return messages
+        del messages[0]
+        while messages and not any(isinstance(part, UserPromptPart) for part in messages[0].parts):
+            del messages[0]
+        (first,) = _loaded(await self._transcript.read(0, 1))
+        system = [part for part in first.parts if isinstance(part, SystemPromptPart)]
+        return [ModelRequest(system), *messages] if system else messages
+
+    async def _store(self, ctx: RunContext[Any], messages: list[ModelMessage]) -> None:
+        """Appends this run's new messages. Of concurrent tool calls, the first one does it."""
+        async with self._storing:
+            current_answers().settle(self._lane)
+            with units.workflow()[1].in_lane(lambda: self._lane):
+                await self._transcript.append(_dumped(self._take_new(ctx, messages)))
+
+    def _take_new(self, ctx: RunContext[Any], messages: list[ModelMessage]) -> list[ModelMessage]:
+        # A history processor may copy and drop messages, so positions do not identify them.
+        seen: Counter[object] = Counter()
+        new = []
+        for message in messages:
+            key = (message.kind, message.timestamp)
+            seen[key] += message.run_id == ctx.run_id
+            if seen[key] > self._stored[key]:
+                self._stored[key] += 1
+                new.append(message)
+        return new
+
+
+def _dumped(messages: Sequence[ModelMessage]) -> list[Any]:
+    return list(ModelMessagesTypeAdapter.dump_python(list(messages), mode="json"))
+
+
+def _loaded(stored: list[Any]) -> list[ModelMessage]:
+    return ModelMessagesTypeAdapter.validate_json(to_json(stored))
+
+
+def _without_content(message: dict[str, Any]) -> dict[str, Any] | None:
+    if message["kind"] != "request":
+        return None
+    for part in message["parts"]:
+        if part["part_kind"] == "user-prompt":
+            part["content"] = REMOVED
+        elif part["part_kind"] == "tool-return" and not part.get("tool_kind"):
+            part["content"] = excerpt(part["content"])
+    return message
+
+
+def _noting_final_results(*given: Any, **named: Any) -> ModelRequest:
+    request = _final_results_request(*given, **named)
+    _FINAL_RESULTS.get([]).append(request)
+    return request
+
+
+_final_results_request = _agent_graph.final_tool_results_request
+_agent_graph.final_tool_results_request = _noting_final_results
