@@ -449,3 +449,22 @@ def test_a_streamed_run_of_the_sdk_cannot_be_cancelled_half_way():
 
     with pytest.raises(Refused, match="cancel its task"):
         Workflow(body).run()
+
+
+def test_streams_run_side_by_side_and_inside_tools(model):
+    async def body(ctx):
+        async def tool(what: str) -> str:
+            inner = run_agent_streamed(sdk_bot(client, tool), what)
+            return [each async for each in inner.stream_events()] and inner.final_output
+
+        async def read(parts):
+            return [part async for part in parts]
+
+        async with client_of(model.url) as client:
+            one = pydantic_stream(client, tool, "go", name="other")
+            return await ctx.gather(read(one), read(sdk_stream(client, tool, "go")))
+
+    model.script = lambda body: {"go": LOOK, "seen": "a b", "a b": "c d"}[said(body)[-1]]
+    turn = Turn(body)
+    assert turn.run() == turn.run() == [["c", " d"]] * 2
+    assert len(model.requests) == 6
