@@ -56,9 +56,9 @@ FRAMES_PER_TURN = 64
 
 SHARDS_VERSION = 1
 """Peers of this version keep their tasks in shards, and cannot work with partitions."""
-OLDEST_VERSION = 4
-"""Peers of version 3 would call a child again that is stored apart from its caller."""
-NEWEST_VERSION = 4
+OLDEST_VERSION = 5
+"""Peers of version 4 would run the turns of an actor side by side."""
+NEWEST_VERSION = 5
 FEATURES: tuple[str, ...] = ()
 MIGRATE = ". For this upgrade, stop all peers of the mesh together and run `mesh migrate`"
 NO_ISSUER = "no-issuer"
