@@ -1,6 +1,7 @@
 """What the disks of a simulated mesh hold of its partitions, read without asking any core."""
 
 from collections.abc import Container, Iterable, Iterator, Mapping
+from itertools import count, takewhile
 
 import msgspec
 
@@ -78,12 +79,21 @@ def committed_keys(peers: Iterable[SimulatedPeer]) -> bytes:
 def committed_heads(peers: Iterable[SimulatedPeer], task: str) -> list[KeptTask]:
     """Return a task without its steps, as each replica at these peers has applied it."""
     key = tables.prefix_of(task) + tables.HEAD
-    heads = (each.rows.get(key) for peer in peers for each in replicas_in(image_of(peer)))
+    heads = (_value_in(each.rows, key) for peer in peers for each in replicas_in(image_of(peer)))
     return [tables.head_decoder.decode(head).task for head in heads if head]
 
 
+def _value_in(rows: Mapping[bytes, bytes], key: bytes) -> bytes:
+    """Return a value, which may take several rows, or no bytes if there is none."""
+    keys = takewhile(rows.__contains__, (tables.piece_key(key, number) for number in count()))
+    return b"".join([rows[each] for each in keys])
+
+
 def logged_heads(write: Write) -> Iterator[KeptTask]:
-    """Yield the tasks, without their steps, in the log entries that a write stores."""
+    """Yield the tasks, without their steps, in the log entries that a write stores.
+
+    A head that takes several rows, because it holds a large result, is left out.
+    """
     rows = (
         row for each in write.operations if isinstance(each, ChangeRows) for row in each.changes
     )
@@ -92,7 +102,8 @@ def logged_heads(write: Write) -> Iterator[KeptTask]:
     for content in (entry_decoder.decode(entry.data) for entry in entries if entry.data):
         for row in content.changes if isinstance(content, RowChanges) else ():
             is_head = row.key.partition(b"\0")[2] == tables.HEAD
-            if is_head and row.value and row.key.startswith(tables.TASKS):
+            is_whole = len(row.value or b"") < tables.PIECE_BYTES
+            if is_head and is_whole and row.value and row.key.startswith(tables.TASKS):
                 yield tables.head_decoder.decode(row.value).task
 
 

@@ -168,6 +168,8 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
         payer: The stand-in that started it.
         wanted: What it has asked of the payer's budgets in all, of which `granted` is reserved.
         ceiling: What was left for it of those budgets at the last grant.
+        denied: A total that those budgets have refused, and why, until a reservation has failed.
+        tries: How many attempts this stand-in's turn has had.
     """
 
     has_arrived: bool = False
@@ -185,6 +187,8 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
     wanted: Amounts = NOTHING
     granted: Amounts = NOTHING
     ceiling: Amounts | None = None
+    denied: tuple[Amounts, str] | None = None
+    tries: CountField = 0
 
 
 NO_TURN = TurnState()

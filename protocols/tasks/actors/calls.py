@@ -4,10 +4,10 @@ A child lives in its caller's partition, and a turn in its actor's. So the calle
 a child that never runs, and ends as the turn does. The two exchange these messages over the durable
 channels between their partitions, so both can be paged out while they wait.
 
-    stand-in -> turn    Start, Cancel, Awaited, Granted
+    stand-in -> turn    Start, Cancel, Awaited, Granted, Denied
     turn -> stand-in    Reserve, Ended
 
-`Reserve` and `Granted` are needed only if the caller's run has a budget.
+`Reserve` and its answers are needed only if the caller's run has a budget.
 """
 
 from typing import TYPE_CHECKING
@@ -78,6 +78,13 @@ class Granted(_About, frozen=True, tag="granted"):
     ceiling: Amounts
 
 
+class Denied(_About, frozen=True, tag="denied"):
+    """This much does not fit into the caller's budgets."""
+
+    total: Amounts
+    why: TextField
+
+
 class Ended(_About, frozen=True, tag="ended"):
     """The turn has ended, and this caller is charged with `spent` in all."""
 
@@ -85,7 +92,7 @@ class Ended(_About, frozen=True, tag="ended"):
     spent: Amounts = NOTHING
 
 
-_decoder = msgspec.msgpack.Decoder(Start | Cancel | Awaited | Reserve | Granted | Ended)
+_decoder = msgspec.msgpack.Decoder(Start | Cancel | Awaited | Reserve | Granted | Denied | Ended)
 
 
 class ActorCalls:
@@ -135,6 +142,13 @@ class ActorCalls:
             self._gate.note_turn(turn, wanted=wanted)
             self._post(turn.partition, Reserve(turn.turn.payer, turn.id, wanted))
 
+    def deny(self, stand_in: Task, why: str) -> None:
+        """Tell a turn that what it has asked for cannot be reserved."""
+        denied = Denied(stand_in.envelope.stands_for, stand_in.id, stand_in.turn.wanted, why)
+        self._post(stand_in.partition, denied)
+        self._gate.note_turn(stand_in, wanted=stand_in.turn.granted)
+        self._gate.touch(stand_in)
+
     def look(self, task: Task) -> None:
         """Tell the other end of a call if this one has ended."""
         if task.state not in SETTLED:
@@ -149,7 +163,7 @@ class ActorCalls:
             for caller in task.turn.callers:
                 spent = used if caller == task.turn.payer else NOTHING
                 self._post(task.partition, Ended(caller, task.id, told_of(task), spent))
-            self._gate.note_turn(task, callers=(), wanted=NOTHING, granted=NOTHING)
+            self._gate.note_turn(task, callers=(), wanted=NOTHING, granted=NOTHING, denied=None)
 
     def _post(self, partition: int, message: _About) -> int:
         return self._custodian.channels.post(partition, message.task, message)
@@ -210,6 +224,9 @@ class ActorCalls:
             self._gate.note_turn(task, granted=message.total, ceiling=message.ceiling)
         elif isinstance(message, Awaited):
             self._custodian.mailboxes.end_if_stuck(task, message.chain, now)
+        elif isinstance(message, Denied):
+            denied = (message.total, message.why)
+            self._gate.note_turn(task, wanted=task.turn.granted, denied=denied)
         elif isinstance(message, Cancel):
             callers = tuple([each for each in task.turn.callers if each != message.sender])
             self._gate.note_turn(task, callers=callers, wanted=NOTHING)
@@ -225,7 +242,7 @@ class ActorCalls:
             if task.state == WAITING:
                 custodian.outcomes.due(task)
         elif isinstance(message, Ended) and message.end.state in SETTLED:
-            self._gate.note_turn(task, is_forwarded=False)
+            self._gate.note_turn(task, is_forwarded=False, tries=message.end.attempts)
             custodian.budgets.settle_call(task, message.spent)
             custodian.outcomes.end_like(task, message.end, now)
             custodian.pools.touch(task.pool)

@@ -363,7 +363,9 @@ class Budgets:
 
     def _refuse(self, want: _Want, text: str, now: Now) -> None:
         self._drop(want)
-        if want.request is None:
+        if want.task.envelope.stands_for:
+            self._actor_calls.deny(want.task, text)
+        elif want.request is None:
             self._attempts.stop(want.task, FAILED, EXCEEDED, text, now)
         else:
             want.request.refuse(EXCEEDED, text)
@@ -387,6 +389,10 @@ class Budgets:
                 "is closed; use a principal's budget for work that outlives its caller"
             )
             self._refuse(want, text, now)
+            return ""
+        if (denied := turn.turn.denied) is not None and minus(denied[0], total) == NOTHING:
+            self._gate.note_turn(turn, denied=None)
+            self._refuse(want, denied[1], now)
             return ""
         self._actor_calls.reserve(turn, total)
         want.task.waits_for = "the budget of the run that called its actor"

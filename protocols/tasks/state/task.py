@@ -347,7 +347,7 @@ class Task:
     @property
     def tries(self) -> int:
         """The number of tries (1 + retries) since it was accepted or redriven."""
-        return self.attempts - self.attempts_before - self.refusals
+        return self.attempts - self.attempts_before - self.refusals + self.account.turn.tries
 
     def attempt(self, number: int, peer: bytes = b"") -> Attempt | None:
         """Return the newest attempt with this number, optionally only at one peer.
