@@ -3,6 +3,7 @@
 Peers of earlier releases tell none of it.
 """
 
+import shlex
 import time
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
@@ -16,8 +17,12 @@ ROWS_SHOWN = 10
 
 
 def bounds_lines(task: Mapping[str, Any]) -> list[str]:
-    """What held a task back and what it spent; nothing for one without bounds, tokens or money."""
+    """Return a task's actor, what held it back and what it spent, as far as these apply."""
     lines = []
+    if actor := task.get("actor"):
+        lines.append(f"actor: {shlex.join((actor['type'], actor['key']))}")
+    if task.get("stands_for"):
+        lines.append(f"stands in for task {task['stands_for']}")
     if task.get("not_before"):
         when = datetime.fromtimestamp(task["not_before"], UTC).astimezone()
         what = "fires next at" if task.get("schedule") else "delayed until"

@@ -93,6 +93,9 @@ class _Listing(TyperGroup):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Without a word it is wrong usage, and the help goes to stdout, where pagers read."""
+        own_words = (*self.listed.verbs, *ctx.help_option_names)
+        if self.listed.default and not (args and args[0] in own_words):
+            args = [self.listed.default, *args]
         if not args:
             typer.echo(ctx.get_help())
             raise typer.Exit(USAGE)

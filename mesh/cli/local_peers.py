@@ -232,9 +232,10 @@ def say_silent(answers: list[Any], so: str) -> None:
             say(f"mesh: {name} did not answer: {so}")
 
 
-def unfinished_tasks(folder: Path | None) -> TaskListing:
-    """Return the listing of all tasks that have not ended."""
-    return TaskListing(folder, {"states": list(UNSETTLED), "limit": LISTED_LIMIT})
+def unfinished_tasks(folder: Path | None, actor: tuple[str, str] | None = None) -> TaskListing:
+    """Return the listing of all tasks that have not ended, or of those of one actor."""
+    only = {"only": {"actor": actor}} if actor else {}
+    return TaskListing(folder, {"states": list(UNSETTLED), "limit": LISTED_LIMIT, **only})
 
 
 def ids_under_key(rows: list[dict[str, Any]], key: str) -> list[str]:

@@ -19,6 +19,7 @@ from mesh.cli.work import (
     TagOption,
     TimeoutOption,
     exclusive_of,
+    with_actor_key,
     with_options,
 )
 
@@ -68,6 +69,7 @@ def add(
             exclusive=exclusive_of(exclusive), budget=limits, principal=principal,
             tags=tags_given(tag),
         )  # fmt: skip
+        values = with_actor_key(client, skill, values)
         try:
             row = view.schedule(
                 cron, skill, values, name=name, zone=zone, missed=missed, overlap=overlap

@@ -40,6 +40,10 @@ def tasks(
     principal: Annotated[
         str | None, typer.Option("--principal", help="List only tasks of this principal.")
     ] = None,
+    actor: Annotated[
+        tuple[str, str] | None,
+        typer.Option("--actor", metavar="TYPE KEY", help="List only the turns of this actor."),
+    ] = None,
     since: Annotated[
         str | None,
         typer.Option("--since", metavar="WHEN", help=f"List only tasks accepted since {WHEN}."),
@@ -86,6 +90,7 @@ def tasks(
         only = selection(
             skill=skill, key=key, tags=tags_given(tag), principal=principal, text=text,
             since=_moment(since, "--since"), until=_moment(until, "--until"), before=before,
+            actor=actor,
         )  # fmt: skip
     except ValueError as error:
         fail(str(error), USAGE)
@@ -132,9 +137,9 @@ def _print_rows(rows: list[dict[str, Any]]) -> None:
         row["age"] = age(row.get("accepted"))
         row["at"] = row.get("peer") or row["producer"]
         row["tags"] = " ".join(f"{name}={value}" for name, value in row.get("tags", {}).items())
+        row["actor"] = " ".join((row.get("actor") or {}).values())
     columns = ["task", "state", "skill", "attempts", "at", "custodian", "age"]
     if any(row.get("reason") for row in rows):
         columns.insert(2, "reason")
-    if any(row["tags"] for row in rows):
-        columns.append("tags")
+    columns += [column for column in ("actor", "tags") if any(row[column] for row in rows)]
     print_table(rows, columns)

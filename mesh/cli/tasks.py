@@ -130,6 +130,14 @@ def cancel(
     key: Annotated[
         str, typer.Option("--key", help="Cancel all unfinished tasks with this idempotency key.")
     ] = "",
+    actor: Annotated[
+        tuple[str, str] | None,
+        typer.Option(
+            "--actor",
+            metavar="TYPE KEY",
+            help="Cancel this actor's unfinished turns, or only the one with --key.",
+        ),
+    ] = None,
     force: Annotated[
         bool,
         typer.Option(
@@ -151,11 +159,12 @@ def cancel(
     from mesh.client.calls import COMPENSATING
     from mesh.local.replication import named
 
-    if bool(task_ids) == bool(key):
-        fail("give the ids of tasks, or --key", USAGE)
-    wanted, unlisted = (task_ids, []) if task_ids else _unfinished_under(key, folder)
+    if bool(task_ids) == bool(key or actor):
+        fail("give the ids of tasks, or --key or --actor", USAGE)
+    wanted, unlisted = (task_ids, []) if task_ids else _unfinished_under(key, actor, folder)
+    which = f"with the key {key!r}" if key else "of this actor"
     if not (wanted or unlisted):
-        fail(f"there is no unfinished task with the key {key!r}")
+        fail(f"there is no unfinished task {which}")
     faults = []
     undoing = []
     unavailable = []
@@ -197,21 +206,31 @@ def cancel(
             f"waits for that, and `mesh cancel {task_id} --force` skips them"
         )
     if unlisted:
-        unavailable.append(f"{named(unlisted)} may have more tasks with this key: run this again")
+        unavailable.append(f"{named(unlisted)} may have more tasks {which}: run this again")
     if unavailable:
-        fail_refused("Unavailable", "\n".join(unavailable if key else faults + unavailable))
-    if faults and not key:
+        fail_refused("Unavailable", "\n".join(faults + unavailable if task_ids else unavailable))
+    if faults and task_ids:
         fail("\n".join(faults))
 
 
-def _unfinished_under(key: str, folder: Path | None) -> tuple[list[str], list[int]]:
-    """Return the unfinished tasks under a key, and the partitions that could not be searched."""
-    listing = unfinished_tasks(folder)
+def _unfinished_under(
+    key: str, actor: tuple[str, str] | None, folder: Path | None
+) -> tuple[list[str], list[int]]:
+    """Return the matching unfinished tasks, and the partitions that could not be searched."""
+    listing = unfinished_tasks(folder, actor)
+    namesakes: list[dict[str, Any]] = []
     ids: list[str] = []
     with Progress("unfinished tasks searched") as shown:
         for page in listing.pages():
-            ids += ids_under_key(page, key)
+            ids += ids_under_key(page, key) if key else [row["task"] for row in page]
+            namesakes += [row for row in page if row["key"] == key]
             shown.advance(count=len(page))
+    if len(namesakes) > 1 and any(row.get("actor") for row in namesakes):
+        fail(
+            f"nothing was cancelled: each actor has keys of its own, and {len(namesakes)} tasks "
+            f"have the key {key!r}. Add --actor TYPE KEY, or give an id from `mesh tasks --key`",
+            USAGE,
+        )
     return ids, sorted(listing.unavailable)
 
 

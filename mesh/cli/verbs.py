@@ -38,16 +38,20 @@ class Group:
     Args:
         summary: what they are for.
         sections: the verbs by their names, under the headings that the help has for them.
+        default: the command that is run if the next word names none.
     """
 
-    def __init__(self, summary: str, sections: "dict[str, dict[str, Verb | Group]]") -> None:
+    def __init__(
+        self, summary: str, sections: "dict[str, dict[str, Verb | Group]]", default: str = ""
+    ) -> None:
+        self.default = default
         self.summary = summary
         self.sections = sections
         self.verbs = {name: each for verbs in sections.values() for name, each in verbs.items()}
 
 
-def _group(summary: str, verbs: dict[str, Verb | Group]) -> Group:
-    return Group(summary, {"Commands": verbs})
+def _group(summary: str, verbs: dict[str, Verb | Group], default: str = "") -> Group:
+    return Group(summary, {"Commands": verbs}, default)
 
 
 _SCHEDULE = _group(
@@ -61,6 +65,15 @@ _SCHEDULE = _group(
         "edit": Verb("schedules:edit"),
         "rm": Verb("schedules:rm"),
     },
+)
+_ACTORS = _group(
+    "List, inspect and delete actors. `mesh actors [TYPE]` is short for `mesh actors ls [TYPE]`.",
+    {
+        "ls": Verb("actors:ls"),
+        "show": Verb("actors:show", takes_numbers=True),
+        "rm": Verb("actors:rm", takes_numbers=True),
+    },
+    default="ls",
 )
 _HISTORY = _group(
     "Archive ended runs as Parquet files, and query live and archived runs in SQL.",
@@ -201,6 +214,7 @@ MESH = Group(
             "move": Verb("versions:move"),
             "send": Verb("workflows:send", takes_numbers=True),
             "budget": Verb("budgets:budget"),
+            "actors": _ACTORS,
             "schedule": _SCHEDULE,
             "history": _HISTORY,
         },

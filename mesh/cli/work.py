@@ -1,5 +1,6 @@
 """The commands that submit tasks and read their results: call, submit, stream, map."""
 
+import re
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -185,6 +186,7 @@ def call(
             # With --wait it may be left alone, and has to be there when somebody looks for it.
             awaited=key is None and wait is None,
         )  # fmt: skip
+        values = with_actor_key(client, skill, values)
         with (
             on_interrupt(lambda: "the task may have been submitted: `mesh tasks` shows it"),
             say_if_slow(NOT_ACCEPTED_YET),
@@ -324,6 +326,7 @@ def submit(
             checked = _checked_file(client, skill, file, decimal, is_strict=True)
             FileSubmission(view, skill, key, as_json=as_json).run(checked)
             return
+        values = with_actor_key(client, skill, values)
         with say_if_slow(NOT_ACCEPTED_YET):
             handle = view.submit(skill, **values)
         if as_json:
@@ -491,6 +494,21 @@ def _taken(client: "Client", skill: str) -> dict[str, Any] | None:
             return found if isinstance(found, dict) else None
         time.sleep(SCHEMA_PAUSE_S)  # it has just heard of the skill, and asks for the rest
     return None
+
+
+def with_actor_key(client: "Client", skill: str, values: dict[str, Any]) -> dict[str, Any]:
+    """Return the inputs with ``customer=42`` as a number, if that is an actor's integer key."""
+    numbers = {
+        name: int(value)
+        for name, value in values.items()
+        if isinstance(value, str) and re.fullmatch(r"0|-?[1-9][0-9]{0,18}", value)
+    }
+    match _taken(client, skill) if numbers else None:
+        case {"x-mesh": {"actor": {"key": key}}, "properties": inputs} if key in numbers:
+            match inputs.get(key):
+                case {"type": "integer"}:
+                    return values | {key: numbers[key]}
+    return values
 
 
 def with_options(client: "Client", **changes: Any) -> "Client":

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any
 from mesh.client.calls import Handle
 from mesh.client.client import Client
 from mesh.client.outcome import Outcome
+from mesh.local.actors import ActorPage
 from mesh.local.deciding import Decision, Vote
 from mesh.local.errors import BatchRefused, ConnectionLost, MeshError, NoPeer, Refused, TaskFailed
 from mesh.local.searching import TaskPage
@@ -24,6 +25,7 @@ def __getattr__(name: str) -> Any:
 
 
 __all__ = [
+    "ActorPage",
     "AsyncClient",
     "AsyncHandle",
     "BatchRefused",

@@ -28,6 +28,7 @@ from mesh.client.waiting import (
     wait_for_end,
 )
 from mesh.limits import DRAWN_MARK
+from mesh.local.actors import ActorPage, page_wanted
 from mesh.local.codec import encode_arguments
 from mesh.local.deciding import Decision, decision_of, wanted
 from mesh.local.errors import (
@@ -979,6 +980,7 @@ class Calls(TopicCalls):
         since: Moment | None = None,
         until: Moment | None = None,
         before: str | None = None,
+        actor: tuple[str, str | int] | None = None,
     ) -> TaskPage:
         """Lists one page of the tasks of the whole mesh that match all filters, newest first.
 
@@ -995,6 +997,7 @@ class Calls(TopicCalls):
                 text or seconds since 1970.
             until: Only tasks that were accepted before this time.
             before: The `next` of the previous page.
+            actor: Only the turns and queries of the actor with this type and key.
 
         Returns:
             A list with a dict for each task. Unless its `next` is None, more tasks may match, even
@@ -1006,7 +1009,7 @@ class Calls(TopicCalls):
         """
         only = selection(
             skill=skill, key=key, tags=tags, principal=principal, text=text, since=since,
-            until=until, before=before,
+            until=until, before=before, actor=actor,
         )  # fmt: skip
         return self._listed({"states": states, "limit": limit, "only": only})
 
@@ -1174,6 +1177,44 @@ class Calls(TopicCalls):
         wanted = {"task": typed("task", task, str), "dry_run": typed("dry_run", dry_run, bool)}
         ask = Ask(request=0, verb="erase", arguments=encode_arguments(wanted))
         return dict(self._request_patiently(ask, ERASE_BUSY_S, "Busy", is_repeatable=dry_run))
+
+    def actors(self, type: str = "", *, limit: int = 100, after: str | None = None) -> ActorPage:
+        """Lists one page of the actors that have memory or unfinished turns, by type and key.
+
+        Args:
+            type: Only actors of this type.
+            limit: The most actors on the page, up to 1,000.
+            after: The `next` of the previous page.
+
+        Returns:
+            A list of dicts with the keys of ``mesh actors --json``. Unless its `next` is None,
+            more follow. Its `unanswered` names the partitions whose actors are missing.
+        """
+        return ActorPage(self.ask("actors.list", page_wanted(type, limit, after)))
+
+    def actor(self, type: str, key: str | int, *, after: str = "") -> dict[str, Any]:
+        """Returns an actor with its queue and a preview of its memory, without sensitive values.
+
+        The dict has the keys of ``mesh actors show --json``. Unless its ``next`` is None, pass that
+        as `after` to see more names of the memory.
+
+        Raises:
+            Refused: ``UnknownActor`` or ``Unavailable``.
+        """
+        return dict(self.ask("actors.show", {"actor": type, "key": key, "after": after}))
+
+    def delete_actor(self, type: str, key: str | int) -> dict[str, Any]:
+        """Deletes an actor's memory from all replicas, and returns the actor as `actors` listed it.
+
+        This cannot be undone. The actor's past turns are kept; see `erase`.
+
+        Raises:
+            Refused: ``ActorBusy`` if it has unfinished turns, ``UnknownActor``, ``Unavailable`` or
+                ``OutcomeUnknown``.
+        """
+        arguments = encode_arguments({"actor": type, "key": key})
+        ask = Ask(request=0, verb="actors.delete", arguments=arguments)
+        return dict(self._request(ask, is_repeatable=False))
 
     def move(
         self,

@@ -75,6 +75,7 @@ def selection(
     since: Moment | None = None,
     until: Moment | None = None,
     before: str | None = None,
+    actor: tuple[str, str | int] | None = None,
 ) -> dict[str, Any]:
     """Returns the argument ``only`` of the command ``tasks``; see `Client.tasks` for the filters.
 
@@ -91,6 +92,8 @@ def selection(
     for each, value in only.items():
         if len(value) > FILTER_LIMITS[each]:
             raise ValueError(f"the filter {each} can have at most {FILTER_LIMITS[each]} characters")
+    if actor is not None:
+        only["actor"] = _actor_named(actor)
     if tags is not None:
         only["tags"] = tags_of(tags)
     for each, moment in (("since", since), ("until", until)):
@@ -99,6 +102,15 @@ def selection(
     if before is not None:
         only["before"] = _position_of(before)
     return {each: value for each, value in only.items() if value}
+
+
+def _actor_named(actor: object) -> tuple[str, str]:
+    match actor:
+        case (str() as kind, (str() | int()) as key):
+            if len(kind) > FILTER_LIMITS["skill"] or len(str(key)) > FILTER_LIMITS["key"]:
+                raise ValueError("no actor has a type or a key that is this long")
+            return kind, str(key)
+    raise TypeError(f'actor must be a type and a key, such as ("support", 42), not {actor!r}')
 
 
 def cursor_of(accepted_ns: int, task: str) -> str:

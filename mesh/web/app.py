@@ -9,6 +9,7 @@ from mesh.storage.folder import MeshFolder
 from mesh.web.certificates import Certificates
 from mesh.web.viewer import Viewer
 from mesh.web.views.activity import ActivityView
+from mesh.web.views.actors import ActorsView, ActorView
 from mesh.web.views.blackboard import BlackboardView
 from mesh.web.views.decisions import DecisionsView, DecisionView
 from mesh.web.views.peers import Examine, PeersView
@@ -54,6 +55,17 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
     async def questions(run: str = "") -> None:
         viewer = Viewer(folder, "Questions")
         await viewer.show(QuestionsView(viewer, run).read)
+
+    @page("/actors")
+    async def actors(type: str = "", key: str = "") -> None:
+        viewer = Viewer(folder, "Actors")
+        await viewer.show(ActorsView(viewer, type, key).read)
+
+    @page("/actor")
+    async def actor(type: str = "", key: str = "") -> None:
+        viewer = Viewer(folder, "Actors")
+        view = ActorView(viewer, type, key)
+        await viewer.show(view.read, view.read_turns)
 
     @page("/schedules")
     async def schedules() -> None:

@@ -38,7 +38,8 @@ FIRST_S = 0.4
 """How long the first picture waits for its data."""
 ANSWER_S = 15.0
 SECTIONS = {
-    "Runs": "/", "Questions": "/questions", "Schedules": "/schedules", "Activity": "/activity",
+    "Runs": "/", "Questions": "/questions", "Actors": "/actors",
+    "Schedules": "/schedules", "Activity": "/activity",
     "Mesh": "/mesh", "Decisions": "/decisions", "Blackboard": "/blackboard",
 }  # fmt: skip
 TROUBLES = (MeshError, ConfigurationError, NoAnswer, QuestionRefused, OSError)

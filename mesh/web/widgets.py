@@ -19,7 +19,7 @@ TONES = {
         "failed", "dead", "expired", "down", "revoked", "problem", "error", "critical", "lost",
         "crashed", "timeout", "rejected", "spent", "invalid", "contradicts itself",
     ),
-    "busy": ("running",),
+    "busy": ("running", "busy"),
     "warn": (
         "waiting", "open", "suspect", "paused", "silent", "draining", "warning", "leaning",
         "undecided", "dissents",
@@ -50,6 +50,11 @@ def badge(state: str, note: str = "") -> Cell:
 def run_url(task: str) -> str:
     """Where a task is shown within its run."""
     return f"/runs/{quote(task, safe='')}"
+
+
+def actor_url(kind: str, key: str) -> str:
+    """Where an actor is shown. A key may be any text, so it is not part of the path."""
+    return f"/actor?{urlencode({'type': kind, 'key': key})}"
 
 
 def remember(path: str, **query: Any) -> None:

@@ -400,6 +400,8 @@ class TaskView(msgspec.Struct, frozen=True):
     tags: Tags = ()
     redriven_by: str = ""
     """Who redrove it last, in the format of `cancelled_by`."""
+    actor: tuple[str, str] | None = None
+    """The type and key of the actor that it is a call of."""
 
 
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):

@@ -724,6 +724,8 @@ class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
     """Only tasks that have all of these tags, with these values."""
     until_ns: CountField = 0
     """Only tasks that were accepted before this time."""
+    actor: tuple[NameField, KeyField] | None = None
+    """Only the turns and queries of the actor with this type and key."""
 
 
 class TasksWanted(Message, frozen=True, array_like=True, tag="tasks.list"):

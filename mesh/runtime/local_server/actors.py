@@ -11,7 +11,7 @@ import msgspec
 from mesh.local.sensitive import MASK
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
-from mesh.runtime.local_server.views import seconds
+from mesh.runtime.local_server.views import decoded, seconds
 from protocols.tasks.actors.addressing import hint_of
 from protocols.tasks.actors.administration import (
     PAGE_ACTORS,
@@ -29,7 +29,6 @@ from protocols.tasks.actors.rows import Actor
 from protocols.tasks.bounds import Address
 from protocols.tasks.ids import partition_of
 from protocols.tasks.messages import KeyField, LedField
-from protocols.tasks.replication.tables import UNREADABLE
 from protocols.wire import NameField
 
 SPARE_ACTORS = 32
@@ -123,7 +122,7 @@ def _row(address: Address, actor: Actor) -> dict[str, Any]:
         "queued": actor.queued,
         "space": address.space,
         "holder": actor.holder or None,
-        "turns": actor.turns,
+        "released": actor.turns - actor.queued - bool(actor.holder),
         "bytes": actor.size,
         "used": seconds(actor.used_wall_ns),
         "expire": actor.expire_ms / 1000 or None,
@@ -142,7 +141,4 @@ def _entry(preview: Preview) -> dict[str, Any]:
 def _value(shown: bytes | int | None) -> Any:
     if not isinstance(shown, bytes):
         return MASK if shown is None else f"<{shown} bytes>"
-    try:
-        return msgspec.msgpack.decode(shown)
-    except UNREADABLE:
-        return _value(len(shown))
+    return decoded(msgspec.Raw(shown))

@@ -349,6 +349,8 @@ class Views:
             "ends_as": view.ends_as or None,
             "holds_key": view.holds_key,
             "undo_left": view.has_undo_left,
+            "actor": view.actor and {"type": view.actor[0], "key": view.actor[1]},
+            "stands_for": view.stands_for or None,
         }
 
     def _runs_at(self, view: TaskView) -> str | None:

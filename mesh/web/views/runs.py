@@ -142,7 +142,7 @@ class RunsView:
         self._floor = tasks[-1]["accepted_ns"] if is_full else None
         empty = "No run matches these filters." if any(given.values()) or cursor else NOTHING_YET
         self._table.show(
-            (_row(task, now) for task in tasks), NONE_YET if found.following else empty
+            (run_row(task, now) for task in tasks), NONE_YET if found.following else empty
         )
         said = counted(len(tasks), "task" if given["children"] else "run") if tasks else ""
         if said and found.following:
@@ -188,7 +188,8 @@ def _selection(given: dict[str, Any], now: float) -> dict[str, Any]:
     }
 
 
-def _row(task: dict[str, Any], now: float) -> Row:
+def run_row(task: dict[str, Any], now: float) -> Row:
+    """Return the cells of a task under `COLUMNS`."""
     key, name = task["task"], task["skill"].rpartition("@")[0]
     waits = task["waits_for"] and f"waits for {task['waits_for']}"
     going = "" if task["settled"] else waits or task["progress"] or ""

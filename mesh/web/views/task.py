@@ -13,7 +13,19 @@ from mesh.web.fields import fields_of
 from mesh.web.forms import confirm, dialog, form
 from mesh.web.viewer import AT_ONCE, Skill, Viewer
 from mesh.web.views.fork import ask_for_fork
-from mesh.web.widgets import Facts, Row, Table, badge, box, button, card, code, run_url, text
+from mesh.web.widgets import (
+    Facts,
+    Row,
+    Table,
+    actor_url,
+    badge,
+    box,
+    button,
+    card,
+    code,
+    run_url,
+    text,
+)
 from mesh.web.wording import duration, error_of, line, whole
 from protocols.tasks.state.people import PEOPLE
 
@@ -151,10 +163,13 @@ class TaskCard:
         self._call = (parent or {}, next(places, ""))
         self._fork.visible = bool(self._call[1])
         self._skill = await self._viewer.skill(task["skill"])
+        actor, real = task.get("actor"), task.get("stands_for")
         self._facts.show(
             {
                 "Skill": {"text": task["skill"], "id": task["task"]},
                 "State": badge(task["state"], "from the cache" if task["cached"] else ""),
+                "Actor": actor and _link_to_actor(actor["type"], actor["key"]),
+                "Stands in for": real and {"text": real, "href": run_url(real)},
                 "Progress": None if task["settled"] else task["progress"],
                 "Waits for": task["waits_for"],
                 "Ends as": task.get("ends_as") and f"{task['ends_as']}, after its undo steps",
@@ -209,6 +224,10 @@ def is_workflow(task: dict[str, Any]) -> bool:
     """Whether a task runs a handler that a user wrote as a workflow."""
     is_built_in = task["skill"].rpartition("@")[0] in (PEOPLE, SCHEDULE)
     return bool(task["workflow"] and not is_built_in)
+
+
+def _link_to_actor(kind: str, key: str) -> dict[str, str]:
+    return {"text": line(f"{kind} {key}"), "href": actor_url(kind, key)}
 
 
 def _attempt(each: dict[str, Any]) -> Row:

@@ -162,7 +162,7 @@ def require_idle(address: Address, actor: Actor) -> None:
         raise Refused(
             "ActorBusy",
             f"the actor {address.name} was not deleted, because it has unfinished turns "
-            f"({actor.turns}); wait for them, or cancel them (see `mesh tasks --actor TYPE KEY`)",
+            f"({actor.turns}); wait for them, or run `mesh cancel --actor TYPE KEY`",
         )
 
 

@@ -39,6 +39,7 @@ from protocols.tasks.placement.exclusive import waits_for
 from protocols.tasks.replication.index import PagedOut
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.schedule import current_schedule, is_schedule, state_of
+from protocols.tasks.state.selection import actor_of
 from protocols.tasks.state.steps import size_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, DONE, UNDECIDED, Attempt, Task
@@ -219,6 +220,7 @@ def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool =
         holds_key=task.lease is not None and task.lease.is_suspended,
         has_undo_left=has_undo_left(task),
         tags=envelope.tags,
+        actor=actor_of(task),
         redriven_by=task.account.redriven_by,
     )
 

@@ -10,6 +10,7 @@ from protocols.tasks.replication.index import PagedOut, entry_key, listed_key
 from protocols.tasks.replication.kinds import range_of_task
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.state.questions import ABOUT_LIMIT, Questions
+from protocols.tasks.state.selection import actor_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.tasks.state.waiting import awaits, shown_places
@@ -78,6 +79,8 @@ def _lists_of(task: Task) -> list[bytes]:
         ranges.append(facet("tag", *tag))
     if task.key and not drawn_hint(task.key):
         ranges.append(facet("key", task.key))
+    if actor := actor_of(task):
+        ranges.append(facet("actor", *actor))
     if envelope.principal:
         ranges.append(facet("principal", envelope.principal))
     if task.steps is not None and task.steps.status.warnings:

@@ -4,6 +4,12 @@ from protocols.tasks.messages import Selection
 from protocols.tasks.state.task import Task
 
 
+def actor_of(task: Task) -> tuple[str, str] | None:
+    """Return the type and key of the actor that a task is a call of, if any."""
+    turn = task.bounds.turn
+    return None if turn is None else turn.address[:2]
+
+
 def selected(tasks: list[Task], only: Selection) -> list[Task]:
     """Return the tasks that match. There may be 100,000, so the cheap filters run first."""
     if since := only.since_ns:
@@ -20,6 +26,8 @@ def selected(tasks: list[Task], only: Selection) -> list[Task]:
         tasks = [task for task in tasks if task.envelope.skill == skill]
     if principal := only.principal:
         tasks = [task for task in tasks if task.envelope.principal == principal]
+    if actor := only.actor:
+        tasks = [task for task in tasks if actor_of(task) == actor]
     for tag in only.tags:
         tasks = [task for task in tasks if tag in task.envelope.tags]
     if before := only.before:

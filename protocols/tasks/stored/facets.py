@@ -9,13 +9,15 @@ from protocols.wire import encode
 
 
 def facet(*words: str) -> bytes:
-    """Return the range that lists the tasks with a key, a tag, a principal or warnings."""
+    """Return the range of the tasks with an actor, a key, a tag, a principal or warnings."""
     digest = blake2b(encode(words), digest_size=8, person=b"mesh facet").hexdigest()
     return index.LISTED + words[0][0].encode() + digest.encode()
 
 
 def narrowest_facet(only: Selection) -> bytes:
     """Return a range that lists all tasks of a selection, or b"" if it has to go by their kinds."""
+    if only.actor:  # Any number of actors may use the same key.
+        return facet("actor", *only.actor)
     if only.key and not drawn_hint(only.key):
         return facet("key", only.key)
     if only.tags:
