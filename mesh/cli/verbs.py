@@ -75,6 +75,11 @@ _ACTORS = _group(
     },
     default="ls",
 )
+_TOPICS = _group(
+    "List and administer topics. `mesh topics [TOPIC]` is short for `mesh topics ls [TOPIC]`.",
+    {"ls": Verb("topics:ls"), "retain": Verb("topics:retain"), "rm": Verb("topics:rm")},
+    default="ls",
+)
 _HISTORY = _group(
     "Archive ended runs as Parquet files, and query live and archived runs in SQL.",
     {
@@ -215,6 +220,8 @@ MESH = Group(
             "send": Verb("workflows:send", takes_numbers=True),
             "budget": Verb("budgets:budget"),
             "actors": _ACTORS,
+            "publish": Verb("topics:publish"),
+            "topics": _TOPICS,
             "schedule": _SCHEDULE,
             "history": _HISTORY,
         },

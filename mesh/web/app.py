@@ -17,6 +17,7 @@ from mesh.web.views.questions import QuestionsView
 from mesh.web.views.run import RunView
 from mesh.web.views.runs import RunsView
 from mesh.web.views.schedules import SchedulesView
+from mesh.web.views.topics import TopicsView
 from mesh.web.widgets import asset
 
 BUILD_S = 30.0
@@ -66,6 +67,11 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
         viewer = Viewer(folder, "Actors")
         view = ActorView(viewer, type, key)
         await viewer.show(view.read, view.read_turns)
+
+    @page("/topics")
+    async def topics() -> None:
+        viewer = Viewer(folder, "Topics")
+        await viewer.show(TopicsView(viewer).read)
 
     @page("/schedules")
     async def schedules() -> None:

@@ -38,7 +38,7 @@ FIRST_S = 0.4
 """How long the first picture waits for its data."""
 ANSWER_S = 15.0
 SECTIONS = {
-    "Runs": "/", "Questions": "/questions", "Actors": "/actors",
+    "Runs": "/", "Questions": "/questions", "Actors": "/actors", "Topics": "/topics",
     "Schedules": "/schedules", "Activity": "/activity",
     "Mesh": "/mesh", "Decisions": "/decisions", "Blackboard": "/blackboard",
 }  # fmt: skip

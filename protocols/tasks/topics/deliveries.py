@@ -93,6 +93,14 @@ class Deliveries:
         """Return when to call `wake`."""
         return 0 if self.is_due else min(self._full.values()) if self._full else NEVER
 
+    def why_stalled(self, subscription: Subscription) -> str:
+        """Return why a subscription starts no deliveries, or "" if it does."""
+        if (subscription.log.topic, subscription.name) not in self._topics.declared:
+            return "no live peer hosts its subscriber"
+        if subscription.progress.started >= STARTED_LIMIT:
+            return f"it has {STARTED_LIMIT} unfinished deliveries, which is the limit"
+        return subscription.refusal
+
     # Starting.
 
     def follow(self, now: Now) -> None:

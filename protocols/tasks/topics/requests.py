@@ -13,11 +13,11 @@ from protocols.tasks.options import TRACE_LIMIT
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.tables import UNREADABLE
 from protocols.tasks.skills import fault_of
-from protocols.tasks.topics.deliveries import STARTED_LIMIT, fields_decoder
+from protocols.tasks.topics.deliveries import fields_decoder
 from protocols.tasks.topics.led_topics import Topic
 from protocols.tasks.topics.log import DAY_MS, Event, LogHead, hash_of
 from protocols.tasks.topics.retention import expiry_of
-from protocols.tasks.topics.subscription import Progress, Subscription
+from protocols.tasks.topics.subscription import Progress
 from protocols.trace_context import continued
 
 if TYPE_CHECKING:
@@ -248,15 +248,7 @@ def _topic_of(custodian: "Custodian", partition: Partition, name: str) -> Topic:
 
 def _view(custodian: "Custodian", topic: Topic) -> TopicView:
     views = [
-        SubscriptionView(name, each.progress, _why_stalled(custodian, each))
+        SubscriptionView(name, each.progress, custodian.deliveries.why_stalled(each))
         for name, each in topic.subscriptions.items()
     ]
     return TopicView(topic.log.topic, topic.log.head, tuple(views))
-
-
-def _why_stalled(custodian: "Custodian", subscription: Subscription) -> str:
-    if (subscription.log.topic, subscription.name) not in custodian.topics.declared:
-        return "no live peer hosts its subscriber"
-    if subscription.progress.started >= STARTED_LIMIT:
-        return f"it has {STARTED_LIMIT} unfinished deliveries, which is the limit"
-    return subscription.refusal

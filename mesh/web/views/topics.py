@@ -1,0 +1,55 @@
+"""The topics of the whole mesh, with the lag of each subscription."""
+
+from typing import Any
+
+from mesh.web.viewer import Viewer
+from mesh.web.widgets import Pager, Row, Table, badge, box, text
+from mesh.web.wording import counted, exact_duration, line
+
+PAGE = 50
+COLUMNS = ("Topic", "Subscription", "State", "Lag", "Done", "Failed", "Missed", "Retention")
+NOTHING = "No topics yet.\nPublish an event with “mesh publish TOPIC”, and its topic appears here."
+
+
+class TopicsView:
+    """Shows one page of subscriptions at a time."""
+
+    def __init__(self, viewer: Viewer) -> None:
+        self._viewer = viewer
+        with viewer.main:
+            text("Topics", tag="h1")
+            with box("card flush"):
+                self._table = Table("Topics", COLUMNS)
+            self._pager = Pager("Previous", "Next", viewer.refresh)
+
+    async def read(self) -> None:
+        """See `viewer.Read`."""
+        told = await self._viewer.ask("topics")
+        self._viewer.tell_silent(told)
+        first, found = self._pager.cursor or 0, told["topics"]
+        rows = [_row(each) for each in found[first : first + PAGE]]
+        self._table.show(rows, "No topic was found." if told["unavailable"] else NOTHING)
+        topics = counted(len({each["topic"] for each in found}), "topic") if found else ""
+        self._pager.show(topics, first + PAGE if first + PAGE < len(found) else None)
+
+
+def _row(row: dict[str, Any]) -> Row:
+    name, missed = row["subscription"], row["missed_range"]
+    topic = {"text": row["topic"], "note": f"keeps {counted(row['events'], 'event')}"}
+    retention = {
+        "text": exact_duration(row["retention_seconds"]),
+        "note": f"{row['bytes'] / 1e6:,.1f} of {row['retention_bytes'] / 1e6:,g} MB",
+    }
+    if name is None:
+        return row["topic"], (topic, "none", "", "", "", "", "", retention)
+    offsets = f"offsets {missed['first']:,} to {missed['last']:,}" if missed else ""
+    return f"{row['topic']} {name}", (
+        topic,
+        {"text": name, "note": f"runs {row['skill']}"},
+        badge("waiting" if row["stalled"] else "active", line(row["stalled"] or "")),
+        {"text": f"{row['lag']:,}", "note": f"{row['in_flight']:,} in flight"},
+        f"{row['done']:,}",
+        f"{row['failed']:,}",
+        {"text": f"{row['missed']:,}", "note": offsets},
+        retention,
+    )
