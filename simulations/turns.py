@@ -37,6 +37,7 @@ class ActorCall(msgspec.Struct):
 
     Attributes:
         may_deadlock: Its caller holds a key, and it has no deadline.
+        called: The turns without a deadline that it has called, and may yet be suspended for.
         readers: The turns that have read it by steering. All but one were lost in failovers.
         ends: The states in which it was stored as ended.
     """
@@ -49,6 +50,7 @@ class ActorCall(msgspec.Struct):
     may_deadlock: bool = False
     readers: dict[str, None] = {}
     ends: set[str] = set()
+    called: dict[str, None] = {}
 
 
 class Turns:
@@ -113,6 +115,11 @@ class Turns:
         )
         call = self.calls.setdefault(head.accepted.task, new)
         call.may_deadlock |= bool(bounds.chain) and not envelope.deadline_wall_ns
+        if envelope.parent in self.calls and not envelope.deadline_wall_ns:
+            self.calls[envelope.parent].called[envelope.stands_for] = None
+        if head.awaited and (head.account or UNUSED).turn.holds_key:
+            for called in filter(None, map(self.calls.get, call.called)):
+                called.may_deadlock = True
         if head.end is not None:
             call.ends.add(head.end.state)
         if reader := (head.account or UNUSED).turn.joined:

@@ -697,6 +697,8 @@ class Context(Publishing):
         name, version = self._options.meant(skill)
         options = self._options
         asked = self._clock() + options.deadline if options.deadline else None
+        # An actor that wakes itself must not be bound by the deadline of its first call.
+        inherited = None if is_one_way and self._turn is not None else self._deadline
         trace = options if options.traceparent else self
         template = Submit(
             request=0,
@@ -704,7 +706,7 @@ class Context(Publishing):
             version=version,
             inputs=[],
             keys=self._keys(len(inputs)) if keys is None else keys,
-            deadline_ms=remaining_ms(_earliest(asked, self._deadline), self._clock),
+            deadline_ms=remaining_ms(_earliest(asked, inherited), self._clock),
             traceparent=trace.traceparent,
             tracestate=trace.tracestate,
             parent=self.task,

@@ -98,7 +98,7 @@ class Turn:
         turn takes runs as a turn of its own.
 
         Raises:
-            Refused: The handler was not declared with ``busy="steer"``.
+            Refused: The handler was not declared with ``busy="steer"``, or this is in a race.
         """
         steps = self._steps
         if self.busy != "steer":
@@ -106,6 +106,12 @@ class Turn:
                 "InvalidOption",
                 "ctx.actor.steering() would never return a message here: declare the handler with "
                 'busy="steer"',
+            )
+        if RACE.get() is not None:
+            raise Refused(
+                "InRace",
+                "a branch of ctx.first or fail_fast cannot take steering messages, because they "
+                "would be lost if it were cancelled: call ctx.actor.steering() after the race",
             )
         fingerprint = Fingerprint(is_sensitive=is_marked(steps.signature.input_schema))
         with steps.place("ctx.actor.steering", is_harmless=False) as place:
@@ -116,7 +122,7 @@ class Turn:
     async def released(self) -> AsyncIterator[None]:
         """Lets other turns of this actor run during an ``async with`` block.
 
-        The turn cannot use its memory inside the block. When the block ends, also with an error,
+        The turn cannot change the memory inside the block. When the block ends, also with an error,
         the turn waits for the key at the end of the queue. Read the memory again afterwards,
         because other turns may have changed it.
 
@@ -130,7 +136,7 @@ class Turn:
             )
         if RACE.get() is not None:
             raise Refused(
-                "InvalidRelease",
+                "InRace",
                 "a branch of ctx.first or fail_fast cannot release the actor's key, because it "
                 "could not take the key back if it were cancelled: put the whole race inside "
                 "`async with ctx.actor.released():`",

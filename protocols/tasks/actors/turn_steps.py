@@ -9,11 +9,12 @@ from typing import Annotated
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import DEFERRED_STEPS
+from mesh.limits import DEFERRED_STEPS, SENSITIVE_PREFIX
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.actors.mailboxes import Mailboxes, turn_in
 from protocols.tasks.actors.memory import INVALID, READS, Memory
+from protocols.tasks.marks import SENSITIVE_VALUE
 from protocols.tasks.messages import ACQUIRE, DONE, MEMORY, OPEN, RELEASE, Operations, Step
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.records import KeptStep
@@ -25,6 +26,8 @@ from protocols.tasks.state.task import FAILED, Task
 from protocols.wire import encode
 
 _deferred = msgspec.msgpack.Decoder(Annotated[list[Step], msgspec.Meta(max_length=DEFERRED_STEPS)])
+FINGERPRINT_BYTES = 512
+"""The longest fingerprint that messages can carry."""
 
 
 class TurnSteps:
@@ -67,7 +70,13 @@ class TurnSteps:
                 value = [call.input for call in mailboxes.steer(task, now)]
         except Refused as error:
             return replace(kept, state=FAILED, error_kind=error.kind, error_message=error.message)
-        return replace(kept, value=msgspec.Raw(encode(value)))
+        encoded = encode(value)
+        if SENSITIVE_PREFIX in encoded and not kept.fingerprint.startswith(SENSITIVE_VALUE):
+            # The handler cannot know beforehand that it will read a value which is marked.
+            kept = replace(
+                kept, fingerprint=(SENSITIVE_VALUE + kept.fingerprint)[:FINGERPRINT_BYTES]
+            )
+        return replace(kept, value=msgspec.Raw(encoded))
 
     def snapshot(self, task: Task) -> bytes:
         """Return the memory from which a new attempt may defer its steps, or no bytes."""

@@ -12,10 +12,11 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.workflow_outcomes import RAISED
-from protocols.tasks.marks import SENSITIVE
+from protocols.tasks.marks import SENSITIVE, SENSITIVE_VALUE
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     CALL,
+    MEMORY,
     NIL,
     ExportWanted,
     HistoryPage,
@@ -116,12 +117,14 @@ def _summary_of(task: Task) -> RunSummary:
 
 
 def _marked_skill(task: Task, catalogue: Catalogue) -> str:
-    """Return the workflow or a called skill whose schema has sensitive fields, or ""."""
+    """Return the workflow or a called skill that has sensitive values, or ""."""
     skill, version = task.envelope.skill, task.envelope.version
     own = catalogue.spec(skill, version)
     if own is not None and SENSITIVE.search(own.input_schema + own.output_schema):
         return skill
     steps = steps_of(task).by_place.values()
+    if any(step.kind == MEMORY and step.fingerprint.startswith(SENSITIVE_VALUE) for step in steps):
+        return skill
     for called in dict.fromkeys(step.label for step in steps if step.kind == CALL):
         if SENSITIVE.search(catalogue.output_schema(called, catalogue.last_version(called) or "")):
             return called
