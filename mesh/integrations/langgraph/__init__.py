@@ -3,7 +3,11 @@
 from mesh.integrations.durable.extras import needs_extra
 
 with needs_extra("langgraph"):
-    from mesh.integrations.langgraph.running import durable_call, run_graph
+    from mesh.integrations.langgraph.methods import wrap_graph_methods
+    from mesh.integrations.langgraph.running import durable_call, run_graph, stream_graph
     from mesh.integrations.langgraph.saver import MeshSaver
+    from mesh.integrations.langgraph.store import MeshStore
 
-__all__ = ["MeshSaver", "durable_call", "run_graph"]
+wrap_graph_methods()
+
+__all__ = ["MeshSaver", "MeshStore", "durable_call", "run_graph", "stream_graph"]

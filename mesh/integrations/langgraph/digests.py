@@ -1,6 +1,7 @@
 """Digests of what a subgraph or a task is started with, which are equal when a node runs again."""
 
 import hashlib
+import json
 from typing import Any
 
 from mesh.integrations.durable.descriptions import fingerprint
@@ -17,6 +18,11 @@ def digest_of(what: list[Any], given: list[Any]) -> str:
     """Hashes a subgraph's or task's identity together with the describable parts of its input."""
     text = _text_of([*what, *given]) or fingerprint([*what, *map(_text_of, given)])
     return hashlib.blake2b(text.encode(errors="surrogatepass"), digest_size=12).hexdigest()
+
+
+def name_digest(*parts: str) -> str:
+    """Hashes texts of any length, for a name in an actor's memory."""
+    return hashlib.blake2b(json.dumps(parts).encode(), digest_size=16).hexdigest()
 
 
 def _text_of(value: Any) -> str:

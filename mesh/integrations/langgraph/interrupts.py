@@ -51,6 +51,7 @@ class Interrupts:
         self._leg_numbers = count()
         self._remarks: dict[str, str] = {}
         self._used: set[str] = set()
+        self._from_caller: set[str] = set()
 
     def check_answerable(self, raised: dict[str, Interrupt[Any]]) -> None:
         """Checks the interrupts that have ended a leg.
@@ -105,6 +106,11 @@ class Interrupts:
         """Stores a person's answer to an interrupt."""
         self._answered[interrupt.id] = (interrupt, answer)
 
+    def add_from_caller(self, interrupt: Interrupt[Any], answer: Any) -> None:
+        """Stores an answer of ``Command(resume=…)``. Only the caller can replace it."""
+        self.add(interrupt, answer)
+        self._from_caller.add(interrupt.id)
+
     def answer_to(self, value: Any, response_schema: Any) -> Any:
         """Implements LangGraph's `interrupt` in a durable run: returns the interrupt's answer.
 
@@ -134,7 +140,7 @@ class Interrupts:
                 remark = f"The previous answer could not be used: {error}"
                 continue
             answers.settle(lane := self.nodes.lane())
-            if expected.schema is None:
+            if expected.schema is None and id not in self._from_caller:
                 answers.add(lane, id, is_of_person=True)
             return answer
         raise Refused("InvalidAnswer", f"an interrupt got {len(ids)} invalid answers. {remark}")

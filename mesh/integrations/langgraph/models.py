@@ -27,7 +27,7 @@ from mesh.agent.steps import journal_of
 from mesh.integrations.durable import units
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.durable.metering import Meter, is_limited
-from mesh.integrations.langgraph.saver import LOG, blocking, is_on_loop
+from mesh.integrations.langgraph.log import LOG, blocking, is_on_loop
 from mesh.models.bounds import prompt_bound
 
 LIMITS = (
@@ -130,7 +130,8 @@ class _Request:
 
     async def kept(self, send: Callable[[], Awaitable[Any]], given: Sequence[Any]) -> LLMResult:
         async def body() -> Any:
-            result = await send()
+            log = LOG.get()
+            result = await (log.chunks.request(send) if log and log.chunks else send())
             answers = [
                 [[_as_json(each.message), _as_json(each.generation_info)] for each in generations]
                 for generations in result.generations

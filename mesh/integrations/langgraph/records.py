@@ -2,14 +2,17 @@
 
 import threading
 from base64 import b64decode, b64encode
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from langgraph.checkpoint.serde.event_hooks import SerdeEvent, register_serde_event_listener
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 
 from mesh.agent import Refused
+from mesh.agent.notes import DONE, NOTE
 from mesh.agent.redaction import redactor
+from mesh.integrations.durable import units
+from mesh.local.values import decode_value
 
 Types = Iterable[type | tuple[str, ...]]
 """Classes, or their modules and names."""
@@ -26,7 +29,15 @@ class StrictSerializer(JsonPlusSerializer):
         super().__init__(allowed_msgpack_modules=list(types))
 
     def dump(self, values: list[Any]) -> str:
-        """Encodes values for the history, as LangGraph's MessagePack in base64.
+        """Encodes values for the history, as LangGraph's MessagePack in base64."""
+        return b64encode(self.pack(values)).decode()
+
+    def load(self, record: str) -> Any:
+        """Decodes the values that `dump` encoded."""
+        return self.unpack(b64decode(record))
+
+    def pack(self, values: list[Any]) -> bytes:
+        """Encodes values as LangGraph's MessagePack.
 
         Raises:
             Refused: A value contains a secret, or could not be decoded again.
@@ -38,12 +49,11 @@ class StrictSerializer(JsonPlusSerializer):
                 f"the graph's state contains {found}, which a checkpoint would store on disk: "
                 "keep it inside the node that uses it",
             )
-        record = b64encode(packed).decode()
-        self.load(record)
-        return record
+        self.unpack(packed)
+        return packed
 
-    def load(self, record: str) -> Any:
-        """Decodes the values that `dump` encoded.
+    def unpack(self, packed: bytes) -> Any:
+        """Decodes the values that `pack` encoded.
 
         Raises:
             Refused: A value has a type that is not allowed.
@@ -57,7 +67,7 @@ class StrictSerializer(JsonPlusSerializer):
 
         stop_listening = register_serde_event_listener(listen)
         try:
-            values = self.loads_typed(("msgpack", b64decode(record)))
+            values = self.loads_typed(("msgpack", packed))
         finally:
             stop_listening()
         if blocked:
@@ -67,3 +77,42 @@ class StrictSerializer(JsonPlusSerializer):
                 "is yours, allow it by `MeshSaver(types=[…])`",
             )
         return values
+
+
+class RecordSteps:
+    """A series of records, each of which is a step in a lane of the running workflow.
+
+    Args:
+        label: The name of the lane and of its steps.
+        what: What an error calls a record.
+        apply: Takes each record once it is in the history.
+    """
+
+    def __init__(self, label: str, what: str, apply: Callable[[str], None]) -> None:
+        self._label, self._what, self._apply = label, what, apply
+        _, self._journal = units.workflow()
+        self._lane = self._journal.branch.lane(label)
+
+    def recall(self) -> None:
+        """Applies the records of earlier attempts."""
+        while step := self._journal.recorded(self._lane.following, NOTE, self._label):
+            self._take(decode_value(step.value))
+
+    async def offer(self, record: str) -> bool:
+        """Stores the next record. Returns False if a cancelled write had taken its place.
+
+        Raises:
+            Refused: The record is too large.
+        """
+        noted = units.noted_plain(record)
+        if noted.state != DONE:
+            raise Refused(
+                noted.error_kind, f"{self._what} could not be saved: {noted.error_message}"
+            )
+        step = await self._journal.keep(self._lane.following, NOTE, self._label, noted.body())
+        self._take(found := decode_value(step.value))
+        return bool(found == record)
+
+    def _take(self, record: str) -> None:
+        self._apply(record)
+        self._lane.count += 1

@@ -3,10 +3,13 @@
 A run is a series of legs. Each leg starts from the input or from people's answers, and stops at the
 next interrupts or at the graph's end. A finished leg is a recorded step, so a replay runs none of
 its nodes. An unfinished leg resumes from its last checkpoint. The questions between the legs are
-steps too.
+steps too. A run that asks nobody has one leg, and a later run on its thread brings the answers.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import nullcontext
+from functools import partial
+from itertools import count
 from typing import Any
 
 from langchain_core.runnables import RunnableConfig
@@ -14,20 +17,26 @@ from langchain_core.runnables.config import merge_configs
 from langgraph._internal._serde import build_serde_allowlist
 from langgraph.checkpoint.serde.types import INTERRUPT
 from langgraph.pregel import Pregel
+from langgraph.pregel.main import _output
 
 from mesh.agent import Refused
+from mesh.agent.live import Emit, live
 from mesh.agent.places import Branch
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.runs import durable_run
+from mesh.integrations.langgraph.chunks import Chunks
+from mesh.integrations.langgraph.inputs import Input
 from mesh.integrations.langgraph.interrupts import INTERRUPTS, Interrupts, wrap_interrupt
 from mesh.integrations.langgraph.left_over import wrap_node_ends
+from mesh.integrations.langgraph.log import LOG, Log
 from mesh.integrations.langgraph.models import wrap_chat_models
 from mesh.integrations.langgraph.nodes import RUN, Nodes, id_of_node
 from mesh.integrations.langgraph.questions import Refusal, ask
-from mesh.integrations.langgraph.saver import Log, MeshSaver
+from mesh.integrations.langgraph.saver import MeshSaver
 from mesh.integrations.langgraph.subgraphs import SUBGRAPHS, Subgraphs, wrap_loops
 from mesh.integrations.langgraph.tasks import TASK_CALLS, TaskCalls, wrap_task_calls
+from mesh.integrations.langgraph.thread_run import ThreadRun
 from mesh.integrations.langgraph.tools import wrap_tool_node
 
 Graph = Pregel[Any, Any, Any, Any]
@@ -50,52 +59,152 @@ async def run_graph(
 ) -> Any:
     """Runs a LangGraph graph durably inside a workflow, and returns its output.
 
-    Use it instead of `graph.ainvoke`. The run gets its own LangGraph thread id, and each
-    ``interrupt()`` in the graph becomes a question to people.
+    Use it instead of `graph.ainvoke`. Each ``interrupt()`` in the graph becomes a question to
+    people. With ``MeshSaver(actor)`` the run continues the thread of the actor whose handler is
+    running, and otherwise it gets a new thread.
 
     Args:
         graph: A graph that was compiled with a `MeshSaver` as its checkpointer.
         input: The graph's input, as for ``ainvoke``.
-        config: The configuration, as for ``ainvoke``. Its ``thread_id`` is replaced.
+        config: The configuration, as for ``ainvoke``. It needs no ``thread_id``.
         context: The runtime context, as for ``ainvoke``.
         who: The role that a peer must have to answer the questions.
 
     Raises:
         Refused: This was called outside a workflow, or the graph cannot be made durable.
     """
-    saver = _saver_of(graph)
-    async with durable_run(graph.get_name(), repr(input), runs_nodes=True) as lane:
-        with saver.opened([*_types_of(graph), Refusal]) as log:
-            return await _run_legs(graph, input, config, context, who, lane=lane, log=log)
+    return await Run(graph, input, config, {"context": context}, who).invoke()
 
 
-async def _run_legs(
-    graph: Graph,
-    input: Any,
-    config: RunnableConfig | None,
-    context: Any,
-    who: str,
-    *,
-    lane: Branch,
-    log: Log,
-) -> Any:
-    ctx, journal = units.workflow()
-    thread_id = ctx.idempotency_key
-    config = merge_configs(config, {"configurable": {"thread_id": thread_id, RUN: thread_id}})
-    interrupts = Interrupts(Nodes(lane, thread_id))
-    subgraphs, calls = Subgraphs(log, thread_id), TaskCalls(log, thread_id)
+def stream_graph(
+    graph: Graph, input: Any, config: RunnableConfig | None = None, *, who: str = "", **options: Any
+) -> AsyncIterator[Any]:
+    """Runs a graph like `run_graph`, and yields what `graph.astream` would.
 
-    async def leg() -> str:
-        nodes = interrupts.nodes = Nodes(lane, thread_id)
+    `options` are those of ``astream``, such as ``stream_mode``, ``subgraphs`` and ``context``.
+    """
+    return Run(graph, input, config, options, who).stream()
+
+
+class Run:
+    """One run of a graph, in one attempt of its workflow.
+
+    Args:
+        graph: The graph.
+        input: Its input.
+        config: Its configuration.
+        options: The keyword arguments for LangGraph.
+        who: The role that answers questions. With None, the run ends at its first interrupts.
+    """
+
+    def __init__(
+        self,
+        graph: Graph,
+        input: Any,
+        config: RunnableConfig | None,
+        options: dict[str, Any],
+        who: str | None,
+    ) -> None:
+        self._graph, self._input, self._config, self._who = graph, input, config, who
+        self._options = {**options, "durability": "sync"}
+        self._saver = _saver_of(graph, options)
+        self._serde = self._saver.serializer(types_of(graph))
+        self._chunks: Chunks | None = None
+        self._matching: tuple[Subgraphs, TaskCalls] | None = None
+
+    async def invoke(self) -> Any:
+        """Runs the graph, and returns its output."""
+        actors, thread_id = self._saver.actors, self._actors_thread()
+        _, journal = units.workflow()
+        outer = journal.branch
+        async with durable_run(self._graph.get_name(), repr(self._input), runs_nodes=True) as lane:
+            has_gone_on = journal.has_gone_on(outer)
+            thread = ThreadRun(actors, thread_id, lane, has_gone_on=has_gone_on) if actors else None
+            async with thread.held() if thread else nullcontext():
+                with (log := Log(self._serde, thread, self._chunks)).current():
+                    return await self._run_legs(lane, log)
+
+    def stream(self) -> AsyncIterator[Any]:
+        """Runs the graph, and yields its chunks."""
+        graph, options = self._graph, self._options
+        mode = options.pop("stream_mode", None) or graph.stream_mode
+        shape = (bool(options.get("subgraphs")), options.pop("version", "v1"))
+        mappers = (graph._output_mapper, graph._state_mapper)  # noqa: SLF001
+
+        async def run(emit: Emit) -> None:
+            def formatted(chunk: Any) -> None:
+                emit(*_output(mode, (), shape[0], [chunk].pop, IndexError, shape[1], *mappers))
+
+            self._chunks = Chunks(self._serde, [mode] if isinstance(mode, str) else mode, formatted)
+            try:
+                await self.invoke()
+            except Exception:
+                self._chunks.replay()  # A replay raises the error without going through the legs.
+                raise
+
+        return live(f"the stream of {graph.get_name()}", run)
+
+    def _actors_thread(self) -> str:
+        if (actors := self._saver.actors) is None:
+            return ""
+        own, actor = actors.own_id(), units.workflow()[0].actor
+        if own is None or actor is None or actor.is_query or LOG.get() is not None:
+            raise _outside_its_actor(self._graph, actors.type)
+        settings = merge_configs(self._graph.config, self._config).get("configurable", {})
+        if (given := str(settings.get("thread_id", own))) != own:
+            raise Refused(
+                "WrongThread",
+                f"this handler was called for the thread {own!r}, so it cannot run the thread "
+                f"{given!r}: pass the actor's key as the thread_id, or leave the thread_id out",
+            )
+        return own
+
+    async def _run_legs(self, lane: Branch, log: Log) -> Any:
+        ctx, _ = units.workflow()
+        thread_id = log.thread.id if log.thread else ctx.idempotency_key
+        own: RunnableConfig = {"configurable": {"thread_id": thread_id, RUN: thread_id}}
+        given = Input(log, self._input, merge_configs(self._config, own))
+        interrupts = Interrupts(Nodes(lane, thread_id))
+
+        async def leg(number: int) -> str:
+            if self._matching is None:
+                await given.open_thread()
+                self._matching = Subgraphs(log, thread_id), TaskCalls(log, thread_id)
+                for each in log.answers:
+                    interrupts.add_from_caller(*each)
+            if self._chunks is not None:
+                await self._chunks.begin_leg(number, log.finished, has_begun=given.is_taken)
+            interrupts.nodes = Nodes(lane, thread_id)
+            return await self._leg(given, log, interrupts, *self._matching)
+
+        numbers = count()
+        while True:
+            body = partial(leg, number := next(numbers))
+            record = await units.kept(self._graph.get_name(), "", body, keeps_errors=False)
+            if self._chunks is not None:
+                self._chunks.replay(number)
+            output, raised, *rest = log.serde.load(record)
+            if not raised:
+                return output
+            notes = rest[0] if rest else {}
+            interrupts.take_notes(raised, notes)
+            remarks, who = notes.get("remarks", {}), self._who or ""
+            questions = (ask(ctx, each, remarks.get(id, ""), who) for id, each in raised.items())
+            for each, answer in zip(raised.values(), await ctx.gather(*questions), strict=True):
+                interrupts.add(each, answer)
+
+    async def _leg(
+        self, given: Input, log: Log, interrupts: Interrupts, subgraphs: Subgraphs, calls: TaskCalls
+    ) -> str:
+        nodes, (_, journal) = interrupts.nodes, units.workflow()
         log.left_over.clear()
         calls.begin_leg()
         subgraphs.begin_leg()
-        given = None if log.latest else input
         reset, reset_subgraphs = INTERRUPTS.set(interrupts), SUBGRAPHS.set(subgraphs)
         reset_calls = TASK_CALLS.set(calls)
         try:
             with journal.in_lane(nodes.lane):
-                output = await graph.ainvoke(given, config, context=context, durability="sync")
+                output = await self._output_of(*given.for_leg())
         except Exception:
             for (node, call), own in nodes.lanes.items():
                 if not call and (error := log.errors.get(id_of_node(node))):
@@ -108,20 +217,25 @@ async def _run_legs(
         if isinstance(output, dict) and INTERRUPT in output:
             raised = {each.id: each for each in output[INTERRUPT]}
             interrupts.check_answerable(raised)
-            return log.serde.dump([None, raised, interrupts.notes_on(raised)])
+            if self._who is not None:
+                return log.serde.dump([None, raised, interrupts.notes_on(raised)])
         return log.serde.dump([output, {}])
 
-    while True:
-        record = await units.kept(graph.get_name(), "", leg, keeps_errors=False)
-        output, raised, *rest = log.serde.load(record)
-        if not raised:
-            return output
-        notes = rest[0] if rest else {}
-        interrupts.take_notes(raised, notes)
-        remarks = notes.get("remarks", {})
-        questions = (ask(ctx, each, remarks.get(id, ""), who) for id, each in raised.items())
-        for each, answer in zip(raised.values(), await ctx.gather(*questions), strict=True):
-            interrupts.add(each, answer)
+    async def _output_of(self, input: Any, config: RunnableConfig) -> Any:
+        """Has LangGraph run a leg. The output of a streamed one has only its interrupts."""
+        if (chunks := self._chunks) is None:
+            return await self._graph.ainvoke(input, config, **self._options)
+        raised: list[Any] = []
+        options = {**self._options, "stream_mode": [*chunks.modes, "updates"]}
+        try:
+            async for *namespace, mode, payload in self._graph.astream(input, config, **options):
+                if mode == "updates" and not any(namespace) and isinstance(payload, dict):
+                    raised += payload.get(INTERRUPT, ())
+        except Exception:
+            await chunks.end_leg()
+            raise
+        await chunks.end_leg()
+        return {INTERRUPT: raised} if raised else None
 
 
 def durable_call(thing: Any) -> Callable[[Any], Awaitable[Any]] | None:
@@ -131,7 +245,8 @@ def durable_call(thing: Any) -> Callable[[Any], Awaitable[Any]] | None:
     """
     if not (isinstance(thing, Pregel) and isinstance(thing.checkpointer, MeshSaver)):
         return None
-    _saver_of(thing)
+    if (actors := _saver_of(thing, {}).actors) is not None:
+        raise _outside_its_actor(thing, actors.type)
 
     async def call(input: Any) -> Any:
         return await run_graph(thing, input)
@@ -144,13 +259,25 @@ def _graphs_in(graph: Graph) -> list[Graph]:
     return [graph, *(each for each in inner if isinstance(each, Pregel))]
 
 
-def _saver_of(graph: Graph) -> MeshSaver:
+def _outside_its_actor(graph: Graph, type: str) -> Refused:
+    return Refused(
+        "WrongThread",
+        f"the threads of {graph.get_name()} are actors of the type {type}, so only their handlers "
+        "can run it: run it directly in a function with that actor's `.handler` decorator, and "
+        "call that handler from anywhere else",
+    )
+
+
+def _saver_of(graph: Graph, options: dict[str, Any]) -> MeshSaver:
     if not isinstance(graph.checkpointer, MeshSaver):
         raise Refused(
             "NotDurable",
             f"{graph.get_name()} is not durable: compile it with `checkpointer=MeshSaver()`",
         )
-    if any(each.interrupt_before_nodes or each.interrupt_after_nodes for each in _graphs_in(graph)):
+    stops = [
+        each.interrupt_before_nodes or each.interrupt_after_nodes for each in _graphs_in(graph)
+    ]
+    if any([*stops, options.get("interrupt_before"), options.get("interrupt_after")]):
         raise Refused(
             "NotDurable",
             f"{graph.get_name()} has `interrupt_before` or `interrupt_after`, and resuming after "
@@ -160,9 +287,9 @@ def _saver_of(graph: Graph) -> MeshSaver:
     return graph.checkpointer
 
 
-def _types_of(graph: Graph) -> set[tuple[str, ...]]:
-    """The classes that its schemas name, as LangGraph finds them in its own strict mode."""
-    types: set[tuple[str, ...]] = set()
+def types_of(graph: Graph) -> set[tuple[str, ...]]:
+    """Returns the classes that a graph's checkpoints may contain: those that its schemas name."""
+    types: set[tuple[str, ...]] = {(Refusal.__module__, Refusal.__name__)}
     for each in _graphs_in(graph):
         schemas = getattr(getattr(each, "builder", None), "schemas", ())
         types |= build_serde_allowlist(schemas=list(schemas), channels=each.channels)

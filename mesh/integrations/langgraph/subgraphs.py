@@ -36,6 +36,7 @@ from langgraph.pregel._loop import AsyncPregelLoop, SyncPregelLoop
 from mesh.agent import WorkflowChanged
 from mesh.integrations.durable import units
 from mesh.integrations.langgraph.digests import GENERATED_SETTINGS, digest_of
+from mesh.integrations.langgraph.log import Log
 from mesh.integrations.langgraph.nodes import (
     RUN,
     UNKEPT,
@@ -44,7 +45,7 @@ from mesh.integrations.langgraph.nodes import (
     name_of_node,
     position,
 )
-from mesh.integrations.langgraph.saver import Log, MeshSaver
+from mesh.integrations.langgraph.saver import MeshSaver
 from mesh.integrations.langgraph.stateful import CALL, is_stateful, with_call, without_call
 
 SCHEDULERS = ("asyncio.", "concurrent.", "threading", "langgraph.pregel._retry")
@@ -115,6 +116,8 @@ class Subgraphs:
         # The callbacks that end nodes and calls have no context variables.
         loop.mesh_log, loop.mesh_left_over = self._log, self._log.left_over
         loop.config = self._log.stateful.resuming_or_not(loop.config)
+        if self._log.chunks is not None:
+            self._log.chunks.watch(loop)
 
     def start(
         self,

@@ -25,8 +25,9 @@ from mesh.agent import WorkflowChanged
 from mesh.integrations.durable import units
 from mesh.integrations.durable.failures import rebuilt
 from mesh.integrations.langgraph.digests import digest_of
+from mesh.integrations.langgraph.log import Log, is_on_loop
 from mesh.integrations.langgraph.nodes import RUN, Started, name_of_node, position
-from mesh.integrations.langgraph.saver import Log, MeshSaver, is_on_loop
+from mesh.integrations.langgraph.saver import MeshSaver
 
 INSTEAD = (
     "make each concurrent chain of calls a task of its own, and compute what changes in the "

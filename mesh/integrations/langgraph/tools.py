@@ -20,8 +20,8 @@ from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.langgraph.interrupts import running_interrupts
+from mesh.integrations.langgraph.log import Log, current_log
 from mesh.integrations.langgraph.nodes import LASTING_CALL, TOOL_CALL, Nodes, position
-from mesh.integrations.langgraph.saver import Log, current_log
 
 Method = Callable[..., Any]
 

@@ -73,11 +73,8 @@ def test_the_saver_conforms_and_a_later_attempt_reads_the_same():
         return found
 
     workflow = Workflow(lambda ctx: validate(savers))
-    results = {name: each for name, each in workflow.run().results.items() if each.detected}
-    assert {name: each.failures for name, each in results.items()} == {
-        name: [] for name in ("put", "put_writes", "get_tuple", "list", "delete_thread")
-    }
-    assert sum(each.tests_passed for each in results.values()) >= 50
+    results = workflow.run().results.values()
+    assert [(each.passed, each.failures) for each in results] == [(True, [])] * 8
     workflow.become(read)
     assert workflow.run() == written
 

@@ -1,6 +1,5 @@
 """Strict turns of an actor in the test's process, on a memory that follows their cut records."""
 
-import msgspec
 
 from mesh.agent import Agent, Context
 from mesh.local.messages import Keep, KeptStep, Part
@@ -45,7 +44,9 @@ class Turn(Workflow):
         if asked.kind == "steer":
             value, self.waiting = [{**self.inputs, "text": each} for each in self.waiting], []
         else:
-            memory = self._memories[asked.place] = msgspec.to_builtins(self.memory)
+            memory = self._memories[asked.place] = {
+                name: list(each) for name, each in self.memory.items()
+            }
             value = [_result(memory, *operation) for operation in decode(asked.body)]
         self.steps[asked.place] = KeptStep(
             place=asked.place, kind=asked.kind, label=asked.label, state="open",
@@ -63,6 +64,8 @@ def _result(memory, verb, name, values, start, count):
             return list(items)
         case "range":
             return items[start:][:count]
+        case "names":
+            return sorted(each for each in memory if memory[each] and each.startswith(name))
         case "pop":
             return [items.pop()] if items else []
         case "append" | "length":

@@ -1,0 +1,87 @@
+"""Decides what each leg of a run gives to LangGraph, so that the input takes effect only once."""
+
+import dataclasses
+from typing import Any
+
+from langchain_core.runnables import RunnableConfig
+from langgraph.checkpoint.base import CheckpointTuple
+from langgraph.pregel._task_status import read_task_statuses
+from langgraph.pregel._utils import is_xxh3_128_hexdigest
+from langgraph.types import Command, Interrupt
+
+from mesh.agent import Refused
+from mesh.integrations.langgraph.checkpoints import Checkpoints
+from mesh.integrations.langgraph.log import Log
+from mesh.integrations.langgraph.threads import Thread
+
+ADDRESS = ("checkpoint_id", "checkpoint_map", "checkpoint_ns")
+"""The configurable values with which a run starts from an earlier checkpoint."""
+
+
+class Input:
+    """The input of a run, and the checkpoint that it starts from."""
+
+    def __init__(self, log: Log, value: Any, config: RunnableConfig) -> None:
+        self._log, self._value, self._config = log, value, config
+        self._continues = value is None or isinstance(value, Command)
+        self._checkpoint = config["configurable"].get("checkpoint_id")
+        self._resume = value.resume if log.thread and isinstance(value, Command) else None
+        if self._resume is not None:  # `Interrupts` delivers the answers.
+            has_more = value.update is not None or value.goto
+            self._value = dataclasses.replace(value, resume=None) if has_more else None
+
+    @property
+    def is_taken(self) -> bool:
+        """Whether the input has had its effect on the checkpoints."""
+        if self._log.thread is None:
+            return bool(self._log.latest)
+        return self._log.has_checkpoint or (self._continues and self._log.has_writes)
+
+    async def open_thread(self) -> None:
+        """Begins or resumes the run on its actor's thread, if it has one."""
+        resumes = self._continues and (self._resume is not None or not self._checkpoint)
+        if self._log.thread is not None:
+            self._log.take_notes(await self._log.thread.open(self._first_notes, resumes=resumes))
+
+    def for_leg(self) -> tuple[Any, RunnableConfig]:
+        """Returns the input and the config of the next leg."""
+        settings = self._config["configurable"]
+        if self._log.thread and (self.is_taken or self._resume is not None):
+            settings = {key: each for key, each in settings.items() if key not in ADDRESS}
+        return None if self.is_taken else self._value, {**self._config, "configurable": settings}
+
+    async def _first_notes(self, thread: Thread) -> list[bytes]:
+        answers = []
+        if self._resume is not None:
+            if self._checkpoint not in (None, thread.root.head):
+                raise Refused(
+                    "InvalidAnswer",
+                    "only the newest checkpoint can be resumed with an answer: run the graph from "
+                    "the earlier one with the input None, and answer when it interrupts again",
+                )
+            newest = await Checkpoints(self._log.serde, "", "", None).get(thread)
+            answers = _answers(self._resume, newest)
+        return [self._log.serde.pack(["begin", answers])]
+
+
+def _answers(resume: Any, newest: CheckpointTuple | None) -> list[tuple[Interrupt[Any], Any]]:
+    """Matches the value of ``Command(resume=…)`` with the interrupts that wait for it."""
+    statuses = read_task_statuses((newest.pending_writes if newest else None) or [])
+    pending = {each.id: each for status in statuses.values() for each in status.pending_interrupts}
+    ids = list(resume) if isinstance(resume, dict) else []
+    if ids and all(isinstance(id, str) and is_xxh3_128_hexdigest(id) for id in ids):
+        if pending.keys() >= set(ids):
+            return [(pending[id], resume[id]) for id in ids]
+    elif len(pending) == 1:
+        return [(each, resume) for each in pending.values()]
+    if pending:
+        raise Refused(
+            "InvalidAnswer",
+            "the answer does not say which waiting interrupt it is for: pass "
+            f"`Command(resume={{id: answer}})` with ids among {', '.join(pending)}",
+        )
+    raise Refused(
+        "InvalidAnswer",
+        "no interrupt of this thread waits for an answer: it may have been answered already. After "
+        "`aupdate_state`, run the graph with the input None, so that it asks again",
+    )
