@@ -54,6 +54,7 @@ from simulations.checkers.replication import CopiesAreReal, PartitionsServeTasks
 from simulations.checkers.results import ResultsAreRight
 from simulations.checkers.revoked import RevokedStayOut
 from simulations.checkers.slots import OneWinnerPerSlot
+from simulations.checkers.subscriptions import EventsAreDeliveredOnce
 from simulations.checkers.turns import TurnsEndByTheRules
 from simulations.checkers.voting import voting_checkers
 from simulations.checkers.workflows import WorkflowsGoOn
@@ -66,6 +67,7 @@ from simulations.clients.callers import Callers
 from simulations.clients.erasers import Erasers
 from simulations.clients.homes import HomeClients
 from simulations.clients.people import People
+from simulations.clients.publishers import Publishers
 from simulations.clients.queries import Queries
 from simulations.clients.runs import RunClients
 from simulations.clients.searchers import Searchers
@@ -182,7 +184,7 @@ def _can_fail(plan: Plan) -> bool:
     sick = plan.scenario.behaviour
     harm = sick.failing or sick.hanging or sick.crashing or sick.garbled or sick.slow
     harm = harm or plan.scenario.agents.poison or plan.scenario.runs.is_any
-    harm = harm or plan.scenario.actors.is_any
+    harm = harm or plan.scenario.actors.is_any or plan.scenario.topics.batches
     is_slow = any(isinstance(fault, Slow) for fault in plan.faults)
     return bool(harm or plan.scenario.liars or not _is_peaceful(plan) or is_slow)
 
@@ -221,6 +223,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         ChildrenFollow(plan.settings.tasks.claim_ns),
         WorkflowsGoOn(),
         CountersAreLinearisable(),
+        EventsAreDeliveredOnce(),
         NoActorRowsAreLeft(),
         RequestsAreAnswered(),
         WorkPassesCutLinks(has_only_lasting_cuts(plan)),
@@ -296,6 +299,9 @@ class Run:
             self.runners,
             random.Random(f"{scenario.name} {plan.seed} actors"),
         )
+        self.publishers = Publishers(
+            scenario.topics, random.Random(f"{scenario.name} {plan.seed} topics")
+        )
         self.people = People(scenario.people, random.Random(f"{scenario.name} {plan.seed} people"))
         self.home_clients = HomeClients(
             scenario.homes, callers, random.Random(f"{scenario.name} {plan.seed} homes")
@@ -335,6 +341,7 @@ class Run:
                 *checkers_of(plan),
                 self.runners,
                 self.actors,
+                self.publishers,
                 self.people,
                 self.injector,
             ),
@@ -377,6 +384,7 @@ class Run:
         self.blobs.begin(world, duration_ns)
         self.runners.begin(world, duration_ns)
         self.actors.begin(world, duration_ns)
+        self.publishers.begin(world, duration_ns)
         self.people.begin(world, duration_ns)
         self.home_clients.begin(world, duration_ns)
         self.queries.begin(world, duration_ns)
@@ -399,6 +407,9 @@ class Run:
         if scenario.actors.is_any:
             self.actors.audit(world)
             self._serve()
+            world.run(QUIET_NS)
+        if scenario.topics.batches:
+            self.publishers.audit(world)
             world.run(QUIET_NS)
         self._ask_for_untold_ends()
         return self._report(world.finish())

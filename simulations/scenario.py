@@ -19,6 +19,7 @@ from simulations.clients.erasers import EraseLoad
 from simulations.clients.homes import HomeLoad
 from simulations.clients.partitions import PartitionLoad
 from simulations.clients.people import PeopleLoad
+from simulations.clients.publishers import TopicLoad
 from simulations.clients.queries import QueryLoad
 from simulations.clients.runs import RunLoad
 from simulations.clients.tasks import Load
@@ -173,6 +174,7 @@ class Scenario(
     agents: AgentLoad = AgentLoad()
     runs: RunLoad = RunLoad()
     actors: ActorLoad = ActorLoad()
+    topics: TopicLoad = TopicLoad()
     people: PeopleLoad = PeopleLoad()
     homes: HomeLoad = HomeLoad()
     queries: QueryLoad = QueryLoad()

@@ -2,7 +2,7 @@
 
 Invariants:
     no-actor-rows-left: once all actors are idle and without memory, no row of an actor, a mailbox
-        or a memory is left, nor any garbage, nor a message between partitions.
+        or a memory is left, nor garbage, a message between partitions or a subscription's busy key.
 """
 
 import msgspec
@@ -10,6 +10,7 @@ import msgspec
 from protocols.machine import SECOND_NS
 from protocols.tasks.actors.rows import ACTORS, EXPIRIES, GARBAGE, MAILBOXES, MEMORIES
 from protocols.tasks.replication.channels import OUTGOING
+from protocols.tasks.topics.subscription import WAITING
 from simulations.clock import SKEW_MOST_NS
 from simulations.peer import SimulatedPeer
 from simulations.replica_disks import partitions_on
@@ -40,6 +41,6 @@ def _left(world: World) -> list[bytes]:
         key
         for partition in partitions_on(world.holders, world.layout.count)
         for key in max(partition.current, key=lambda each: each.record.applied.index).rows
-        if key.startswith((ACTORS, MAILBOXES, EXPIRIES, MEMORIES, GARBAGE))
+        if key.startswith((ACTORS, MAILBOXES, EXPIRIES, MEMORIES, GARBAGE, WAITING))
         or (key.startswith(OUTGOING) and len(key) > len(OUTGOING + b"00"))
     ]

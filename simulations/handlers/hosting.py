@@ -22,7 +22,7 @@ from protocols.tasks.events import ChildrenAccepted, RunJobs, TasksAccepted
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import NOTE, Noted
 from simulations.agents import Key, Workers
-from simulations.handlers import counters, plain, workflows
+from simulations.handlers import counters, plain, subscribers, workflows
 from simulations.handlers.attempt import ATTEMPT, Attempt
 from simulations.observations import ChildTold, HandlerRaised
 from simulations.peer import SimulatedPeer
@@ -43,6 +43,8 @@ class Handlers:
         agent.skill(slots=1, retries=5, timeout=60)(plain.nest)
         if scenario.actors.is_any:
             counters.declare(agent)
+        if scenario.topics.batches:
+            subscribers.declare(agent)
         if load.is_any or scenario.homes.clients:
             slots = load.slots
             agent.workflow(slots=slots, retries=3, timeout=20)(workflows.flow)

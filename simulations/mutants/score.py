@@ -10,6 +10,7 @@ import multiprocessing
 import time
 from collections.abc import Iterator
 
+from simulations.mutants.actors import ACTOR_MUTANTS
 from simulations.mutants.board import BOARD_MUTANTS
 from simulations.mutants.history import HISTORY_MUTANTS
 from simulations.mutants.machines import MACHINE_MUTANTS
@@ -35,6 +36,7 @@ MUTANTS = (
     *PARTITION_MUTANTS,
     *REPLICATION_MUTANTS,
     *HISTORY_MUTANTS,
+    *ACTOR_MUTANTS,
 )
 
 

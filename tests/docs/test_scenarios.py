@@ -6,9 +6,11 @@ import msgspec
 import pytest
 
 from simulations.agents import Behaviour
+from simulations.clients.actors import ActorLoad
 from simulations.clients.agents import AgentLoad
 from simulations.clients.blobs import BlobLoad
 from simulations.clients.board import BoardLoad
+from simulations.clients.publishers import TopicLoad
 from simulations.clients.tasks import Load
 from simulations.clients.voting import VotingLoad
 from simulations.scenario import Rates, Scenario
@@ -30,7 +32,19 @@ def test_every_key_of_a_fault_is_there(kind: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "table", [Scenario, Load, AgentLoad, BoardLoad, BlobLoad, VotingLoad, Rates, Behaviour]
+    "table",
+    [
+        Scenario,
+        Load,
+        ActorLoad,
+        TopicLoad,
+        AgentLoad,
+        BoardLoad,
+        BlobLoad,
+        VotingLoad,
+        Rates,
+        Behaviour,
+    ],
 )
 def test_every_key_of_a_table_is_there(table: type[msgspec.Struct]) -> None:
     told = set(re.findall(r"`\[?(\w+)\]?`", PAGE)) | {"faults"}

@@ -20,12 +20,15 @@ RETRIES = 1000
 PRICE_TOKENS = 100
 RATE_TURNS, RATE_WINDOW_S = 2, 6
 LAST_MESSAGE = "last"
+TOPIC, SUBSCRIPTIONS = "news", ("reader", "collector")
 LARGE_EVERY, LARGE_BYTES = 10, 1_000_000
 """Every tenth task of the backlog has a result of this size."""
 
 agent = Agent("torture")
 skill = agent.skill(slots=16, retries=RETRIES)
 workflow = agent.workflow(retries=RETRIES)
+counters = agent.actor("counter", key="counter")
+collections = agent.actor("collection", key="key")
 
 
 def record(ctx: Context, operation: str, what: str, **details: Any) -> str:
@@ -141,6 +144,61 @@ async def tick(ctx: Context, operation: str) -> None:
     run = Run(ctx, operation, due=ctx.scheduled_time)
     await run.step(repeatable=False)
     await run.step()
+
+
+@counters.handler(retries=RETRIES)
+async def add(ctx: Context, operation: str, counter: str) -> dict[str, Any]:
+    """Takes its time between reading and writing, so two turns at once would lose an update."""
+    run, count = Run(ctx, operation), await ctx.memory.get("count", 0) + 1
+    await run.step(0.1)
+    length = await ctx.memory.append("operations", operation)
+    await ctx.memory.set("count", count)
+    await run.step()
+    record(ctx, operation, "count", number=count, length=length)
+    return run.result(count=count)
+
+
+@counters.query(retries=RETRIES, retention="1d")
+async def query(ctx: Context, operation: str, counter: str) -> dict[str, Any]:
+    run, count = Run(ctx, operation), await ctx.memory.get("count", 0)
+    await run.step()
+    record(ctx, operation, "count", number=count, length=count)
+    return run.result(count=count)
+
+
+@workflow
+async def visit(ctx: Context, operation: str, counter: str) -> dict[str, Any]:
+    return await ctx.call("add", operation=operation, counter=counter)
+
+
+@workflow
+async def announce(ctx: Context, operation: str, key: str) -> dict[str, Any]:
+    receipt = await ctx.publish(TOPIC, {"name": operation, "key": key}, key=key)
+    record(ctx, TOPIC, "published", value=operation, number=receipt["offset"])
+    run = Run(ctx, operation)
+    await run.step()
+    return run.result()
+
+
+@agent.subscribe(TOPIC, name="reader")
+@skill
+async def read(ctx: Context, name: str, key: str) -> None:
+    record_delivery(ctx, "delivered", name, key)
+    await asyncio.sleep(0.1)
+    record_delivery(ctx, "handled", name, key)
+
+
+@agent.subscribe(TOPIC, name="collector")
+@collections.handler(retries=RETRIES)
+async def collect(ctx: Context, name: str, key: str) -> None:
+    record_delivery(ctx, "delivered", name, key)
+    await ctx.memory.append("events", name)
+    record_delivery(ctx, "handled", name, key)
+
+
+def record_delivery(ctx: Context, what: str, name: str, key: str) -> None:
+    where = {"subscription": ctx.event.subscription, "number": ctx.event.offset}
+    record(ctx, TOPIC, what, value=name, key=key, **where)
 
 
 def result_of_backlog(number: int) -> str:

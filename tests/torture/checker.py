@@ -17,6 +17,7 @@ from typing import Any
 
 import msgspec
 
+from tests.torture.actors_and_topics import check_counters, check_topic
 from tests.torture.agents import LAST_MESSAGE, RATE_TURNS, RATE_WINDOW_S
 from tests.torture.history import ENDED, SCHEDULE, Execution, History, Operation, Request
 
@@ -40,6 +41,12 @@ GUARANTEES = {
     "schedule-repeated": "A schedule fires once for each time.",
     "budget-exceeded": "A run or a principal spends no more than its budget.",
     "rate-exceeded": "No more tasks start than a rate limit allows.",
+    "memory-wrong": "An actor runs one turn at a time, and changes its memory exactly once.",
+    "not-linearisable": "Each call of an actor takes effect between its request and its answer.",
+    "turn-overtaken": "An actor takes its calls in the order of their arrival.",
+    "event-lost": "Each subscription handles each acknowledged event.",
+    "event-repeated": "An event is published once, and is one task for each subscription.",
+    "events-reordered": "The events of one key are handled one after another, in order.",
     "unavailable": "A mesh without faults accepts work, and so does a peer that is cut off.",
     "peer-failed": "A peer starts, keeps running, and stops when it is asked to.",
     "operator-stuck": "A mesh regains its copies, and lets hosts join and leave.",
@@ -75,9 +82,13 @@ Findings = Iterator[tuple[str, str]]
 def check(history: History) -> list[Violation]:
     """All violations in a history, in the order of `GUARANTEES`."""
     found = [*_check_schedule(history), *_check_budgets(history), *_check_rate(history)]
+    excused = set()
     for task in tasks_of(history):
-        if not task.is_excused:
+        if task.is_excused:
+            excused.add(task.operation.name)
+        else:
             found += [Violation(kind, task.operation.name, why) for kind, why in task.check()]
+    found += [Violation(*e) for e in (*check_counters(history, excused), *check_topic(history))]
     for event in history.happened(*SEEN_BY_OPERATOR):
         subject = event.operation or ", ".join(event.hosts) or "mesh"
         detail = f"{event.what}: {event.detail}"

@@ -12,6 +12,7 @@ from typing import Any
 
 from mesh import Client, MeshError, Refused, TaskFailed
 from mesh.client import Outcome
+from tests.torture.agents import TOPIC
 from tests.torture.history import Operation, Recorder, Request
 from tests.torture.host import Host
 
@@ -72,6 +73,13 @@ class Clients:
         return self._send(
             host, operation, "answer", value, lambda client, _: client.answer(question, value)
         )
+
+    def publish(self, host: Host, operation: Operation, name: str, key: str) -> Request | None:
+        def append(client: Client, request: Request) -> None:
+            data = {"name": name, "key": key}
+            request.result = client.publish(TOPIC, data, key=key, id=name)["offset"]
+
+        return self._send(host, operation, "publish", name, append)
 
     def find_question(self, host: Host, operation: Operation) -> str | None:
         """The id of the operation's question, if this peer lists it as open."""

@@ -21,13 +21,14 @@ SCHEDULE = "schedule"
 
 
 class Operation(msgspec.Struct, tag=True, omit_defaults=True):
-    """One task, as the workload means it.
+    """One task or a few events, as the workload means them.
 
     Attributes:
         name: its kind and a number; also its idempotency key, if it has one.
         awaited: its client holds the input and waits, so the mesh need not store it.
         delay: seconds before which it must not start.
         account: the run or principal that it charges, which may spend `budget` tokens.
+        counter: the key of the actor that it adds to or reads.
     """
 
     name: str
@@ -38,6 +39,7 @@ class Operation(msgspec.Struct, tag=True, omit_defaults=True):
     delay: float = 0.0
     account: str = ""
     budget: int = 0
+    counter: str = ""
 
 
 class Request(msgspec.Struct, tag=True, omit_defaults=True):
@@ -47,7 +49,7 @@ class Request(msgspec.Struct, tag=True, omit_defaults=True):
     with its reply. So one that never returns is on record, with an unknown outcome.
 
     Attributes:
-        value: the input, message or answer that was sent.
+        value: the input, message, answer or event that was sent.
         outcome: "refused" is the promise that nothing happened.
         error: the kind of the error, of the request or of a task that ended badly.
         copies: on how many disks the task was said to be, or 0.
@@ -55,7 +57,7 @@ class Request(msgspec.Struct, tag=True, omit_defaults=True):
 
     number: int
     operation: str
-    action: Literal["submit", "read", "await", "send", "answer"]
+    action: Literal["submit", "read", "await", "send", "answer", "publish"]
     host: str
     time: float
     replied: float = 0.0
@@ -100,10 +102,14 @@ class Execution(msgspec.Struct, omit_defaults=True):
         value: the input that tells rival submissions of one key apart.
         seen: the values of the steps before it, as its attempt was given them.
         due: the time for which a schedule fired it.
+        number: the count that it has set or read, or the offset of its event.
+        length: that of the list to which each addition to a counter appends.
     """
 
     operation: str
-    what: Literal["work", "step", "effect", "pay", "limited"]
+    what: Literal[
+        "work", "step", "effect", "pay", "limited", "count", "published", "delivered", "handled"
+    ]
     time: float
     nonce: str
     task: str
@@ -113,6 +119,10 @@ class Execution(msgspec.Struct, omit_defaults=True):
     seen: list[str] = []
     tokens: int = 0
     due: float = 0.0
+    number: int = 0
+    length: int = 0
+    subscription: str = ""
+    key: str = ""
 
 
 Record = Operation | Request | Event | Schedule

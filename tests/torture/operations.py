@@ -1,4 +1,4 @@
-"""What the users of the mesh do: each operation submits one task and follows it to its end."""
+"""What the users of the mesh do: submit a task and follow it to its end, or publish events."""
 
 import random
 import threading
@@ -28,12 +28,20 @@ KINDS = {
     "budget":    (4, "spend"),
     "principal": (6, "pay"),
     "limited":   (4, "limited"),
+    "turn":      (10, "add"),
+    "bare-turn": (6, "add"),
+    "visit":     (6, "visit"),
+    "query":     (8, "query"),
+    "announce":  (4, "announce"),
+    "publish":   (5, ""),
 }
 # fmt: on
 AT_SEVERAL_PEERS = ("shared", "rivals")
 """Their key is submitted at three peers at once; rivals also differ in their inputs."""
 AWAITED = ("call", "awaited")
-KEYLESS = ("keyless", *AWAITED)
+KEYLESS = ("keyless", "bare-turn", "query", *AWAITED)
+KEYS = ("a", "b", "c")
+"""Those of the counters and of the events."""
 BUDGET_TOKENS = 3 * PRICE_TOKENS
 PRINCIPAL_S = 60
 """How long one principal is used before the next one."""
@@ -66,6 +74,10 @@ class User:
         self._options: dict[str, Any] = {"key": name} if self.operation.keyed else {}
         if self._skill in ("work", "order"):
             self._inputs["seconds"] = rng.choice([0, 0, 0.3, 2, 6])
+        if self._skill in ("add", "visit", "query"):
+            self.operation.counter = self._inputs["counter"] = rng.choice(KEYS)
+        if kind in ("announce", "publish"):
+            self._inputs["key"] = rng.choice(KEYS)
         if kind == "delayed":
             self.operation.delay = self._options["delay"] = rng.choice([2, 10, 20])
         if kind in ("budget", "principal"):
@@ -83,6 +95,8 @@ class User:
         """Submits anywhere, does what the task waits for, and follows it."""
         if self.operation.kind in AT_SEVERAL_PEERS:
             self._submit_at_several_peers()
+        elif self.operation.kind == "publish":
+            self._publish()
         else:
             self._submit_until_decided()
         self.follow()
@@ -159,6 +173,16 @@ class User:
             self.submit(host, **({"value": host.name} if self.operation.kind == "rivals" else {}))
 
         self._in_parallel(self.operation.name, submit, hosts)
+
+    def _publish(self) -> None:
+        """Publishes three events in turn. The second is sent twice, and the last is not retried."""
+        for number in (1, 2, 2, 3):
+            name = f"{self.operation.name}/{number}"
+            for host in self._hosts():
+                request = self._clients.publish(host, self.operation, name, self._inputs["key"])
+                if request and (request.outcome == "ok" or number == 3):
+                    break
+        self.has_ended = True
 
     def _answer(self) -> None:
         """Two people answer at once at random peers, until the question is closed."""

@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from tests.torture.actors_and_topics import acknowledged_events
 from tests.torture.checker import GUARANTEES, check, tasks_of
 from tests.torture.history import History
 
@@ -34,6 +35,8 @@ def verdict(folder: Path) -> dict[str, Any]:
         "acknowledged": sum(bool(task.acknowledgements) for task in tasks),
         "ended": sum(bool(task.ends) for task in tasks),
         "excused": sum(task.is_excused for task in tasks),
+        "actor_calls": sum(bool(task.operation.counter and task.ends) for task in tasks),
+        "events": len(acknowledged_events(history)),
         "executions": sum(map(len, history.executions.values())),
         "requests": len(requests),
         "errors": Counter(each.error for each in requests if each.error and each.outcome != "ok"),
@@ -47,6 +50,7 @@ def verdict_lines(found: dict[str, Any]) -> Iterator[str]:
         "Operations: {operations}, of which {acknowledged} were acknowledged, {ended} ended, and "
         "{excused} are excused because their only copy was hit."
     ).format(**found)
+    yield "Calls of actors that ended: {actor_calls}. Events published: {events}.".format(**found)
     yield f"Errors in {found['requests']} requests: {_counts(found['errors'])}."
     for kind, group in groupby(found["violations"], key=lambda violation: violation["kind"]):
         cases = list(group)

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from tests.torture.agents import RATE_TURNS, RATE_WINDOW_S
+from tests.torture.agents import RATE_TURNS, RATE_WINDOW_S, SUBSCRIPTIONS, TOPIC
 from tests.torture.checker import GUARANTEES, check
 from tests.torture.history import SCHEDULE, Event, Execution, History, Operation, Request, Schedule
 
@@ -48,6 +48,27 @@ def limited(starts, submitted=0):
     ]
 
 
+def counted(name, count, sent, over, kind="turn", length=None):
+    return [
+        Operation(name, kind, sent, counter="c"),
+        acknowledged(sent, name=name),
+        ran("count", over, name=name, number=count, length=length or count),
+    ]
+
+
+def published(name, offset, time=1):
+    return request("publish", time, value=name, result=offset)
+
+
+def handled(name, offset, time, task="", key="k", by=SUBSCRIPTIONS):
+    event = {"name": TOPIC, "task": task or name, "value": name, "number": offset, "key": key}
+    return [
+        ran(what, at, subscription=each, **event)
+        for each in by
+        for what, at in (("delivered", time), ("handled", time + 1))
+    ]
+
+
 def kinds(records):
     return {violation.kind for violation in check(History(records))}
 
@@ -56,6 +77,8 @@ ACCEPTED = [operation(), acknowledged(), FINISHED]
 DONE = [*ACCEPTED, ran(), ended()]
 ALONE = [operation(), acknowledged(copies=1), FINISHED]
 AWAITED = [operation(keyed=False, awaited=True), acknowledged(copies=1), FINISHED]
+ADDED = counted("a", 1, sent=2, over=5)
+HANDLED = [published("a", 0), *handled("a", 0, 2), FINISHED]
 OVERSPENT = request("read", 9, state="failed", error="BudgetExceeded")
 
 BROKEN = {
@@ -156,6 +179,32 @@ BROKEN = {
         ],
     ),
     "too many start at once": ("rate-exceeded", limited([1] * (RATE_TURNS + 1))),
+    "an update is lost": ("memory-wrong", ADDED + counted("b", 1, 2, 5)),
+    "a count is skipped": ("memory-wrong", ADDED + counted("b", 3, 6, 7)),
+    "an append happens twice": ("memory-wrong", counted("a", 1, 2, 5, length=2)),
+    "a call adds twice": ("memory-wrong", ADDED + counted("a", 2, 2, 7)),
+    "a query is stale": ("not-linearisable", ADDED + counted("q", 0, 6, 7, "query")),
+    "a query reads the future": ("not-linearisable", ADDED + counted("q", 1, 0, 1, "query")),
+    "a query reads what nobody set": ("not-linearisable", ADDED + counted("q", 2, 6, 7, "query")),
+    "a later query reads less": (
+        "not-linearisable",
+        ADDED + counted("q", 1, 2, 3, "query") + counted("r", 0, 4, 5, "query"),
+    ),
+    "a turn is overtaken": ("turn-overtaken", ADDED + counted("b", 2, 1, 7)),
+    "one subscription lacks an event": (
+        "event-lost",
+        [published("a", 0), *handled("a", 0, 2, by=SUBSCRIPTIONS[:1]), FINISHED],
+    ),
+    "a workflow's event is lost": ("event-lost", [ran("published", name=TOPIC), FINISHED]),
+    "an offset is used again": ("event-lost", [published("a", 0), published("b", 0, 2)]),
+    "an id is published twice": ("event-repeated", [*HANDLED, published("a", 1, 2)]),
+    "an event is two tasks": ("event-repeated", HANDLED + handled("a", 0, 5, task="U")),
+    "events of one key overlap": ("events-reordered", HANDLED + handled("b", 1, 2.5)),
+    "offsets go backwards": ("events-reordered", [published("a", 1), published("b", 0, 2)]),
+    "a refused event is delivered": (
+        "refusal-had-effect",
+        [refused("publish", 1, "Unavailable", value="a"), *handled("a", 0, 2)],
+    ),
     "a healthy peer takes no work": ("unavailable", [Event("no service", 5, ["h1"])]),
     "a peer crashes": ("peer-failed", [Event("crashed", 5, ["h1"])]),
     "copies do not come back": ("operator-stuck", [Event("stuck", 5, ["h1"])]),
@@ -209,6 +258,14 @@ SOUND = {
         acknowledged(),
         OVERSPENT,
     ],
+    "concurrent turns run in any order": ADDED + counted("b", 2, 1.8, 7),
+    "a workflow calls an actor late": ADDED + counted("b", 2, 1, 7, "visit"),
+    "a query reads beside a turn": ADDED + counted("q", 0, 3, 4, "query"),
+    "queries read one count": ADDED
+    + counted("r", 1, 6, 7, "query")
+    + counted("q", 1, 8, 9, "query"),
+    "events of two keys overlap": HANDLED + handled("b", 1, 1, key="other"),
+    "a delivery that was given up runs late": HANDLED + handled("b", 1, 4) + handled("a", 0, 9),
     "a schedule fires late": [Schedule(10, 3, 14), tick(10, 90), tick(13, 90), FINISHED],
     "a slow machine starts earlier turns at once": limited([RATE_WINDOW_S] * 2 * RATE_TURNS),
 }

@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from mesh import Client
+from tests.torture.actors_and_topics import undelivered
 from tests.torture.clients import ERRORS, Clients
 from tests.torture.cluster import Cluster, Stuck
-from tests.torture.history import ENDED, SCHEDULE, Recorder, Request, Schedule, read_ledger
+from tests.torture.history import ENDED, SCHEDULE, History, Recorder, Request, Schedule, read_ledger
 from tests.torture.host import Host
 from tests.torture.operations import AT_SEVERAL_PEERS, KINDS, User
 
@@ -113,7 +114,7 @@ class Workload:
         return expect_replication
 
     def settle(self) -> None:
-        """Starts nothing more, and waits for as long as operations or scheduled runs still end."""
+        """Starts nothing more, and waits for as long as operations, runs or deliveries end."""
         self._stopping.set()
         if self._generator is not None:
             self._generator.join()
@@ -130,6 +131,7 @@ class Workload:
             return self.open + len(times)
 
         self._wait_while_shrinking(left)
+        self._wait_while_shrinking(lambda: len(undelivered(History.load(self._run))))
         still_open = {thread.name for thread in self._threads if thread.is_alive()}
         for user in self.users:
             if not user.task and (name := user.operation.name) in still_open:

@@ -1,0 +1,47 @@
+"""The topics of a run, and what their publishers and subscribers tell the checkers.
+
+An event is known by its topic and the index in its data.
+"""
+
+import msgspec
+
+from mesh.topic_format import TopicEvent
+
+ORDERS, RECEIPTS, TICKS = "orders", "receipts", "ticks"
+"""Subscribers of orders publish receipts. Ticks are retained so briefly that some are missed."""
+SUBSCRIPTIONS = {ORDERS: ("bill", "mail", "book"), RECEIPTS: ("file",), TICKS: ("watch",)}
+
+
+class EventSent(msgspec.Struct, frozen=True):
+    """A client or a handler is about to publish an event, perhaps not for the first time."""
+
+    topic: str
+    index: int
+    key: str
+
+
+class EventAnswered(msgspec.Struct, frozen=True):
+    """A publisher is told the offset of its event, or with None that nothing was published."""
+
+    topic: str
+    index: int
+    offset: int | None
+
+
+class EventSeen(msgspec.Struct, frozen=True):
+    """A subscriber's handler starts, or is about to return."""
+
+    event: TopicEvent
+    index: int
+    task: str
+    is_handled: bool
+
+
+class SubscriptionListed(msgspec.Struct, frozen=True):
+    """What a client is told of a subscription when all work has ended."""
+
+    topic: str
+    name: str
+    published: int
+    lag: int
+    missed: int
