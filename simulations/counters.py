@@ -93,7 +93,7 @@ class LineWanted(msgspec.Struct, frozen=True):
 
 
 class LineWritten(msgspec.Struct, frozen=True):
-    """A turn is told at which position its line is."""
+    """A turn knows that its line is stored at a position."""
 
     counter: str
     line: Line

@@ -3,12 +3,14 @@
 Invariants:
     acknowledged-counts: a result that a leader acknowledged ends the task, and is not computed
         again. Only a workflow whose undo steps were due by then goes on, and ends after them.
+        A result with deferred memory steps counts only if its attempt had not been given up.
 """
 
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, Instant
 from protocols.tasks.events import (
+    AttemptsFailed,
     AttemptsStarted,
     ChildrenSettled,
     Settled,
@@ -16,6 +18,7 @@ from protocols.tasks.events import (
     TasksResumed,
     TasksSettled,
 )
+from protocols.tasks.lifecycle.redrive_plan import CUT_SHORT
 from protocols.tasks.messages import Results, ResultsAck
 from protocols.tasks.state.task import CANCELLED, DONE
 from simulations import agents
@@ -35,7 +38,7 @@ class AcknowledgedResultsCount:
 
     hears = (
         Results, ResultsAck, AttemptsStarted, TasksAccepted, TasksSettled, ChildrenSettled,
-        JobHanded, RedriveAsked, TasksResumed,
+        JobHanded, RedriveAsked, TasksResumed, AttemptsFailed,
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -49,6 +52,8 @@ class AcknowledgedResultsCount:
         """Their results may come when their leases have ended; see `exclusive.py`."""
         self._undoing: set[str] = set()
         """Workflows whose result came when their undo steps were due."""
+        self._deferring: set[tuple[str, int]] = set()
+        self._given_up: set[tuple[str, int]] = set()
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Follows results, acknowledgements and new attempts."""
@@ -75,6 +80,8 @@ class AcknowledgedResultsCount:
                         self._acknowledged.pop(task, None)
             case JobHanded() if event.token:
                 self._exclusive.add(event.task)
+            case AttemptsFailed():
+                self._given_up.update(each[:2] for each in event.attempts)
             case AttemptsStarted():
                 for key in event.attempts:
                     self._started(world, peer, key.task, key.attempt)
@@ -97,11 +104,25 @@ class AcknowledgedResultsCount:
                 if each.status == "ok" and bytes(each.value) != GARBLED
             )
             self._batches[peer.peer, to, results.batch] = done
+            for each in results.outcomes:
+                if each.workflow is not None and each.workflow.deferred:
+                    self._deferring.add((each.task, each.attempt))
+
+    def _is_fenced(self, world: World, task: str, attempt: int) -> bool:
+        """A leader that failed may not have told that it gave the attempt up."""
+        shown = (each for _, view in world.views(task) for each in view.history)
+        return (task, attempt) in self._deferring and (
+            (task, attempt) in self._given_up
+            or any(each.attempt == attempt and each.status in CUT_SHORT for each in shown)
+        )
 
     def _acked(self, world: World, peer: SimulatedPeer, to: bytes, ack: ResultsAck) -> None:
         for batch in ack.batches:
             for task, attempt in self._batches.pop((to, peer.peer, batch), ()):
                 if task in self._exclusive:
+                    continue
+                if self._is_fenced(world, task, attempt):
+                    world.coverage["a late result with deferred steps is discarded"] += 1
                     continue
                 # A deposed leader may hold undo steps to be due that it has never committed.
                 if world.workflows.is_undoing(world, task, at=peer):

@@ -5,7 +5,7 @@ it at the end. That log orders all additions, so linearisability needs no search
 agree with the log, and no call may take effect before a line that was known when it was made.
 
 Invariants:
-    memory-kept: a line that a turn was told it has appended is at that position for good.
+    memory-kept: a line that a turn has appended stays where it is, once another step has started.
     applied-once: a call adds at most once, and exactly once if it has a result.
     one-turn-at-a-time: nothing changes an actor's memory between a turn's read and its write.
     counter-linearisable: each result is the count at some instant between call and answer.

@@ -52,10 +52,14 @@ async def add(
     """Reads the count, does other things for a while, and only then writes the next count."""
     attempt, rng, turn = ATTEMPT.get(), random.Random(f"{counter} {index}"), ctx.actor
     assert turn is not None, "it is a handler of an actor"
-    total = await _enter(ctx, counter, index)
+    entered = await _enter(ctx, counter, index)
+    total = entered.line.total
+    if not (depth or payer) and rng.random() < 0.4:
+        attempt.cover("a turn never waits")
+        return _result(await _write(ctx, counter, [Line(ADD, index, ctx.task, total + 1)]))
+    await ctx.options(retries=0).step(_work, entered, rng.choice((1, 20, 200, 600)))
     if payer:
         await ctx.step(_spend, ctx, payer)
-    await ctx.options(retries=0).step(_work, rng.choice((1, 20, 200, 600)))
     draw = rng.random()
     if draw < 0.15:
         async with turn.released():
@@ -63,7 +67,7 @@ async def add(
             await ctx.sleep(rng.choice((0.1, 2.0)))
             if depth:
                 await _call_some(ctx, rng, depth - 1, tuple(held), payer)
-        total = await _enter(ctx, counter, index)
+        total = (await _enter(ctx, counter, index)).line.total
     elif draw < 0.25:
         await ctx.memory.append("scratch", *range(rng.randint(1, 5)))
         await ctx.memory.delete("scratch")
@@ -77,9 +81,11 @@ async def add(
     if turn.busy == "steer":
         calls += [each["index"] for each in await turn.steering()]
     lines = [Line(ADD, call, ctx.task, total + nth) for nth, call in enumerate(calls, 1)]
-    await _write(ctx, counter, lines)
+    written = await _write(ctx, counter, lines)
+    for each in written:
+        attempt.observe(each)
     await attempt.stumble(Stumble(0.05))
-    return {"totals": {str(line.call): line.total for line in lines}}
+    return _result(written)
 
 
 async def add_undoably(
@@ -127,23 +133,27 @@ async def plain_visit(ctx: Context, index: int, payer: int) -> Any:
     await _call_some(ctx, random.Random(attempt.rng.random()), 1, (), payer)
 
 
-async def _enter(ctx: Context, counter: str, index: int) -> int:
+async def _enter(ctx: Context, counter: str, index: int) -> LineWritten:
     total: int = await ctx.memory.get("count", 0)
-    await _write(ctx, counter, [Line(ENTER, index, ctx.task, total)])
-    return total
+    return (await _write(ctx, counter, [Line(ENTER, index, ctx.task, total)]))[0]
 
 
-async def _write(ctx: Context, counter: str, lines: list[Line]) -> None:
-    attempt = ATTEMPT.get()
-    attempt.observe(LineWanted(counter, lines[0]))
+async def _write(ctx: Context, counter: str, lines: list[Line]) -> list[LineWritten]:
+    ATTEMPT.get().observe(LineWanted(counter, lines[0]))
     batch = ctx.memory.batch().append("log", *lines).set("count", lines[-1].total)
     length, _ = await batch.commit()
-    for position, line in enumerate(lines, length - len(lines)):
-        attempt.observe(LineWritten(counter, line, position))
+    return [LineWritten(counter, line, at) for at, line in enumerate(lines, length - len(lines))]
 
 
-async def _work(milliseconds: int) -> None:
+def _result(written: list[LineWritten]) -> Any:
+    totals = {str(each.line.call): each.line.total for each in written}
+    return {"totals": totals, "length": written[-1].position + 1}
+
+
+async def _work(entered: LineWritten, milliseconds: int) -> None:
+    """A turn's first writes may be deferred, but only until another step starts."""
     attempt = ATTEMPT.get()
+    attempt.observe(entered)
     await attempt.work(milliseconds)
     await attempt.stumble(Stumble(0.1))
 
@@ -164,8 +174,10 @@ async def _call_some(
         return
     call = replace(call, depth=0, held=(), key="")
     for _ in range(rng.randint(2, 3)):
-        await _announced(ctx, call).submit(call.skill, **call.inputs)
+        last = await _announced(ctx, call).submit(call.skill, **call.inputs)
         call = replace(call, index=rng.getrandbits(48), after=call.index)
+    if rng.random() < 0.3:
+        await last  # If its key is held here, only the limit on deadlocks ends this wait.
 
 
 async def _call(ctx: Context, call: CounterCall, held: tuple[str, ...], is_handled: bool) -> None:

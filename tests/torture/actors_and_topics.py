@@ -35,27 +35,27 @@ def check_counters(history: History, excused: Container[str]) -> Findings:
             counters[operation.counter].append(_call_of(history, operation))
     for counter, calls in counters.items():
         if not any(call.name in excused for call in calls):
-            yield from _check_counter(counter, calls)
+            yield from _check_counter(counter, calls, history.is_complete)
 
 
 def _call_of(history: History, operation: Operation) -> Call:
     requests = history.requests[operation.name]
     submits = [each for each in requests if each.action == "submit" and each.outcome != "refused"]
     seen = [each for each in history.executions[operation.name] if each.what == "count"]
-    results = [each.result for each in requests if isinstance(each.result, dict)]
+    ends = [each for each in requests if isinstance(each.result, dict)]
     counts = {number for each in seen for number in (each.number, each.length)}
     arrivals = [each.replied for each in submits if each.outcome == "ok"]
     return Call(
         operation.name,
         operation.kind == "query",
-        counts | {result["count"] for result in results if "count" in result},
+        counts | {e.result[name] for e in ends for name in ("count", "length") if name in e.result},
         min((each.time for each in submits), default=NEVER),
         NEVER if operation.kind == "visit" else min(arrivals, default=NEVER),
-        min((each.time for each in seen), default=NEVER),
+        min([each.time for each in seen] + [each.replied for each in ends], default=NEVER),
     )
 
 
-def _check_counter(counter: str, calls: list[Call]) -> Findings:
+def _check_counter(counter: str, calls: list[Call], is_complete: bool) -> Findings:
     for call in calls:
         if len(call.counts) > 1:
             yield "memory-wrong", call.name, f"it had the counts and lengths {sorted(call.counts)}"
@@ -63,7 +63,7 @@ def _check_counter(counter: str, calls: list[Call]) -> Findings:
     order = sorted((max(call.counts), call.is_query, call) for call in calls if call.counts)
     additions = [(0, "nothing"), *((n, call.name) for n, is_query, call in order if not is_query)]
     for (before, one), (count, other) in pairwise(additions):
-        if count != before + 1:
+        if count == before or (count > before + 1 and is_complete):
             yield "memory-wrong", counter, f"{one} set it to {before}, and next {other} to {count}"
     latest = latest_addition = (0.0, "")
     for count, is_query, call in sorted(order, key=lambda each: (*each[:2], each[2].sent)):

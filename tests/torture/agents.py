@@ -158,6 +158,15 @@ async def add(ctx: Context, operation: str, counter: str) -> dict[str, Any]:
     return run.result(count=count)
 
 
+@counters.handler(retries=RETRIES)
+async def bump(ctx: Context, operation: str, counter: str) -> dict[str, Any]:
+    """Adds without ever waiting, so its changes only count together with its result."""
+    count = await ctx.memory.get("count", 0) + 1
+    length = await ctx.memory.append("operations", operation)
+    await ctx.memory.set("count", count)
+    return {"nonce": record(ctx, operation, "work"), "count": count, "length": length}
+
+
 @counters.query(retries=RETRIES, retention="1d")
 async def query(ctx: Context, operation: str, counter: str) -> dict[str, Any]:
     run, count = Run(ctx, operation), await ctx.memory.get("count", 0)

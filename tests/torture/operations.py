@@ -28,8 +28,9 @@ KINDS = {
     "budget":    (4, "spend"),
     "principal": (6, "pay"),
     "limited":   (4, "limited"),
-    "turn":      (10, "add"),
+    "turn":      (6, "add"),
     "bare-turn": (6, "add"),
+    "bump":      (8, "bump"),
     "visit":     (6, "visit"),
     "query":     (8, "query"),
     "announce":  (4, "announce"),
@@ -74,7 +75,7 @@ class User:
         self._options: dict[str, Any] = {"key": name} if self.operation.keyed else {}
         if self._skill in ("work", "order"):
             self._inputs["seconds"] = rng.choice([0, 0, 0.3, 2, 6])
-        if self._skill in ("add", "visit", "query"):
+        if self._skill in ("add", "bump", "visit", "query"):
             self.operation.counter = self._inputs["counter"] = rng.choice(KEYS)
         if kind in ("announce", "publish"):
             self._inputs["key"] = rng.choice(KEYS)

@@ -180,7 +180,10 @@ BROKEN = {
     ),
     "too many start at once": ("rate-exceeded", limited([1] * (RATE_TURNS + 1))),
     "an update is lost": ("memory-wrong", ADDED + counted("b", 1, 2, 5)),
-    "a count is skipped": ("memory-wrong", ADDED + counted("b", 3, 6, 7)),
+    "a count is skipped": (
+        "memory-wrong",
+        [Operation("op", "bump", 0, counter="c"), *ACCEPTED[1:], ran(), ended(count=2)],
+    ),
     "an append happens twice": ("memory-wrong", counted("a", 1, 2, 5, length=2)),
     "a call adds twice": ("memory-wrong", ADDED + counted("a", 2, 2, 7)),
     "a query is stale": ("not-linearisable", ADDED + counted("q", 0, 6, 7, "query")),
