@@ -36,8 +36,7 @@ class ActorCall(msgspec.Struct):
     """A turn, or the stand-in of one.
 
     Attributes:
-        may_deadlock: Its caller holds a key, and it has no deadline.
-        called: The turns without a deadline that it has called, and may yet be suspended for.
+        may_deadlock: It is a stand-in without a deadline, for which the holder of a key may wait.
         readers: The turns that have read it by steering. All but one were lost in failovers.
         ends: The states in which it was stored as ended.
     """
@@ -50,7 +49,6 @@ class ActorCall(msgspec.Struct):
     may_deadlock: bool = False
     readers: dict[str, None] = {}
     ends: set[str] = set()
-    called: dict[str, None] = {}
 
 
 class Turns:
@@ -60,6 +58,8 @@ class Turns:
 
     def __init__(self) -> None:
         self.calls: dict[str, ActorCall] = {}
+        self._called: dict[str, list[str]] = {}
+        """By caller, the stand-ins without a deadline for which it may yet be suspended."""
         self._versions: set[tuple[str, str]] = set()
         self._actors: dict[tuple[str, str], ActorTerms] = {}
         """By skill and version. The version "" is the one that was hosted last."""
@@ -108,18 +108,18 @@ class Turns:
 
     def _stored(self, world: "World", head: KeptTask) -> None:
         envelope, bounds = head.envelope, head.envelope.bounds or UNBOUND
+        if head.awaited and (bounds.chain or (head.account or UNUSED).turn.holds_key):
+            for stand_in in self._called.pop(head.accepted.task, ()):
+                self.calls[stand_in].may_deadlock = True
         if bounds.turn is None:
             return
         new = ActorCall(
             bounds.turn, world.now, head.accepted.key, envelope.stands_for, envelope.retention_ms
         )
         call = self.calls.setdefault(head.accepted.task, new)
-        call.may_deadlock |= bool(bounds.chain) and not envelope.deadline_wall_ns
-        if envelope.parent in self.calls and not envelope.deadline_wall_ns:
-            self.calls[envelope.parent].called[envelope.stands_for] = None
-        if head.awaited and (head.account or UNUSED).turn.holds_key:
-            for called in filter(None, map(self.calls.get, call.called)):
-                called.may_deadlock = True
+        if call is new and envelope.parent and not envelope.deadline_wall_ns:
+            call.may_deadlock = bool(bounds.chain)
+            self._called.setdefault(envelope.parent, []).append(head.accepted.task)
         if head.end is not None:
             call.ends.add(head.end.state)
         if reader := (head.account or UNUSED).turn.joined:

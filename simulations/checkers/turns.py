@@ -66,6 +66,7 @@ class TurnsEndByTheRules:
         named = (each for each in re.findall(r"task (\w+)", end.error_message) if each != task)
         turns = [calls[each].turn for each in named if each in calls]
         others = [each for each in turns if each.address == call.turn.address]
+        callers = [calls[each] for each in world.promises.stand_ins.get(task, ())]
         if how == (FAILED, BUSY) and not end.producer:
             world.coverage["a busy actor rejects a call"] += 1
             return call.turn.busy == "reject" and bool(others) and not end.attempts
@@ -76,12 +77,11 @@ class TurnsEndByTheRules:
             world.coverage["a wait for a key is taken for a deadlock"] += 1
             error_ns = 2 * SKEW_MOST_NS + sum(peer.clocks.moved_ns for peer in world.peers)
             waited_ns = world.now - call.stored_at + error_ns
-            return call.may_deadlock and waited_ns >= mailboxes.DEADLOCK_NS
+            return any(each.may_deadlock for each in callers) and waited_ns >= mailboxes.DEADLOCK_NS
         if end.state != CANCELLED or task in self._cancelled:
             return True
         world.coverage["a turn is cancelled with its caller"] += 1
-        callers = world.promises.stand_ins.get(task, ())
-        return not call.key and any(calls[each].ends for each in callers)
+        return not call.key and any(each.ends for each in callers)
 
     def finish(self, world: World) -> None:
         """Compare the results that were passed on with those that were told of their turns."""

@@ -173,11 +173,12 @@ async def _call_some(
         await _call(ctx, call, held, is_handled=rng.random() < 0.5)
         return
     call = replace(call, depth=0, held=(), key="")
+    handles = []
     for _ in range(rng.randint(2, 3)):
-        last = await _announced(ctx, call).submit(call.skill, **call.inputs)
+        handles.append(await _announced(ctx, call).submit(call.skill, **call.inputs))
         call = replace(call, index=rng.getrandbits(48), after=call.index)
     if rng.random() < 0.3:
-        await last  # If its key is held here, only the limit on deadlocks ends this wait.
+        await handles[-1]  # If its key is held here, only the limit on deadlocks ends this wait.
 
 
 async def _call(ctx: Context, call: CounterCall, held: tuple[str, ...], is_handled: bool) -> None:

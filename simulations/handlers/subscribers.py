@@ -15,7 +15,7 @@ def declare(agent: Agent) -> None:
     """Add the skills to an agent. Each has the name of its subscription."""
     options: dict[str, Any] = {"slots": 4, "retries": 3, "timeout": 20}
     account = agent.actor("account", key="customer", expire=EXPIRE_S)
-    skills = {
+    skills: dict[str, Any] = {
         "bill": agent.workflow(**options)(bill),
         "mail": agent.skill(**options)(mail),
         "book": account.handler(**options)(book),
