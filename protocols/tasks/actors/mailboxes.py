@@ -160,7 +160,7 @@ class Mailboxes:
         """Follow a turn that has changed, has been loaded, or whose timer has ended."""
         if task.state in SETTLED and task.turn.has_arrived:
             self._leave(task, now)
-        elif task.turn.holds_key:
+        elif task.turn.holds_key or (task.bounds.chain and not task.turn.has_arrived):
             self._watch_holder(task, now)
         elif task.state in UNDECIDED and (until := task.turn.until_wall_ns):
             if now.wall_ns < until:
@@ -169,17 +169,17 @@ class Mailboxes:
             self._end_deadlock(task, task.bounds.chain, now)
 
     def _watch_holder(self, task: Task, now: Now) -> None:
-        """Limit the wait of a holder for its one-way calls, which do not know that it waits."""
+        """Limit the wait of a holder, or of a workflow below one, for turns that do not know it."""
         steps, until = steps_of(task), task.turn.until_wall_ns
         awaited = [steps.by_place.get(place) for place in steps.awaited[:AWAITED_LIMIT]]
         children = [step.child for step in awaited if step is not None and step.child]
-        if not children:
+        if not children or task.state in SETTLED:
             if until:
                 self._gate.note_turn(task, until_wall_ns=0)
             return
         if now.wall_ns >= until:
             loaded = [self._load(child, task, now) for child in children]
-            calls = [each for each in loaded if each is not None and _is_one_way_call(each)]
+            calls = [each for each in loaded if each is not None and _may_wait_for_ever(each)]
             if not (until or calls or None in loaded):
                 return
             for call in calls if until else ():
@@ -378,11 +378,13 @@ def _acquires(task: Task) -> list[KeptStep]:
     return [steps.by_place[place] for place in steps.open if steps.by_place[place].kind == ACQUIRE]
 
 
-def _is_one_way_call(child: Task) -> bool:
-    """Return whether a child stands for a turn that would wait for its key without any limit."""
-    return child.bounds.turn is not None and not (
-        child.bounds.chain or child.envelope.deadline_wall_ns
-    )
+def _may_wait_for_ever(child: Task) -> bool:
+    """Return whether a child stands for a turn that would wait for its key without any limit.
+
+    A one-way call has no chain, and a turn with an idempotency key has that of its first caller.
+    """
+    has_limit = child.envelope.deadline_wall_ns or (child.bounds.chain and not child.key)
+    return child.bounds.turn is not None and not has_limit
 
 
 def _has_released(task: Task) -> bool:

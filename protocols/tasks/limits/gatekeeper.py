@@ -147,7 +147,7 @@ class Gatekeeper:
             task.waits_for = ""
         self._budgets.look(task, now)
         self._rates.look(task, now.monotonic_ns)
-        if task.bounds.turn is not None:
+        if task.bounds.turn is not None or task.bounds.chain:
             self._actor_calls.look(task)
             self._mailboxes.look(task, now)
         if task.bounds.event is not None:
