@@ -32,6 +32,18 @@ async def order(ctx: Context, name: str) -> None:
     await ctx.call("buy", name=f"supplier of {name}")
 
 
+@shop.handler(retries=0)
+async def fumble(ctx: Context, name: str) -> None:
+    if ctx.attempt == 1:
+        raise BudgetExceeded("it fails until it is redriven")
+    await buy(ctx, name)
+
+
+@agent.workflow(retries=0)
+async def splurge(ctx: Context) -> None:
+    await ctx.call("buy", name="dear", most=150)
+
+
 @agent.workflow(retries=0)
 async def spree(ctx: Context, skill: str, count: int, at_once: bool = False) -> int:
     async def attempt(number):
@@ -77,3 +89,29 @@ def test_a_turn_counts_as_one_call():
 def test_what_a_cancelled_turn_had_reserved_counts_as_spent():
     with LocalMesh(agents=agent) as mesh, pytest.raises(TaskFailed, match="70 tokens spent"):
         mesh.client.options(budget={"tokens": 100}).call("impatient")
+
+
+def test_a_reservation_does_not_chase_the_seconds_that_pass_while_it_waits():
+    with LocalMesh(agents=agent) as mesh:
+        mesh.delay(0.02)
+        assert mesh.client.options(budget={"tokens": 200}).call("spree", skill="buy", count=4) == 4
+
+
+def test_turns_that_are_redriven_on_their_own_share_what_is_left_of_the_budget():
+    def redriven(turn, **how):
+        mesh.client.redrive(turn, **how)
+        return mesh.client.handle(turn).outcome().state
+
+    with LocalMesh(agents=agent) as mesh:
+        mesh.client.options(budget={"tokens": 100}).call("spree", skill="fumble", count=3)
+        turns = [each["task"] for each in mesh.client.tasks(skill="fumble") if not each["parent"]]
+        assert list(map(redriven, turns)) == ["done", "done", "failed"]
+        assert redriven(turns[-1], raise_budget=True) == "done"
+
+
+def test_raising_the_budget_of_a_caller_lets_its_turn_go_on():
+    with LocalMesh(agents=agent) as mesh:
+        run = mesh.client.options(budget={"tokens": 100}).submit("splurge")
+        assert run.outcome().state == "failed"
+        mesh.client.redrive(run.id, raise_budget=True)
+        assert mesh.client.handle(run.id).outcome().state == "done"

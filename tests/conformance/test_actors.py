@@ -4,7 +4,16 @@ import msgspec
 import pytest
 
 from protocols.tasks.actors.addressing import hint_of, turn_id
-from protocols.tasks.actors.calls import Cancel, Denied, Ended, Granted, Reserve, Start
+from protocols.tasks.actors.calls import (
+    Cancel,
+    Charge,
+    Charged,
+    Denied,
+    Ended,
+    Granted,
+    Reserve,
+    Start,
+)
 from protocols.tasks.actors.memory import Entry
 from protocols.tasks.actors.rows import Actor
 from protocols.tasks.bounds import Address, Turn, TurnState
@@ -53,6 +62,8 @@ FROZEN = [
         Granted("t", "s", total=SOME, ceiling=(5, 6, 7, 8)),
         "95a76772616e746564a174a17394010203049405060708",
     ),
+    (Charge("s", "t", SOME), "94a6636861726765a173a1749401020304"),
+    (Charged("t", "s", SOME, "why"), "95a763686172676564a174a1739401020304a3776879"),
     (Denied("t", "s", SOME, "why"), "95a664656e696564a174a1739401020304a3776879"),
     (
         Ended("s", "t", Settled("t", "done", SEVEN, "", "", 1, False, b"p", -1, 2), SOME),

@@ -4,10 +4,11 @@ A child lives in its caller's partition, and a turn in its actor's. So the calle
 a child that never runs, and ends as the turn does. The two exchange these messages over the durable
 channels between their partitions, so both can be paged out while they wait.
 
-    stand-in -> turn    Start, Cancel, Awaited, Granted, Denied
-    turn -> stand-in    Reserve, Ended
+    stand-in -> turn    Start, Cancel, Awaited, Granted, Denied, Charged
+    turn -> stand-in    Reserve, Charge, Ended
 
-`Reserve` and its answers are needed only if the caller's run has a budget.
+`Reserve` and its answers are needed only if the caller's run has a budget. A turn that goes on
+after its stand-in has ended, for example after a redrive, sends `Charge` instead.
 """
 
 from typing import TYPE_CHECKING
@@ -34,6 +35,10 @@ if TYPE_CHECKING:
 
 CALLERS_LIMIT = 1024
 """How many handlers can wait for one turn, which they share by its idempotency key."""
+OUT_OF_REACH = (
+    "the run that paid for this turn no longer waits for it, and its budget cannot be charged any "
+    "more; redrive that run, or this turn with `mesh redrive --raise-budget`"
+)
 
 
 class _About(msgspec.Struct, frozen=True, array_like=True):
@@ -85,6 +90,19 @@ class Denied(_About, frozen=True, tag="denied"):
     why: TextField
 
 
+class Charge(_About, frozen=True, tag="charge"):
+    """Count this much in all as spent, because an ended stand-in cannot hold a reservation."""
+
+    total: Amounts
+
+
+class Charged(_About, frozen=True, tag="charged"):
+    """The turn may use this much, unless there is a refusal."""
+
+    total: Amounts
+    refusal: TextField
+
+
 class Ended(_About, frozen=True, tag="ended"):
     """The turn has ended, and this caller is charged with `spent` in all."""
 
@@ -92,7 +110,9 @@ class Ended(_About, frozen=True, tag="ended"):
     spent: Amounts = NOTHING
 
 
-_decoder = msgspec.msgpack.Decoder(Start | Cancel | Awaited | Reserve | Granted | Denied | Ended)
+_decoder = msgspec.msgpack.Decoder(
+    Start | Cancel | Awaited | Reserve | Granted | Denied | Charge | Charged | Ended
+)
 
 
 class ActorCalls:
@@ -129,7 +149,7 @@ class ActorCalls:
         )
 
     def report_wait(self, stand_in: Task, chain: tuple[Address, ...]) -> None:
-        """Tell the turn of a one-way call that its caller waits for it, and may be deadlocked."""
+        """Tell a turn that its caller waits for it, and may be deadlocked."""
         if stand_in.turn.is_forwarded:
             self._post(
                 stand_in.partition, Awaited(stand_in.envelope.stands_for, stand_in.id, chain)
@@ -140,7 +160,8 @@ class ActorCalls:
         wanted = tuple(map(max, total, turn.turn.wanted))
         if wanted != turn.turn.wanted:
             self._gate.note_turn(turn, wanted=wanted)
-            self._post(turn.partition, Reserve(turn.turn.payer, turn.id, wanted))
+            kind = Reserve if turn.turn.payer in turn.turn.callers else Charge
+            self._post(turn.partition, kind(turn.turn.payer, turn.id, wanted))
 
     def deny(self, stand_in: Task, why: str) -> None:
         """Tell a turn that what it has asked for cannot be reserved."""
@@ -157,7 +178,7 @@ class ActorCalls:
             self._gate.note_turn(task, is_forwarded=False)
             cancel = Cancel(task.envelope.stands_for, task.id, task.error_message)
             self._post(task.partition, cancel)
-        elif task.turn.callers:
+        elif task.turn.callers or task.turn.wanted != NOTHING or task.turn.denied:
             # What its descendants have reserved will never be settled with the caller.
             used = self._custodian.budgets.used_by(task)
             for caller in task.turn.callers:
@@ -184,8 +205,12 @@ class ActorCalls:
         task = custodian.store.tasks.get(message.task)
         if isinstance(message, Start):
             self._start(partition, task, message, now)
+        elif isinstance(message, Charge):
+            self._charge(partition, task, message)
         elif task is not None and task.state in UNDECIDED:
-            if message.sender in task.turn.callers:
+            if isinstance(message, Charged):
+                self._charged(task, message)
+            elif message.sender in task.turn.callers:
                 self._tell_turn(task, message, now)
             elif message.sender == task.envelope.stands_for:
                 self._tell_stand_in(task, message, now)
@@ -205,6 +230,8 @@ class ActorCalls:
                 spec, start.envelope, partition, start.accepted_by, now
             )
             self._gate.note_turn(task, payer=start.sender)
+        elif start.sender == task.turn.payer:
+            self._gate.note_turn(task, wanted=NOTHING, denied=None)  # It asks for its budget again.
         self._gate.note_turn(task, callers=tuple(dict.fromkeys((*task.turn.callers, start.sender))))
         self._gate.touch(task)
 
@@ -217,6 +244,22 @@ class ActorCalls:
         elif len(task.turn.callers) >= CALLERS_LIMIT:
             return "Busy", f"{CALLERS_LIMIT} callers already wait for this key; try again later"
         return None
+
+    def _charge(self, partition: int, stand_in: Task | None, message: Charge) -> None:
+        refusal = OUT_OF_REACH
+        if stand_in is not None and stand_in.envelope.stands_for == message.sender:
+            if stand_in.state in UNDECIDED:
+                return  # A redrive has resumed it, and its `Start` makes the turn ask again.
+            refusal = self._custodian.budgets.charge(stand_in, message.total)
+        self._post(partition, Charged(message.sender, message.task, message.total, refusal))
+
+    def _charged(self, turn: Task, message: Charged) -> None:
+        if message.refusal:
+            denied = (message.total, message.refusal)
+            self._gate.note_turn(turn, wanted=turn.turn.granted, denied=denied)
+        else:
+            self._gate.note_turn(turn, granted=message.total)
+        self._gate.touch(turn)
 
     def _tell_turn(self, task: Task, message: _About, now: Now) -> None:
         self._gate.touch(task)

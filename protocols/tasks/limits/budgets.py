@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from mesh.limits import AMOUNT_LIMIT, BUDGETS_PREFIX
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.actors.calls import ActorCalls
+from protocols.tasks.actors.calls import OUT_OF_REACH, ActorCalls
 from protocols.tasks.bounds import (
     CALLS,
     HOLDS_LIMIT,
@@ -70,12 +70,15 @@ LOOK_NS = 10 * SECOND_NS
 TICK_LEAST_NS, TICK_MOST_NS = 10 * MILLISECOND_NS, SECOND_NS
 """The range of intervals at which a budget of seconds is charged. The less is left, the shorter."""
 YES = msgspec.Raw(encode("yes"))
+REJOINING_NS = 5 * SECOND_NS
+"""A redrive resumes a turn before its caller, whose budget it may raise within this time."""
 
 
 class _Want(msgspec.Struct, eq=False):
     """A reservation that a task needs to start an attempt, or that a running attempt requests.
 
     `drawn` is what the principal's budget has granted, or None before that budget was asked.
+    `used_ms` is the time that an actor's turn had used when it first asked its caller.
     """
 
     task: Task
@@ -84,6 +87,7 @@ class _Want(msgspec.Struct, eq=False):
     most: Amounts
     since: int
     drawn: Amounts | None = None
+    used_ms: int = AMOUNT_LIMIT
 
 
 class _Spender(msgspec.Struct):
@@ -257,10 +261,7 @@ class Budgets:
             self._refuse(want, text, now)
             return ""
         if budget.is_callers:
-            # A turn that was redriven on its own may use what was left for it.
-            if payer.turn.payer in payer.turn.callers or not payer.redriven_wall:
-                return self._ask_caller(want, payer, need, now)
-            budget = _with_ceiling(budget, payer)
+            return self._ask_caller(want, budget, payer, need, now)
         while True:
             has = payer.account
             short = shortage_of(budget, has.raised, has.spent, has.held, need, is_new)
@@ -378,12 +379,17 @@ class Budgets:
 
     # Calls of actors.
 
-    def _ask_caller(self, want: _Want, turn: Task, need: Amounts, now: Now) -> str | None:
+    def _ask_caller(
+        self, want: _Want, budget: Budget, turn: Task, need: Amounts, now: Now
+    ) -> str | None:
         """Like `_check`, for the budgets of a turn's caller."""
-        total = plus(self.used_by(turn), need)
+        # The turn's seconds grow while it waits, so no grant would ever catch up with them.
+        used_ms = turn.account.spent[SECONDS]
+        want.used_ms = min(want.used_ms, used_ms)
+        total = minus(plus(self.used_by(turn), need), only(SECONDS, used_ms - want.used_ms))
         if minus(total, turn.turn.granted) == NOTHING:
             return None
-        if turn.turn.payer not in turn.turn.callers:
+        if turn.state not in UNDECIDED:
             text = (
                 f"the run that paid for the turn {turn.id} no longer waits for it, so its budget "
                 "is closed; use a principal's budget for work that outlives its caller"
@@ -391,6 +397,12 @@ class Budgets:
             self._refuse(want, text, now)
             return ""
         if (denied := turn.turn.denied) is not None and minus(denied[0], total) == NOTHING:
+            if turn.turn.payer not in turn.turn.callers:
+                if abs(now.wall_ns - turn.redriven_wall) < REJOINING_NS:
+                    return turn.id
+                added = tuple([limit * turn.account.raised for limit in budget.limits])
+                if minus(total, plus(turn.turn.granted, added)) == NOTHING:
+                    return None
             self._gate.note_turn(turn, denied=None)
             self._refuse(want, denied[1], now)
             return ""
@@ -410,6 +422,20 @@ class Budgets:
             return True
         self._reserve(stand_in, floor, now)
         return False
+
+    def charge(self, stand_in: Task, total: Amounts) -> str:
+        """Charge an ended stand-in with all that its turn may use. Return why not, or ""."""
+        need = minus(total, stand_in.account.spent)
+        for budget in (each for each in stand_in.bounds.budgets if not each.principal):
+            payer = self._store.tasks.get(budget.payer or stand_in.id)
+            if payer is None or budget.is_callers:
+                return OUT_OF_REACH
+            has = payer.account
+            if short := shortage_of(budget, has.raised, has.spent, has.held, need, False):
+                name = self._name(budget, stand_in, short)
+                return f"{name} is used up: {ADVICE}, or `mesh redrive --raise-budget`"
+        self._charge(stand_in, need)
+        return ""
 
     def ceiling(self, stand_in: Task) -> Amounts:
         """Return how much a turn can spend in all before its caller's run has no budget left."""
@@ -633,7 +659,9 @@ class Budgets:
 def _with_ceiling(budget: Budget, payer: Task) -> Budget:
     """Return a budget, or what was left of it if it is in another partition."""
     ceiling = payer.turn.ceiling if budget.is_callers else None
-    return budget if ceiling is None else replace(budget, limits=ceiling)
+    if ceiling is None or (payer.account.raised and payer.turn.payer not in payer.turn.callers):
+        return budget
+    return replace(budget, limits=ceiling)
 
 
 def _tab_of(task: Task) -> Tab:
