@@ -153,9 +153,20 @@ DEBATERS = (
     adviser("low", lambda values: max(values) if len(values) < 3 else min(values)),
 )
 
-workflow = agent.workflow(
-    strict=True, retries=OFTEN, backoff=Backoff(0.01, growth=1, errors=(RuntimeError,))
-)
+STRICT = {
+    "strict": True,
+    "retries": OFTEN,
+    "backoff": Backoff(0.01, growth=1, errors=(RuntimeError,)),
+}
+workflow = agent.workflow(**STRICT)
+actor = agent.actor("program", key="name")
+
+
+@agent.actor("tally", key="name").handler(**STRICT)
+async def tally(ctx: Context, name: str) -> int:
+    total = await ctx.memory.get("total", 0) + 1
+    await ctx.memory.set("total", total)
+    return total
 
 
 @workflow
@@ -164,20 +175,23 @@ async def linger(ctx: Context, run: int) -> None:
     await ctx.receive("never")
 
 
+@actor.handler(name="program_turn", **STRICT)
 @workflow
-async def program(ctx: Context, run: int, address: str = "", digest: str = "") -> str:
+async def program(ctx: Context, run: int, name: str, address: str = "", digest: str = "") -> str:
     return await interpret(ctx, run, address, digest, None)
 
 
+@actor.handler(name="saga_turn", **STRICT)
 @workflow
-async def saga(ctx: Context, run: int, address: str = "", digest: str = "") -> str:
+async def saga(ctx: Context, run: int, name: str, address: str = "", digest: str = "") -> str:
     """A workflow whose code shows that it has undo steps ends in another way."""
     return await interpret(ctx, run, address, digest, ctx.compensate)
 
 
 def workflow_for(blocks):
-    has_undo = any(isinstance(each, op.Compensate) for each in op.operations_of(blocks))
-    return "saga" if has_undo else "program"
+    kinds = set(map(type, op.operations_of(blocks)))
+    name = "saga" if op.Compensate in kinds else "program"
+    return f"{name}_turn" if op.Remember in kinds else name
 
 
 async def interpret(ctx, run, address, digest, register):
@@ -362,7 +376,11 @@ class Interpreter:
     async def _(self, child: op.Child, address, digest):
         BLOCKS[self.run, address] = child.block
         return await self.ctx.call(
-            workflow_for(child.block), run=self.run, address=address, digest=digest
+            workflow_for(child.block),
+            run=self.run,
+            name=f"{self.run}{address}",
+            address=address,
+            digest=digest,
         )
 
     @perform.register
@@ -399,6 +417,29 @@ class Interpreter:
         with contextlib.suppress(Unanswered):
             self.expect(address, await self.ctx.receive(address, timeout=0), "no second message")
         return self.value(address, send.value, found)
+
+    @perform.register
+    async def _(self, remember: op.Remember, address, digest):
+        memory, (hint, value) = self.ctx.memory, VALUES[remember.value]
+        self.outside.requests.add(address)
+        batch = memory.batch().append(address, value).append("all", address).set("last", digest)
+        own, position, _ = await batch.commit()
+        self.expect(address, own, 1)
+        if remember.releases and not IN_BRANCH.search(address):
+            async with self.ctx.actor.released():
+                await self.ctx.sleep(0.1)
+        self.expect(address, await memory.read("all", position - 1, 1), [address])
+        (found,) = await memory.read(address, type=hint)
+        # Other branches write these too, including those that lose a race.
+        shared = self.choose(address, (position, await memory.get("last")))
+        return shared, self.value(address, remember.value, found)
+
+    @perform.register
+    async def _(self, calls: op.Tally, address, digest):
+        self.outside.requests.add(address)
+        name = f"{self.run}{address}"
+        totals = [await self.ctx.call(tally, name=name) for _ in range(calls.count)]
+        return self.expect(address, totals, list(range(1, calls.count + 1)))
 
     @perform.register
     async def _(self, sleep: op.Sleep, address, digest):

@@ -113,6 +113,21 @@ class Send:
 
 
 @operation
+class Remember:
+    """Writes to an actor's memory and reads it. A workflow that has one runs as an actor's turn."""
+
+    value: int
+    releases: bool = False
+
+
+@operation
+class Tally:
+    """Calls of one actor, whose turns never wait, so that their steps go with their results."""
+
+    count: int
+
+
+@operation
 class Sleep:
     seconds: float
 
@@ -191,6 +206,7 @@ LEAVES = st.one_of(
     st.builds(Ask, one_of("answered", "answered", "answered", "default", "unanswered")),
     st.builds(Receive, st.integers(1, 2), one_of("plainly", "timeout", "race")),
     st.builds(Send, VALUE),
+    st.builds(Remember, VALUE, st.booleans()) | st.builds(Tally, st.integers(1, 3)),
     st.builds(Sleep, one_of(0, 0.1, 0.3, 6)),
     st.builds(
         Use, one_of("now", "random", "board", "blob", "limit", "reserve", "decide", "strong")

@@ -106,7 +106,9 @@ class Driver:
             mesh = stack.enter_context(self.mesh)
             for number, run in RUNS.items():
                 client = mesh.client.options(key=f"run {number}", budget={"tokens": 10**6})
-                self.handles[number] = client.submit(workflow_for(run.program), run=number)
+                self.handles[number] = client.submit(
+                    workflow_for(run.program), run=number, name=str(number)
+                )
             while self.handles:
                 assert mesh.now < PATIENCE_S, f"the runs {list(self.handles)} do not end"
                 self.go_on()
