@@ -14,11 +14,11 @@ import msgspec
 from mesh.core.schemas import compile_schema
 from protocols.errors import Refused
 from protocols.machine import Instant
-from protocols.tasks.actors.addressing import address_of, turn_id
 from protocols.tasks.bounds import UNBOUND, UNUSED, ActorTerms, Address, Turn
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.events import Settled
 from protocols.tasks.ids import Ids, keyed_id
+from protocols.tasks.lifecycle.addressing import address_of, turn_id
 from protocols.tasks.records import KeptTask
 from protocols.tasks.skills import KnownSkill
 from simulations.observations import AgentsTold, WriteBegan

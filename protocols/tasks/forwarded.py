@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.actors.addressing import disagreement
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.ids import LOCAL, is_unkeyed_id, keyed_id
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.addressing import disagreement
 from protocols.tasks.lifecycle.submission import InputRefused, Submissions
 from protocols.tasks.messages import (
     NOT_HERE,
@@ -23,17 +23,13 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.replication.tombstones import ERASED_KEY
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import Task
 from protocols.tasks.workflows.key_claims import KeyClaims
 from protocols.wire import TEXT_LIMIT
 
-ERASED_KEY = (
-    "belongs to a run that was erased, and stays blocked for 24 hours after that; use another key "
-    "for a new run"
-)
-"""How the refusal of an erased run's key ends. `mesh submit --from` recognises it by this."""
 _decoder = msgspec.msgpack.Decoder(tuple[TaskSpec, ...])
 
 

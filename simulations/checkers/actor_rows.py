@@ -8,7 +8,7 @@ Invariants:
 import msgspec
 
 from protocols.machine import SECOND_NS
-from protocols.tasks.actors.rows import ACTORS, EXPIRIES, GARBAGE, MAILBOXES, MEMORIES
+from protocols.tasks.replication.actor_rows import ACTORS, EXPIRIES, GARBAGE, MAILBOXES, MEMORIES
 from protocols.tasks.replication.channels import OUTGOING
 from protocols.tasks.topics.subscription import WAITING
 from simulations.clock import SKEW_MOST_NS

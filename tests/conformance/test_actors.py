@@ -3,7 +3,6 @@
 import msgspec
 import pytest
 
-from protocols.tasks.actors.addressing import hint_of, turn_id
 from protocols.tasks.actors.calls import (
     Cancel,
     Charge,
@@ -15,12 +14,13 @@ from protocols.tasks.actors.calls import (
     Start,
 )
 from protocols.tasks.actors.memory import Entry
-from protocols.tasks.actors.rows import Actor
 from protocols.tasks.bounds import Address, Turn, TurnState
 from protocols.tasks.events import Settled
 from protocols.tasks.ids import Ids
+from protocols.tasks.lifecycle.addressing import hint_of, turn_id
 from protocols.tasks.messages import ChannelAck, ChannelBatch
 from protocols.tasks.options import Envelope
+from protocols.tasks.replication.actor_rows import Actor
 from protocols.wire import encode
 
 SOME, SEVEN, ADDRESS = (1, 2, 3, 4), msgspec.Raw(b"\x07"), Address("support", "42", "default")

@@ -12,7 +12,6 @@ from mesh.local.sensitive import MASK
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.views import decoded, seconds
-from protocols.tasks.actors.addressing import hint_of
 from protocols.tasks.actors.administration import (
     PAGE_ACTORS,
     ActorDeleted,
@@ -25,10 +24,11 @@ from protocols.tasks.actors.administration import (
     ShowActor,
     require_idle,
 )
-from protocols.tasks.actors.rows import Actor
 from protocols.tasks.bounds import Address
 from protocols.tasks.ids import partition_of
+from protocols.tasks.lifecycle.addressing import hint_of
 from protocols.tasks.messages import KeyField, LedField
+from protocols.tasks.replication.actor_rows import Actor
 from protocols.wire import NameField
 
 SPARE_ACTORS = 32

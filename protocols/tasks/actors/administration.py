@@ -3,7 +3,7 @@
 They use only rows, so no task is paged in. Sensitive values do not leave the leader.
 """
 
-from typing import Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import msgspec
 
@@ -11,13 +11,15 @@ from mesh.limits import SENSITIVE_PREFIX
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.actors.memory import Entry, Memory
-from protocols.tasks.actors.rows import ACTORS, Actor, actor_decoder, address_in
 from protocols.tasks.bounds import Address
-from protocols.tasks.custodian import Custodian
 from protocols.tasks.messages import KeyField
+from protocols.tasks.replication.actor_rows import ACTORS, Actor, actor_decoder, address_in
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.tables import end_of
 from protocols.wire import CountField, NameField
+
+if TYPE_CHECKING:
+    from protocols.tasks.custodian import Custodian
 
 INTERNAL = "mesh."
 """The types of the mesh's own actors begin with this. They are hidden, and cannot be deleted."""
@@ -88,7 +90,7 @@ class ActorDeleted(msgspec.Struct, frozen=True, array_like=True):
     """That memory no longer exists."""
 
 
-def list_actors(_: Custodian, partition: Partition, asked: ListActors, now: Now) -> ActorPage:
+def list_actors(_: "Custodian", partition: Partition, asked: ListActors, now: Now) -> ActorPage:
     """Return one page of actors."""
     prefix = ACTORS + (f"{asked.actor}\0".encode() if asked.actor else b"")
     first = max(prefix, ACTORS + "\0".join(asked.after).encode() + b"\0")
@@ -104,7 +106,7 @@ def list_actors(_: Custodian, partition: Partition, asked: ListActors, now: Now)
     return ActorPage(tuple(found[: asked.limit]), len(found) > asked.limit)
 
 
-def show_actor(_: Custodian, partition: Partition, asked: ShowActor, now: Now) -> ActorDetails:
+def show_actor(_: "Custodian", partition: Partition, asked: ShowActor, now: Now) -> ActorDetails:
     """Return one actor.
 
     Raises:
@@ -136,7 +138,7 @@ def show_actor(_: Custodian, partition: Partition, asked: ShowActor, now: Now) -
 
 
 def delete_actor(
-    custodian: Custodian, partition: Partition, asked: DeleteActor, now: Now
+    custodian: "Custodian", partition: Partition, asked: DeleteActor, now: Now
 ) -> ActorDeleted:
     """Delete an actor's memory, unless it is gone already.
 

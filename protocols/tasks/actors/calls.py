@@ -21,12 +21,12 @@ from protocols.tasks.bounds import NOTHING, Address, Amounts, Bounds, Budget
 from protocols.tasks.events import Settled
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.following import failure
-from protocols.tasks.forwarded import ERASED_KEY
 from protocols.tasks.lifecycle.outcomes import told_of
 from protocols.tasks.lifecycle.submission import key_conflict
 from protocols.tasks.messages import KeyField, TaskId
 from protocols.tasks.options import Envelope, TaskSpec
 from protocols.tasks.replication.tables import UNREADABLE
+from protocols.tasks.replication.tombstones import ERASED_KEY
 from protocols.tasks.state.task import CANCELLED, FAILED, SETTLED, UNDECIDED, WAITING, Task
 from protocols.wire import CountField, TextField
 

@@ -1,8 +1,8 @@
 """Expires idle actors, and deletes the rows of discarded memory in portions."""
 
 from protocols.machine import Now
-from protocols.tasks.actors.rows import GARBAGE, ActorRows
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
+from protocols.tasks.replication.actor_rows import GARBAGE, ActorRows
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 

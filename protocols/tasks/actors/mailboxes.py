@@ -11,7 +11,7 @@ A turn and its actor are in one partition, so each transition is one commit, and
 queued turn only waits, and is paged out like any other such task.
 
 Invariants:
-    one-holder: a turn holds an actor's key exactly if the actor's row names it.
+    one-key-holder: a turn holds an actor's key exactly if the actor's row names it.
 """
 
 import heapq
@@ -20,14 +20,14 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.actors.addressing import chain_below
-from protocols.tasks.actors.rows import Actor
 from protocols.tasks.bounds import Address, Turn
 from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.lifecycle.addressing import chain_below
 from protocols.tasks.lifecycle.outcomes import told_of
 from protocols.tasks.messages import ACQUIRE, DONE, RELEASE
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.records import KeptStep
+from protocols.tasks.replication.actor_rows import Actor
 from protocols.tasks.state.steps import steps_of
 from protocols.tasks.state.task import (
     CANCELLED,
@@ -359,14 +359,16 @@ class Mailboxes:
         for task in self._store.tasks.values():
             if task.turn.has_arrived:
                 is_named = self.actor_of(task).holder == task.id
-                assert task.turn.holds_key == is_named, "one-holder: the actor's row disagrees"
+                assert task.turn.holds_key == is_named, "one-key-holder: the actor's row disagrees"
                 may_run = task.turn.holds_key or task.turn.is_released
-                assert may_run or task.current is None, "one-holder: a turn runs without the key"
+                assert may_run or task.current is None, (
+                    "one-key-holder: a turn runs without the key"
+                )
 
 
 def turn_in(task: Task) -> Turn:
     """Return which actor a turn belongs to, and how."""
-    assert task.bounds.turn is not None, "one-holder: the task belongs to no actor"
+    assert task.bounds.turn is not None, "one-key-holder: the task belongs to no actor"
     return task.bounds.turn
 
 

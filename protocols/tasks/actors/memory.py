@@ -13,8 +13,8 @@ from collections.abc import Iterable
 import msgspec
 
 from protocols.errors import Refused
-from protocols.tasks.actors.rows import Actor, ActorRows, memory_prefix
 from protocols.tasks.messages import MemoryOperation
+from protocols.tasks.replication.actor_rows import Actor, ActorRows, memory_prefix
 from protocols.tasks.replication.index import number_key
 from protocols.tasks.replication.tables import end_of
 from protocols.wire import encode

@@ -6,13 +6,13 @@ attempt ran under a lease or the task's undo steps are due.
 """
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import CompletionObserved
-from protocols.tasks.actors.turn_steps import TurnSteps
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
@@ -78,6 +78,9 @@ from protocols.tasks.state.task import (
 )
 from protocols.tasks.state.timers import Timers
 
+if TYPE_CHECKING:
+    from protocols.tasks.actors.turn_steps import TurnSteps
+
 JOB_BYTES = 248
 """An upper bound on the size of a job, apart from its input and tracestate."""
 OBSERVED_NS = 100 * MILLISECOND_NS
@@ -103,7 +106,7 @@ class Attempts:
         timers: Timers,
         leaders: Leaders,
         promotion: Promotion,
-        turn_steps: TurnSteps,
+        turn_steps: "TurnSteps",
         outbox: CustodianOutbox,
     ) -> None:
         self._parameters = parameters

@@ -12,14 +12,6 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.actors.addressing import (
-    address_of,
-    as_turn,
-    chain_below,
-    check_id,
-    turn_id,
-    turn_of,
-)
 from protocols.tasks.bounds import NO_SKILL_TERMS, NO_TERMS, UNBOUND, Bounds, Budget
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import NOBODY, SubmitTasks, TaskSpec
@@ -35,6 +27,14 @@ from protocols.tasks.ids import (
     with_hint,
 )
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.addressing import (
+    address_of,
+    as_turn,
+    chain_below,
+    check_id,
+    turn_id,
+    turn_of,
+)
 from protocols.tasks.lifecycle.direct import waits_for_peer
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.messages import (

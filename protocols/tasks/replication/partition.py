@@ -10,10 +10,10 @@ from itertools import chain
 
 import msgspec
 
-from protocols.tasks.actors.rows import ActorRows
 from protocols.tasks.messages import NIL
 from protocols.tasks.records import KeptTask
 from protocols.tasks.replication import tables
+from protocols.tasks.replication.actor_rows import ActorRows
 from protocols.tasks.replication.deletion import Deletion
 from protocols.tasks.replication.feeds import Feeds, Mark, mark_of
 from protocols.tasks.replication.histories import HistoryReader

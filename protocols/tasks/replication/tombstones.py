@@ -10,6 +10,11 @@ from protocols.tasks.parameters import NEVER
 from protocols.tasks.replication.index import entry_key, parsed
 from protocols.tasks.replication.rows import PartitionRows
 
+ERASED_KEY = (
+    "belongs to a run that was erased, and stays blocked for 24 hours after that; use another key "
+    "for a new run"
+)
+"""How the refusal of an erased run's key ends. `mesh submit --from` recognises it by this."""
 BY_HASH, BY_TIME = b"g/", b"h/"
 DELETED_AT_ONCE = 256
 

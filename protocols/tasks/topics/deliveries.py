@@ -19,12 +19,12 @@ from msgspec.structs import replace
 from mesh.topic_format import TopicEvent
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
-from protocols.tasks.actors.addressing import address_of, hint_of
 from protocols.tasks.bounds import UNBOUND, SubscriptionTerms, Turn
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks
 from protocols.tasks.ids import hint_for
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.addressing import address_of, hint_of
 from protocols.tasks.lifecycle.submission import Group, Planned
 from protocols.tasks.options import TaskSpec
 from protocols.tasks.parameters import NEVER

@@ -1,6 +1,5 @@
 """Strict turns of an actor in the test's process, on a memory that follows their cut records."""
 
-
 from mesh.agent import Agent, Context
 from mesh.local.messages import Keep, KeptStep, Part
 from tests.agent.custody import decode

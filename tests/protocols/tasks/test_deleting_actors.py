@@ -7,9 +7,9 @@ from protocols.partitions.commands import Commit
 from protocols.partitions.store import Change
 from protocols.tasks.actors.administration import DeleteActor
 from protocols.tasks.actors.cleaning import ROWS_PER_STEP
-from protocols.tasks.actors.rows import ACTORS, GARBAGE, MEMORIES, Actor, memory_prefix
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered
+from protocols.tasks.replication.actor_rows import ACTORS, GARBAGE, MEMORIES, Actor, memory_prefix
 from protocols.wire import encode
 from tests.protocols.tasks.mesh_with_partitions import founded
 

@@ -3,7 +3,7 @@ r"""The rows in which a partition keeps its actors; see docs/reference/formats.m
     A/ADDRESS            an `Actor`
     Q/HASH\0TICKET       the id of a turn that waits for the actor's key
     E/TIME ADDRESS       an actor that may have expired by that time
-    M/NUMBER ...         an actor's memory (`memory.py`)
+    M/NUMBER ...         an actor's memory (`actors/memory.py`)
     N/                   the last number that a memory was given
     G/PREFIX             the rows with this prefix are no longer used, and are being deleted
 
