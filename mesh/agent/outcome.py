@@ -89,6 +89,10 @@ class GoOn:
         self.version = version
 
 
+class Abandoned(BaseException):
+    """Unwinds a handler that `LocalMesh` will not resume, for example because its peer is dead."""
+
+
 class Cancelled(MeshError):
     """Raised by the context of a handler whose attempt is being stopped or suspended."""
 

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from mesh.agent.history import History
 from mesh.agent.notes import DONE
-from mesh.agent.outcome import Cancelled
+from mesh.agent.outcome import Abandoned, Cancelled
 from mesh.agent.places import BRANCH, UNDO, Branch, is_fresh
 
 if TYPE_CHECKING:
@@ -776,7 +776,7 @@ class _Watched:
                     sent = yield trap
                 except BaseException as thrown:  # noqa: BLE001  # passed on to the branch
                     error = thrown
-                    if isinstance(thrown, GeneratorExit):
+                    if isinstance(thrown, GeneratorExit | Abandoned):
                         scheduler.close(Cancelled("the handler is being thrown away"))
         finally:
             scheduler.paused(branch, has_ended=True)

@@ -9,6 +9,10 @@ from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context as Variables
 from typing import Any
 
+from mesh.agent.outcome import Abandoned
+
+UNWINDING_WAITS = 32
+"""How many waits are interrupted while an abandoned coroutine cleans up."""
 ENDED: Any = object()
 """What `DrivenCoroutine.step` returns when there is no next step."""
 
@@ -120,5 +124,9 @@ class DrivenCoroutine:
         """Gives up a coroutine that will take no further step."""
         if not self.ended.happened:
             # Its cleaning up may fail, or want to wait; nobody is left to care.
-            with contextlib.suppress(Exception):
+            with contextlib.suppress(Exception, Abandoned):
+                # Before Python 3.13, `close` does not reach into an async generator that waits.
+                for _ in range(UNWINDING_WAITS):
+                    self._variables.run(self._coroutine.throw, Abandoned())
+            with contextlib.suppress(Exception, Abandoned):
                 self._variables.run(self._coroutine.close)

@@ -19,6 +19,7 @@ import trio
 
 from mesh.agent import Agent, Cancelled, Skill
 from mesh.agent.children import Event
+from mesh.agent.outcome import Abandoned
 from mesh.testing.coroutines import ENDED, DrivenCoroutine, VirtualEvent
 from mesh.testing.errors import foreign_await
 from mesh.testing.foreign import RefusingLoop, homeless
@@ -31,10 +32,6 @@ UNWINDING_S = 1.0
 
 class Stopped(BaseException):
     """Interrupts a wait of a synchronous handler whose attempt was stopped."""
-
-
-class Abandoned(BaseException):
-    """Unwinds the thread of a plain handler whose mesh is closed."""
 
 
 class Stage(Protocol):
