@@ -1,0 +1,30 @@
+"""Requests to leaders, and those about actors. They change only with a new protocol version."""
+
+import msgspec
+import pytest
+
+from protocols.tasks.actors.administration import DeleteActor, ListActors, Preview, ShowActor
+from protocols.tasks.messages import LeaderAnswer, LeaderRequest
+from protocols.wire import encode
+
+ADDRESS = ("t", "k", "s")
+FROZEN = [
+    (LeaderRequest(request=1, partition=2, body=b"b"), ["tasks.leader-request", 1, 2, b"b"]),
+    (
+        LeaderAnswer(request=1, body=b"b", refusal="r", message="m", retry_ms=2),
+        ["tasks.leader-answer", 1, b"b", "r", "m", 2],
+    ),
+    (ListActors(actor="t", after=ADDRESS, limit=1), ["actors.list", "t", ADDRESS, 1]),
+    (ShowActor(address=ADDRESS, after="n"), ["actors.show", ADDRESS, "n"]),
+    (DeleteActor(address=ADDRESS, memory=1, revision=2), ["actors.delete", ADDRESS, 1, 2]),
+    (
+        Preview(name="n", kind="list", size=1, length=2, values=(b"v", 3, None)),
+        ["n", "list", 1, 2, [b"v", 3, None]],
+    ),
+]
+
+
+@pytest.mark.parametrize(("value", "plain"), FROZEN)
+def test_the_layout_is_frozen(value, plain):
+    assert encode(value) == msgspec.msgpack.encode(plain)
+    assert msgspec.msgpack.decode(encode(value), type=type(value)) == value
