@@ -46,6 +46,7 @@ class ActorCall(msgspec.Struct):
     key: str
     stands_for: str
     retention_ms: int
+    parent: str = ""
     may_deadlock: bool = False
     readers: dict[str, None] = {}
     ends: set[str] = set()
@@ -60,6 +61,8 @@ class Turns:
         self.calls: dict[str, ActorCall] = {}
         self._called: dict[str, list[str]] = {}
         """By caller, the stand-ins without a deadline for which it may yet be suspended."""
+        self.undoing: set[str] = set()
+        """The workflows whose undo steps have been due."""
         self._versions: set[tuple[str, str]] = set()
         self._actors: dict[tuple[str, str], ActorTerms] = {}
         """By skill and version. The version "" is the one that was hosted last."""
@@ -111,10 +114,17 @@ class Turns:
         if head.awaited and (bounds.chain or (head.account or UNUSED).turn.holds_key):
             for stand_in in self._called.pop(head.accepted.task, ()):
                 self.calls[stand_in].may_deadlock = True
+        if head.status is not None and head.status.ending is not None:
+            self.undoing.add(head.accepted.task)
         if bounds.turn is None:
             return
         new = ActorCall(
-            bounds.turn, world.now, head.accepted.key, envelope.stands_for, envelope.retention_ms
+            bounds.turn,
+            world.now,
+            head.accepted.key,
+            envelope.stands_for,
+            envelope.retention_ms,
+            envelope.parent,
         )
         call = self.calls.setdefault(head.accepted.task, new)
         if call is new and envelope.parent and not envelope.deadline_wall_ns:

@@ -178,7 +178,10 @@ class Custodian:
             parameters, store, outcomes, self.attempts, self.questions, replies, promotion, outbox
         )
         self.stopping = Stopping(parameters, store, self.attempts, self.followers)
-        withdrawals = Withdrawals(store, self.attempts, open_steps, self.stopping, outbox)
+        self.actor_calls = ActorCalls(self)
+        withdrawals = Withdrawals(
+            store, self.attempts, open_steps, self.stopping, outbox, self.actor_calls.wind_down
+        )
         self.consequences = Consequences(
             parameters, store, partitions, outcomes, open_steps, self.stopping, withdrawals,
             promotion, outbox,
@@ -194,7 +197,6 @@ class Custodian:
         )
         self.channels = Channels(leaders, partitions, outbox)
         self.cleaning = Cleaning(partitions, outbox)
-        self.actor_calls = ActorCalls(self)
         self.leaders = leaders
         self.topics = LedTopics(catalogue, leaders, partitions)
         self.deliveries = Deliveries(catalogue, leaders, self)

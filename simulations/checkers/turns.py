@@ -81,7 +81,9 @@ class TurnsEndByTheRules:
         if end.state != CANCELLED or task in self._cancelled:
             return True
         world.coverage["a turn is cancelled with its caller"] += 1
-        return not call.key and any(each.ends for each in callers)
+        return not call.key and any(
+            each.ends or each.parent in world.turns.undoing for each in callers
+        )
 
     def finish(self, world: World) -> None:
         """Compare the results that were passed on with those that were told of their turns."""

@@ -14,6 +14,7 @@ from tests.testing.workflow_rig import (
     answer,
     do,
     do_if_repaired,
+    do_slowly,
     effects,
     ended,
     local_mesh,
@@ -652,3 +653,48 @@ def test_an_actor_expires_only_after_it_was_idle_for_long_enough(agent):
         restart_all(mesh)
         mesh.run(30)
         assert mesh.client.call(touch, user="ann") == 1
+
+
+# Undo steps across actors.
+
+
+def test_a_called_turn_has_stopped_before_its_caller_undoes_anything(agent, desk):
+    @desk.handler
+    async def book(ctx: Context, user: str) -> None:
+        ctx.compensate(do, "inner undone")
+        ctx.compensate(do_slowly, "inner undoing")
+        await ctx.ask("Pay?")
+
+    @agent.workflow
+    async def trip(ctx: Context) -> None:
+        ctx.compensate(do, "outer undone")
+        await ctx.call(book, user="ann")
+
+    with local_mesh([agent]) as mesh:
+        run = mesh.client.submit(trip)
+        mesh.run_until(mesh.questions)
+        run.cancel()
+        mesh.run_until(lambda: len(effects()) == 3)
+        assert effects() == ["inner undoing", "inner undone", "outer undone"]
+
+
+@pytest.mark.parametrize("key", ["", "transfer-1"])
+def test_a_cancelled_caller_undoes_a_turn_that_succeeded_at_the_last_moment(agent, desk, key):
+    @desk.handler
+    async def debit(ctx: Context, user: str) -> None:
+        await ctx.memory.append("said", do("debited"))
+
+    @agent.workflow
+    async def transfer(ctx: Context, user: str) -> None:
+        await ctx.options(key=key).call(debit, user=user)
+        ctx.compensate(ctx.call, "say", user=user, text="refunded")
+        await ctx.ask("Go on?")
+
+    with local_mesh([agent], peers=3) as mesh:
+        mesh.delay(0.01)
+        for count, user in enumerate("abcd"):
+            run = mesh.client.submit(transfer, user=user)
+            mesh.run_until(lambda count=count: len(effects()) > count)
+            run.cancel()
+            ended(mesh, run)
+            assert said(mesh, user) == ["debited", "refunded"]

@@ -59,9 +59,10 @@ class Start(_About, frozen=True, tag="start"):
 
 
 class Cancel(_About, frozen=True, tag="cancel"):
-    """The caller no longer waits for the turn."""
+    """The caller no longer wants the turn. If it has undo steps, it still `awaits_end`."""
 
     why: TextField
+    awaits_end: bool = False
 
 
 class Awaited(_About, frozen=True, tag="awaited"):
@@ -154,6 +155,21 @@ class ActorCalls:
             self._post(
                 stand_in.partition, Awaited(stand_in.envelope.stands_for, stand_in.id, chain)
             )
+
+    def wind_down(self, caller: Task, child: Task, why: str) -> bool:
+        """Cancel the turn that a child stands for, and return whether the child awaits its end.
+
+        The turn may have succeeded already, and then its caller has to know in order to undo it.
+        """
+        own, called = caller.bounds.turn, child.bounds.turn
+        if called is None or not child.turn.is_forwarded:
+            return False
+        if own is not None and own.address == called.address:
+            return False  # It may need the key, which its caller holds for the undo steps.
+        self._post(
+            child.partition, Cancel(child.envelope.stands_for, child.id, why, awaits_end=True)
+        )
+        return True
 
     def reserve(self, turn: Task, total: Amounts) -> None:
         """Ask the caller that pays for a turn to reserve this much in all."""
@@ -271,8 +287,9 @@ class ActorCalls:
             denied = (message.total, message.why)
             self._gate.note_turn(task, wanted=task.turn.granted, denied=denied)
         elif isinstance(message, Cancel):
-            callers = tuple([each for each in task.turn.callers if each != message.sender])
-            self._gate.note_turn(task, callers=callers, wanted=NOTHING)
+            if not message.awaits_end:
+                callers = tuple([each for each in task.turn.callers if each != message.sender])
+                self._gate.note_turn(task, callers=callers, wanted=NOTHING)
             # A turn with an idempotency key runs to its end, because anybody may ask for it.
             if not task.key:
                 why = f"its caller stopped waiting for it: {message.why}"

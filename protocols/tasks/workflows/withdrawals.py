@@ -8,7 +8,7 @@ Invariants:
     no-message-swallowed: a message that a withdrawn step received is available to another step.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
@@ -36,7 +36,10 @@ class Withdrawals:
         open_steps: OpenSteps,
         stopping: Stopping,
         outbox: CustodianOutbox,
+        wind_down_turn: Callable[[Task, Task, str], bool],
     ) -> None:
+        """`wind_down_turn` is `ActorCalls.wind_down`."""
+        self._wind_down_turn = wind_down_turn
         self._store = store
         self._attempts = attempts
         self._open_steps = open_steps
@@ -113,7 +116,10 @@ class Withdrawals:
                 given_up.append(step)
             elif child.state in UNDECIDED:
                 why, frees_key = WHY[ending.state], bool(child.key)
-                self._attempts.stop(child, CANCELLED, "Cancelled", why, now, is_unasked=frees_key)
+                if not self._wind_down_turn(task, child, why):
+                    self._attempts.stop(
+                        child, CANCELLED, "Cancelled", why, now, is_unasked=frees_key
+                    )
         self.withdraw(task, given_up, now)
         if task.state == WAITING:
             self._open_steps.go_on(task)
