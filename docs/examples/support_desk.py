@@ -50,7 +50,8 @@ async def chat(ctx: Context, customer: str, text: str) -> AsyncIterator[str]:
     else:
         await ctx.memory.set("team", route.to)
         notes = await ctx.call(route.to, customer=customer, text=text)
-        async for token in model.stream(messages, system=f"Answer from these notes: {notes}"):
+        system = f"Answer from these notes: {notes}"
+        async for token in ctx.stream_step(model.stream, messages, system=system):
             reply += token
             yield token
     await ctx.memory.append("messages", {"role": "assistant", "content": reply})

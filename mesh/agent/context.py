@@ -139,6 +139,8 @@ class Context(Publishing):
         parent: The id of the task whose handler submitted this task, or "".
     """
 
+    __mesh_name__ = "Context"
+    """Its name in the fingerprint of a step, which must be the same in tests and in replays."""
     _port: Port
 
     def __init__(
@@ -370,8 +372,7 @@ class Context(Publishing):
 
         If the child's stream starts again, for example after a crash, a `Restart` marker is
         yielded: discard the values that came before it. If this handler yields the `Restart` in
-        turn, its own stream goes back to where this loop began. Leaving the loop early leaves the
-        child running.
+        turn, its own stream restarts too. Leaving the loop early leaves the child running.
 
         Raises:
             TaskFailed: The child ended without a result.
@@ -379,7 +380,6 @@ class Context(Publishing):
         calls = None if self._journal is None else await self._started(skill, inputs)
         (child,) = await self._submit(skill, [inputs]) if calls is None else calls.children
         reader, child.read = StreamReader(child.id, reader_of(skill)), None
-        forward = iter if self._parts is None else self._parts.forwarder()
         # No slot until the end: the child may have the very one, and parts would wait for it.
         with contextlib.ExitStack() as afterwards:
             async with self._port.parking(self._job.job).waiting():
@@ -390,7 +390,7 @@ class Context(Publishing):
                         told = await self._recorded_parts(calls, reader, number)
                     if told is None:
                         break
-                    for part in forward(reader.take(told)):
+                    for part in reader.take(told):
                         yield part
                 if self._journal is not None:  # No branch overtakes it while the slot comes back.
                     afterwards.enter_context(self._journal.scheduler.in_one_turn())
@@ -399,7 +399,7 @@ class Context(Publishing):
         else:
             await calls.join()
             result = _raised(self._values_of(calls, ""))[0]
-        for part in forward(reader.end(result)):
+        for part in reader.end(result):
             yield part
 
     async def map(

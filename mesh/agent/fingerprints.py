@@ -379,7 +379,8 @@ def _stand_in(value: Any) -> Any:
         return str(value)
     if not (_is_opaque(value) or callable(value)) and (attributes := _attributes(value)):
         return f"<{kind.__name__} {_digest(_encoded(attributes), INPUT_BYTES * 2)}>"
-    return f"<{_name_of(value) if callable(value) else kind.__name__}>"
+    name = getattr(kind, "__mesh_name__", kind.__name__)
+    return f"<{_name_of(value) if callable(value) else name}>"
 
 
 def _attributes(value: Any) -> dict[str, Any]:

@@ -18,7 +18,6 @@ from mesh.agent import Cancelled, Context, current_context
 from mesh.agent.notes import LABEL_LIMIT
 from mesh.agent.places import BRANCH, STEP
 from mesh.agent.redaction import redactor
-from mesh.agent.steps import journal_of
 from mesh.agent.vault import vault
 from mesh.local.amounts import rate_of
 from mesh.local.options import checked_seconds, typed
@@ -156,26 +155,15 @@ class Model:
     async def stream(self, prompt: Prompt, **settings: Any) -> AsyncGenerator[str]:
         """Sends a prompt to the model, and yields the answer's text as it is generated.
 
-        In a workflow, the request is one streaming step (see `Context.stream_step`).
+        In a workflow, the request is one recorded step, and the whole text is yielded at once.
+        ``ctx.stream_step(model.stream, prompt)`` yields it there as it is generated.
         """
         request = self._request(prompt, None, settings) | _STREAMED
-        http = {name: request.pop(name) for name in HTTP_SETTINGS if name in request}
-        context = current_context()
-
-        async def model_stream(request: dict[str, Any]) -> AsyncGenerator[str]:  # names the step
-            exchange = await self._prepare(request | http, None, current_context())
-            async with aclosing(self._run(exchange)) as texts:
-                async for text in texts:
-                    yield text
-
-        if context is None or not _is_between_steps():
-            parts = model_stream(request)
-        elif _is_recorded_whole(context):
+        if _is_between_steps():
             yield await self.ask(prompt, **settings)
             return
-        else:
-            parts = context.stream_step(model_stream, request)
-        async with aclosing(parts):
+        exchange = await self._prepare(request, None, current_context())
+        async with aclosing(self._run(exchange)) as parts:
             async for part in parts:
                 yield part
 
@@ -327,13 +315,6 @@ class Model:
 def _is_between_steps() -> bool:
     """Whether this is a workflow's own code, which every replay runs again."""
     return BRANCH.get() is not None and not STEP.get()
-
-
-def _is_recorded_whole(context: Context) -> bool:
-    """Whether the next step is an answer in one piece, which is how older releases streamed."""
-    journal = journal_of(context)
-    step = None if journal is None else journal.history.steps.get(journal.branch.following)
-    return step is not None and step.label == "model"
 
 
 def _pause(seconds: float, context: Context | None) -> None:

@@ -41,16 +41,16 @@ async def section(name: str):
 
 
 @relays.workflow
-async def article(ctx: Context, repeats: bool):
-    earlier = []
+async def article(ctx: Context):
+    earlier, is_void = [], False
     for name in "ab":
         async for part in ctx.stream("section", name=name):
+            for each in earlier if is_void else ():
+                yield each
             yield part
+            is_void = isinstance(part, Restart)
             if name == "a":
                 earlier.append(part)
-            elif repeats and isinstance(part, Restart):
-                for each in earlier:
-                    yield each
     await ctx.sleep(20)
 
 
@@ -158,9 +158,8 @@ def test_a_workflow_without_a_result_still_has_its_parts(mesh, then):
         next(events)
 
 
-@pytest.mark.parametrize("repeats", [False, True])
-def test_a_forwarded_restart_keeps_the_parts_of_finished_children(mesh, repeats):
-    handle = mesh.client.submit(article, repeats=repeats)
+def test_a_forwarded_restart_discards_all_parts_and_readers_keep_those_that_come_again(mesh):
+    handle = mesh.client.submit(article)
     events = handle.stream()
     assert shown(islice(events, 5))[-1] == "b1.1"
     kill_the_writer(mesh)

@@ -64,7 +64,14 @@ async def chain(ctx: Context, url: str) -> list:
     both = await ctx.gather(model.ask("left"), model.ask("right"))
     parts = [part async for part in model.stream("in parts")]
     inner = await ctx.step(model.ask_sync, "inner")
-    return [count.words, *both, "".join(parts), inner, await model.ask("last")]
+    return [count.words, *both, *parts, inner, await model.ask("last")]
+
+
+@agent.workflow(strict=True)
+async def dictate(ctx: Context, url: str) -> list[list[str]]:
+    model = Model("m", url=url)
+    whole = [part async for part in model.stream("whole")]
+    return [whole, [part async for part in ctx.stream_step(model.stream, "live", system="Hi")]]
 
 
 @agent.workflow(retries=0)

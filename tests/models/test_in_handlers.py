@@ -1,11 +1,13 @@
 """A model in handlers: steps, budgets and rates, on real peers."""
 
+import json
+
 import pytest
 
 from mesh import TaskFailed
 from mesh.models.bounds import prompt_bound
 from mesh.models.lengths import LENGTHS
-from mesh.testing import LocalMesh
+from mesh.testing import LocalMesh, replay
 from tests.models import talkers
 from tests.models.scripted import Reply, ScriptedModel
 from tests.processes.rig import PATIENCE_S, local_mesh, until
@@ -166,3 +168,22 @@ def test_answers_are_recorded_and_replayed_in_a_simulated_mesh(tmp_path, skill):
             with LocalMesh(peers=1, agents=talkers.agent, **{how: file}) as simulated:
                 assert simulated.client.call(skill, url=server.url, how={}) == "a"
     assert len(server.requests) == 1
+
+
+def test_a_workflow_gets_a_stream_as_one_part_unless_it_makes_it_a_streaming_step(tmp_path):
+    file = tmp_path / "answers.json"
+    with ScriptedModel(lambda _: "a b") as server:
+        for how in ("record", "replay"):
+            with LocalMesh(peers=1, agents=talkers.agent, **{how: file}) as simulated:
+                whole, live = simulated.client.call("dictate", url=server.url)
+            assert (whole, "".join(live), len(live)) == (["a b"], "a b", 2)
+    assert len(server.requests) == 2
+    # Existing recordings have the answer under this name.
+    assert "dictate.model" in [each["skill"] for each in json.loads(file.read_text())["entries"]]
+
+
+def test_an_offline_replay_finds_no_difference_in_the_requests_to_a_model(client):
+    with ScriptedModel(lambda _: "a b") as server:
+        handle = client.submit("dictate", url=server.url)
+        handle.result(PATIENCE_S)
+    assert not replay(client.export(handle.id), talkers.agent).differences
