@@ -32,6 +32,7 @@ BENCHMARKS = (
     "workflows",
     "replication",
     "actors",
+    "topics",
     "backlog",
     "batches",
     "large_runs",
@@ -40,8 +41,8 @@ BENCHMARKS = (
     "page",
     "rivals",
 )
-SOAKS = ("steady",)
-"""These take an hour, and run only when they are named."""
+SOAKS = ("steady", "idle_actors")
+"""These take up to an hour, and run only when they are named."""
 
 OPTIONS = (
     ("beside", Path, "replication: another checkout with a .venv, measured in turns with this one"),
@@ -52,6 +53,7 @@ OPTIONS = (
     ("tasks", int, "page, backlog, batches, text_search: how many tasks they keep, else 100,000"),
     ("workflows", int, "backlog: how many suspended workflows there are, else none"),
     ("steps", int, "large_runs: how many steps, and how many children, else 10,000"),
+    ("actors", int, "idle_actors: how many there are, else a million"),
     ("minutes", int, "steady: how long it runs, else 60"),
 )
 """Of single benchmarks, whose `run` takes them by name."""
