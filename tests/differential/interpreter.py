@@ -136,6 +136,14 @@ async def special(ctx: Context, run: int, address: str, digest: str, option: str
     return address
 
 
+@agent.subscribe("effects", name="listener")
+@agent.skill(retries=OFTEN, slots=64)
+async def listen(ctx: Context, run: int, address: str, digest: str) -> None:
+    act(run, f"{address}/event", digest, "call")
+    if RUNS[run].deliveries.setdefault(address, ctx.task) != ctx.task:
+        RUNS[run].faults.append(f"the event of {address} was delivered twice")
+
+
 def adviser(name, choose):
     """A skill that `ctx.combine` asks. Each round has another number of answers."""
 
@@ -440,6 +448,14 @@ class Interpreter:
         name = f"{self.run}{address}"
         totals = [await self.ctx.call(tally, name=name) for _ in range(calls.count)]
         return self.expect(address, totals, list(range(1, calls.count + 1)))
+
+    @perform.register
+    async def _(self, publish: op.Publish, address, digest):
+        self.outside.requests.add(address)
+        data = {"run": self.run, "address": address, "digest": digest}
+        name = f"{self.run}{address}" if publish.has_id else ""
+        told = await self.ctx.publish("effects", data, key=self.run, id=name)
+        return self.choose(address, told["offset"])
 
     @perform.register
     async def _(self, sleep: op.Sleep, address, digest):

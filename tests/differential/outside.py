@@ -51,6 +51,8 @@ class Outside:
     """Those that the workflow has cancelled, and after how many redrives."""
     overtaken: set[str] = field(default_factory=set)
     """Exclusive calls that still ran when a later one had begun."""
+    deliveries: dict[str, str] = field(default_factory=dict)
+    """The task that has delivered the event of each address."""
     tries: Counter = field(default_factory=Counter)
     repaired: set[str] = field(default_factory=set)
     expected_messages: dict = field(default_factory=dict)

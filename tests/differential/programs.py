@@ -128,6 +128,13 @@ class Tally:
 
 
 @operation
+class Publish:
+    """An event, whose subscriber has an effect. It must be published exactly once."""
+
+    has_id: bool
+
+
+@operation
 class Sleep:
     seconds: float
 
@@ -206,6 +213,7 @@ LEAVES = st.one_of(
     st.builds(Ask, one_of("answered", "answered", "answered", "default", "unanswered")),
     st.builds(Receive, st.integers(1, 2), one_of("plainly", "timeout", "race")),
     st.builds(Send, VALUE),
+    st.builds(Publish, st.booleans()),
     st.builds(Remember, VALUE, st.booleans()) | st.builds(Tally, st.integers(1, 3)),
     st.builds(Sleep, one_of(0, 0.1, 0.3, 6)),
     st.builds(

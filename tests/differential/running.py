@@ -113,6 +113,7 @@ class Driver:
                 assert mesh.now < PATIENCE_S, f"the runs {list(self.handles)} do not end"
                 self.go_on()
             mesh.run(max(0, self.paused_until - mesh.now))  # It may hold a blob.
+            mesh.run_until(self.has_delivered_all, PATIENCE_S)
             for number, run in RUNS.items():
                 self.check_cancels(run)
                 if run.steering is None:
@@ -137,6 +138,9 @@ class Driver:
         except Refused as refused:
             if refused.kind not in PASSING:
                 raise
+
+    def has_delivered_all(self):
+        return [row["lag"] for row in self.mesh.client.topics()] == [0]
 
     def effects(self):
         return sum(len(run.effects) + len(run.requests) for run in self.runs)
