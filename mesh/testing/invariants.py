@@ -5,6 +5,7 @@ and those that need a scenario to declare its faults in advance.
 """
 
 from collections.abc import Callable
+from functools import partial
 
 import msgspec
 
@@ -127,7 +128,11 @@ class Invariants:
         Raises:
             Violation: An accepted task is stuck without a reason.
         """
+        self._end_open_tasks(world, advance)
+        if self.open_tasks(world):  # A subscriber that has just come back is catching up.
+            self._end_open_tasks(world, advance)
 
+    def _end_open_tasks(self, world: World, advance: Advance) -> None:
         def have_ended() -> bool:
             return not self.open_tasks(world)
 
@@ -145,17 +150,22 @@ class Invariants:
                 )
             # Undo steps have their time first, and those that still run then are skipped.
             for force in (False, True):
-                self._cancel_all(world, force)
-                advance(have_ended, STOPPING_S)
+                advance(partial(self._cancel_new, world, set(), force), STOPPING_S)
         advance(lambda: False, QUIET_S)
 
-    def _cancel_all(self, world: World, force: bool) -> None:
-        for task in self.open_tasks(world):
-            self._number += 1
+    def _cancel_new(self, world: World, cancelled: set[str], force: bool) -> bool:
+        """Cancels the open tasks, and later the deliveries that follow. True once none is open."""
+        is_first = not cancelled
+        for task in [each for each in self.open_tasks(world) if each not in cancelled]:
+            cancelled.add(task)
             found = kept(world, task)
+            if not is_first and found is not None and found[1].parent:
+                continue  # An undo step has called it.
+            self._number += 1
             peer = world.peers[0] if found is None else found[0]
             world.observe(peer, CancelAsked(task))
             peer.submit(CancelTasks(self._number, task, "the mesh of a test ends", force=force))
+        return not self.open_tasks(world)
 
     def converge(self, world: World, advance: Advance) -> None:
         """Waits until the peers agree again after faults, and dead peers' leases have expired."""

@@ -325,6 +325,8 @@ class LocalMesh(Faults):
             transport.close()
         if had_faults:
             self._invariants.converge(self._world, self._advance)
+            if self._invariants.open_tasks(self._world):  # A topic has a leader or a host again.
+                self._invariants.rest(self._world, self._advance)
         self.digest = self._world.finish()
         if self._record is not None:
             self._record.save()

@@ -157,3 +157,20 @@ def test_a_batch_with_a_reused_id_is_refused_whole():
         told = mesh.client.publish_many("orders", [{"n": 4}, {"n": 1}, {"n": 4}], ids="bab")
         assert [each["offset"] for each in told] == [1, 0, 1]
         assert drained(mesh)["done"] == 2
+
+
+@pytest.mark.parametrize(("seconds", "is_down"), [(0.9, True), (1000, False)])
+def test_a_test_may_end_while_events_wait(seconds, is_down):
+    agent, seen = Agent("a"), []
+
+    @agent.subscribe("orders", name="billing")
+    async def bill(ctx: Context, n: int) -> None:
+        await ctx.sleep(seconds)
+        seen.append(n)
+
+    with LocalMesh(agents={"peer-3": agent}) as mesh:
+        if is_down:
+            mesh.kill("peer-3")
+            mesh.run(10)
+        publish(mesh, range(20), "k")
+    assert seen == (list(range(20)) if seconds < 1 else [])
