@@ -162,8 +162,8 @@ def cancel(
     if bool(task_ids) == bool(key or actor):
         fail("give the ids of tasks, or --key or --actor", USAGE)
     wanted, unlisted = (task_ids, []) if task_ids else _unfinished_under(key, actor, folder)
-    which = f"with the key {key!r}" if key else "of this actor"
     if not (wanted or unlisted):
+        which = f"with the key {key!r}" if key else "of this actor"
         fail(f"there is no unfinished task {which}")
     faults = []
     undoing = []
@@ -206,6 +206,7 @@ def cancel(
             f"waits for that, and `mesh cancel {task_id} --force` skips them"
         )
     if unlisted:
+        which = "with this key" if key else "of this actor"
         unavailable.append(f"{named(unlisted)} may have more tasks {which}: run this again")
     if unavailable:
         fail_refused("Unavailable", "\n".join(faults + unavailable if task_ids else unavailable))

@@ -23,7 +23,6 @@ from mesh.cli.output import (
     say,
     say_if_slow,
 )
-from mesh.cli.streams import print_stream
 
 if TYPE_CHECKING:
     from mesh.cli.input_files import InputFile
@@ -242,6 +241,8 @@ def _print_end(
     try:
         with on_interrupt(lambda: one_goes_on(handle.id, folder)):
             if stream is not None:
+                from mesh.cli.streams import print_stream
+
                 print_stream(stream, as_json)
             outcome = handle.outcome(timeout=left)
     except TimeoutError:

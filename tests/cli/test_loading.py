@@ -91,7 +91,15 @@ def test_no_name_is_under_two_headings():
 
 
 @pytest.mark.parametrize(
-    "words", [[], *([name] for name, each in MESH.verbs.items() if isinstance(each, Group))]
+    "words",
+    [
+        [],
+        *(
+            [name]
+            for name, each in MESH.verbs.items()
+            if isinstance(each, Group) and not each.default
+        ),
+    ],
 )
 def test_a_group_without_a_verb_is_wrong_usage_and_shows_its_help_on_stdout(words, capsys):
     assert command_line()(words, "mesh", standalone_mode=False) == 2
