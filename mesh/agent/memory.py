@@ -18,7 +18,7 @@ from mesh.agent.notes import LABEL_LIMIT, MEMORY
 from mesh.agent.outcome import StepFailed
 from mesh.agent.signature import is_sensitive_type
 from mesh.agent.turn import TurnSteps, split_list
-from mesh.limits import VALUE_LIMIT
+from mesh.limits import VALUE_LIMIT, NotAValue, check_value
 from mesh.local.conversion import read_sent
 from mesh.local.errors import Refused
 from mesh.local.options import Options, typed
@@ -242,6 +242,8 @@ def _body_of(steps: TurnSteps, operations: list[_Operation]) -> msgspec.Raw:
         )
         return value.stored(is_sensitive=is_sensitive and verb in WRITES)
 
+    if sum(len(each.values) for each in operations if each.verb == "append") > PAGE_ITEMS:
+        raise Refused("TooLarge", f"one step can append {PAGE_ITEMS} items: append fewer at a time")
     body = msgspec.msgpack.encode(
         [
             (verb, name, [stored(verb, value) for value in values], start, most)
@@ -254,6 +256,10 @@ def _body_of(steps: TurnSteps, operations: list[_Operation]) -> msgspec.Raw:
             f"a change of {len(body)} bytes is over the limit of {VALUE_LIMIT} bytes for one "
             "step: store large values as blobs, and keep their references in the memory",
         )
+    try:
+        check_value(body)  # The peer would refuse a deferred step only after the handler went on.
+    except NotAValue as error:
+        raise Refused("InvalidMemory", f"a memory step cannot hold {error}") from None
     return msgspec.Raw(body)
 
 

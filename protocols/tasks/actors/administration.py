@@ -147,7 +147,7 @@ def delete_actor(
     """
     address, actors = _visible(asked.address), partition.actors
     actor = actors.get(address)
-    if actor.memory == asked.memory:
+    if (actor.turns or actor.memory) and actor.memory == asked.memory:
         require_idle(address, actor)
         if actor.revision != asked.revision:
             text = f"the actor {address.name} was not deleted, because a turn has just changed it"

@@ -4,7 +4,7 @@
     new       -> queued     it is not
     queued    -> holding    the holder has ended or released the key, and this turn is first
     queued    -> joined     the holder has read it (`steer`), so it ends when the holder does
-    holding   -> released   its handler gives up the key
+    holding   -> released   its handler gives up the key, or is retried where it had done so
     released  -> as new     its handler wants the key back, or its undo steps are due
 
 A turn and its actor are in one partition, so each transition is one commit, and needs no lease. A
@@ -28,7 +28,7 @@ from protocols.tasks.messages import ACQUIRE, DONE, RELEASE
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.records import KeptStep
 from protocols.tasks.replication.actor_rows import Actor
-from protocols.tasks.state.steps import steps_of
+from protocols.tasks.state.steps import Steps, steps_of
 from protocols.tasks.state.task import (
     CANCELLED,
     DEAD,
@@ -90,7 +90,7 @@ class Mailboxes:
                 return self._fail(task, "ActorBusy", f"{text}; make a new call later", now)
             if actor.holder and turn.busy == "interrupt" and not task.redriven_wall:
                 self._interrupt(task, actor.holder, now)
-            self._arrive(task, turn, actor, now)
+            self._arrive(task, actor, now)
         if task.turn.is_released and task.ending is None and not _acquires(task):
             return True
         if not self.acquire(task, now):
@@ -98,7 +98,7 @@ class Mailboxes:
             return self._wait(task, f"the key of the actor {name}")
         if task.turn.seen is not None and task.ending is None:
             actor = self.actor_of(task)
-            if task.turn.seen != (actor.memory, actor.revision):
+            if task.turn.has_read and task.turn.seen != (actor.memory, actor.revision):
                 text = (
                     f"the memory of the actor {name} has changed since this turn read it, so a "
                     "redrive would continue with stale values; make a new call instead"
@@ -107,14 +107,14 @@ class Mailboxes:
             self._gate.note_turn(task, seen=None)
         return True
 
-    def _arrive(self, task: Task, turn: Turn, actor: Actor, now: Now) -> None:
+    def _arrive(self, task: Task, actor: Actor, now: Now) -> None:
         if 0 < actor.expires_wall_ns <= now.wall_ns:
             self._partitions.change(task.partition).actors.forget_memory(actor)
         actor.turns += 1
-        actor.used_wall_ns, actor.expire_ms = now.wall_ns, turn.expire_ms
-        self.save(task, actor, now)
+        self._save_as_used(task, actor, now)
         # A redrive may have taken the turn back to before its last `release` or `acquire`.
-        is_released = _has_released(task)
+        steps = steps_of(task)
+        is_released = _has_released(steps, steps.ended)
         self._gate.note_turn(
             task, has_arrived=True, is_released=is_released, until_wall_ns=0,
             seen=None if is_released else task.turn.seen,
@@ -160,6 +160,8 @@ class Mailboxes:
         """Follow a turn that has changed, has been loaded, or whose timer has ended."""
         if task.state in SETTLED and task.turn.has_arrived:
             self._leave(task, now)
+        elif task.turn.holds_key and _has_acquired_to_fail(task):
+            self._release_for_retry(task, now)
         elif task.turn.holds_key or (task.bounds.chain and not task.turn.has_arrived):
             self._watch_holder(task, now)
         elif task.state in UNDECIDED and (until := task.turn.until_wall_ns):
@@ -217,11 +219,11 @@ class Mailboxes:
             if not self._hand_over(task, actor, now):
                 self._look_again(task, AGAIN_NS, now)
                 return
-            if state.has_read and state.seen is None and task.state != DONE:
+            may_go_stale = state.has_read or task.ending is not None
+            if may_go_stale and state.seen is None and task.state != DONE:
                 self._gate.note_turn(task, seen=(actor.memory, actor.revision))
         self._depart(task, actor)
-        actor.used_wall_ns = now.wall_ns
-        self.save(task, actor, now)
+        self._save_as_used(task, actor, now)
 
     def _depart(self, task: Task, actor: Actor) -> None:
         self._dequeue(task, actor)
@@ -252,13 +254,26 @@ class Mailboxes:
             self._gate.note_turn(task, holds_key=False, is_released=True, has_read=False)
         return True
 
+    def _release_for_retry(self, task: Task, now: Now) -> None:
+        """Take back the `acquire` of a failed attempt, because its retry goes on before that."""
+        steps = steps_of(task)
+        if _has_released(steps, steps.ended[:-1]) and not self.release(task, now):
+            self._look_again(task, AGAIN_NS, now)
+            return
+        before = steps.size
+        steps.drop(steps.ended[-1:])
+        self._store.steps_bytes += steps.size - before
+        self._store.touch(task)
+        self._gate.touch(task)
+
     def _hand_over(self, task: Task, actor: Actor, now: Now) -> bool:
         """Pass the key on. Return False, with nothing changed, if the next turn is not loaded."""
         actors = self._partitions.change(task.partition).actors
         if not actor.queued:
             actor.holder = ""
             return True
-        following = self._load(actors.waiting(turn_in(task).address, 1)[0], task, now)
+        (first,) = actors.waiting(turn_in(task).address, 1)
+        following = self._load(first, task, now, can_wait=True)
         if following is not None:
             self._handovers += 1
             self._dequeue(following, actor)
@@ -331,8 +346,16 @@ class Mailboxes:
         actors.put(turn_in(task).address, actor)
         self._custodian.cleaning.watch(actors, now)
 
-    def _load(self, task_id: str, beside: Task, now: Now) -> Task | None:
-        self._partitions.page_in(task_id, beside.partition, now)
+    def _save_as_used(self, task: Task, actor: Actor, now: Now) -> None:
+        # A turn may be months old, and its own expiry could delete what is now meant to be kept.
+        turn, newest = turn_in(task), self._catalogue.actor_of(task.envelope.skill, "")
+        terms = newest if newest is not None and newest.type == turn.address.type else turn
+        actor.used_wall_ns, actor.expire_ms = now.wall_ns, terms.expire_ms
+        self.save(task, actor, now)
+
+    def _load(self, task_id: str, beside: Task, now: Now, can_wait: bool = False) -> Task | None:
+        if not (can_wait and self._partitions.has_loaded_enough):
+            self._partitions.page_in(task_id, beside.partition, now, can_wait)
         return self._store.tasks.get(task_id)
 
     def _look_again(self, task: Task, after_ns: int, now: Now) -> None:
@@ -389,10 +412,19 @@ def _may_wait_for_ever(child: Task) -> bool:
     return child.bounds.turn is not None and not has_limit
 
 
-def _has_released(task: Task) -> bool:
-    """Return whether a turn's history ends while its key is released."""
-    steps = steps_of(task)
-    for place in reversed(steps.ended):
+def _has_acquired_to_fail(task: Task) -> bool:
+    """Return whether a turn awaits a retry, and took its key back only because of the error."""
+    steps = task.steps
+    if steps is None or not steps.ended or task.ending is not None:
+        return False
+    last, status = steps.by_place[steps.ended[-1]], steps.status
+    has_failed = status.failed_attempt == task.attempts
+    return has_failed and last.kind == ACQUIRE and last.place in status.causes
+
+
+def _has_released(steps: Steps, ended: list[str]) -> bool:
+    """Return whether a turn's key is released after these steps of its history."""
+    for place in reversed(ended):
         step = steps.by_place[place]
         if step.kind in (RELEASE, ACQUIRE) and step.state == DONE:
             return step.kind == RELEASE
@@ -402,5 +434,7 @@ def _has_released(task: Task) -> bool:
 def _may_join(call: Task, holder: Task) -> bool:
     mine, theirs = holder.envelope, call.envelope
     is_alike = (mine.skill, mine.principal) == (theirs.skill, theirs.principal)
+    if mine.version != theirs.version:
+        return False  # Its input and its result may have other types.
     is_new = call.state in UNDECIDED and not call.attempts
     return is_alike and is_new and turn_in(call).busy == "steer"

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 import msgspec
 
 from protocols.errors import Refused
-from protocols.tasks.messages import MemoryOperation
+from protocols.tasks.messages import NIL, MemoryOperation
 from protocols.tasks.replication.actor_rows import Actor, ActorRows, memory_prefix
 from protocols.tasks.replication.index import number_key
 from protocols.tasks.replication.tables import end_of
@@ -27,6 +27,8 @@ ITEMS_LIMIT = 10_000
 """How many items and names one step may read or append."""
 SCANNED_ITEMS = 32
 """A list is read in pages of this many items, so that large items reach `READ_BYTES` early."""
+SCANS_LIMIT = 16
+"""How many `range` and `names` operations one step may have. Each passes over all new changes."""
 SNAPSHOT_NAMES, SNAPSHOT_VALUE_BYTES = 16, 1024
 """A memory with at most this many names is sent with each turn, with the values up to this size."""
 READS = ("get", "length", "range", "names")
@@ -51,7 +53,7 @@ class Memory:
         self._actors = actors
         self._rows = actors.rows
         self._actor = actor
-        self._bytes = self._items = 0
+        self._bytes = self._items = self._scans = 0
 
     def apply(self, operations: Iterable[MemoryOperation]) -> list[object]:
         """Carry out operations in order, all or none, and return their results.
@@ -76,6 +78,10 @@ class Memory:
                 f"a value of {largest} bytes for {name!r} is over the limit of {VALUE_BYTES} "
                 "bytes; split it into the items of a list, or store it as a blob",
             )
+        self._scans += verb in ("range", "names")
+        if self._scans > SCANS_LIMIT:
+            text = f"one step can have {SCANS_LIMIT} range and names operations; use several steps"
+            raise Refused("TooLarge", text)
         match verb:
             case "get":
                 return self.get(name)
@@ -200,14 +206,19 @@ class Memory:
         return entry.length
 
     def _pop(self, name: str) -> list[msgspec.Raw]:
-        last, before = self.range(name, -1, 1), self._entry(name)
-        if before.length <= 1:
+        before = self._entry_of_kind(name, is_list=True)
+        if not before.length:
+            return []
+        key = self._items_prefix(before) + number_key(before.length - 1)
+        last = self._rows.get(key) or bytes(NIL)
+        self._count(1, len(last))
+        if before.length == 1:
             self._delete(name)
         else:
-            entry = Entry(before.size - len(last[0]), before.list, before.length - 1)
+            entry = Entry(before.size - len(last), before.list, before.length - 1)
             self._replace(name, before, entry)
-            self._rows.changes[self._items_prefix(entry) + number_key(entry.length)] = None
-        return last
+            self._rows.changes[key] = None
+        return [msgspec.Raw(last)]
 
     def _delete(self, name: str) -> None:
         before = self._entry(name)

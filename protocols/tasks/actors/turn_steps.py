@@ -26,6 +26,7 @@ from protocols.tasks.state.task import FAILED, Task
 from protocols.wire import encode
 
 _deferred = msgspec.msgpack.Decoder(Annotated[list[Step], msgspec.Meta(max_length=DEFERRED_STEPS)])
+OVERWRITES = ("set", "delete", "pop", "clear")
 FINGERPRINT_BYTES = 512
 """The longest fingerprint that messages can carry."""
 
@@ -113,6 +114,15 @@ class TurnSteps:
                 else "this turn has released its actor's key: change the memory after it is back",
             )
         actor = self._mailboxes.actor_of(task)
+        # Only undo steps get here with `seen`, because the mailbox checks other redriven turns.
+        if task.turn.seen == (actor.memory, actor.revision):
+            self._gate.note_turn(task, seen=None)
+        elif task.turn.seen is not None and any(each.verb in OVERWRITES for each in operations):
+            raise Refused(
+                "MemoryChanged",
+                "the actor's memory has changed since this turn ended, so the undo step could "
+                "destroy what later turns wrote; correct the memory with a new call",
+            )
         results = Memory(self._partitions.change(task.partition).actors, actor).apply(operations)
         if not all(reads):
             self._mailboxes.save(task, actor, now)

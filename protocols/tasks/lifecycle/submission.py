@@ -7,12 +7,13 @@ queue.
 
 from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
+from operator import attrgetter
 
 import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.bounds import NO_SKILL_TERMS, NO_TERMS, UNBOUND, Bounds, Budget
+from protocols.tasks.bounds import NO_SKILL_TERMS, NO_TERMS, UNBOUND, ActorTerms, Bounds, Budget
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import NOBODY, SubmitTasks, TaskSpec
 from protocols.tasks.events import SubmissionRefused, TasksAccepted
@@ -199,7 +200,10 @@ class Submissions:
 
     def is_for_actor(self, call: Call) -> bool:
         """Return whether a call's skill belongs to an actor."""
-        return self._catalogue.actor_of(call.skill, call.version) is not None
+        return self._actor_of(call) is not None
+
+    def _actor_of(self, call: Call | TaskSpec) -> ActorTerms | None:
+        return self._catalogue.actor_of(call.skill, _version_for(call, self._catalogue) or "")
 
     def addressed(self, specs: Sequence[TaskSpec], hint: str = "") -> tuple[TaskSpec, ...] | None:
         """Give the calls of actors the ids of their turns, or return None if there are none.
@@ -209,15 +213,15 @@ class Submissions:
         Raises:
             Refused: A call has no valid key for its actor.
         """
-        skills = dict.fromkeys([(spec.skill, spec.version) for spec in specs])
-        actors = {skill: self._catalogue.actor_of(*skill) for skill in skills}
+        alike = dict(zip(map(_target_of, specs), specs, strict=True))
+        actors = {target: self._actor_of(spec) for target, spec in alike.items()}
         if not any(actors.values()):
             return None
         if self._leaders.is_standalone:
             raise Refused("Unavailable", "actors need partitions, and this peer runs without any")
         found = list(specs)
         for index, spec in enumerate(specs):
-            if (actor := actors[spec.skill, spec.version]) is None:
+            if (actor := actors[_target_of(spec)]) is None:
                 continue
             try:
                 turn = turn_id(address_of(spec, actor), spec.key, self.ids)
@@ -366,6 +370,16 @@ class Submissions:
         if task.envelope.deadline_wall_ns:
             self._set_deadline(task, now)
         self._pools.touch(task.pool)
+
+
+_target_of = attrgetter("skill", "version", "strategy", "to", "requires")
+"""Returns the fields that `_version_for` depends on."""
+
+
+def _version_for(call: Call | TaskSpec, catalogue: Catalogue) -> str | None:
+    """Return the version that a call names, or else the newest one at the peers that it allows."""
+    to, newest = call.to if call.strategy == "direct" else b"", catalogue.newest
+    return call.version or newest(call.skill, to, call.requires) or newest(call.skill, to)
 
 
 def _accepted(
@@ -560,8 +574,7 @@ class Checks:
         if spec.skill in (PEOPLE, SCHEDULE):
             own = KNOWN if spec.skill == PEOPLE else SCHEDULING
             return Group(self._envelope(spec, VERSION, b"", own, (), now), own, [])
-        newest = self._catalogue.newest
-        version = spec.version or newest(spec.skill, to, spec.requires) or newest(spec.skill, to)
+        version = _version_for(spec, self._catalogue)
         digest = self._catalogue.digest_of(spec.skill, version, to) if version else None
         if version is None or digest is None:
             absent = self._absent(spec, to, now) if may_wait else None
