@@ -159,7 +159,8 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         has_arrived: It counts among the unfinished turns of its actor.
         ticket: Its place in the mailbox, or 0. For a stand-in, the number of its `Start`.
-        until_wall_ns: When its wait in the mailbox is taken for a deadlock, or 0.
+        until_wall_ns: When its wait in the mailbox is taken for a deadlock, or 0. For a stand-in,
+            when it next checks that its turn still exists.
         has_read: It has read the actor's memory since it got the key.
         seen: The number and revision of that memory when it then ended without a result.
         joined: The turn that has read it by steering. That turn lists it in `steered`.

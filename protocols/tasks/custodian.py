@@ -371,7 +371,7 @@ class Custodian:
                 self.attempts.await_claims(task, now)
             elif what == CLAIM:
                 self.stopping.claimed(task, now)
-            else:
+            elif not self.actor_calls.expires_with_turn(task):
                 why = f"its deadline passed {_meanwhile(task, self._outbox)}"
                 self.attempts.stop(task, EXPIRED, "Expired", why, now)
 

@@ -7,6 +7,7 @@ from protocols.tasks.actors.calls import (
     Cancel,
     Charge,
     Charged,
+    Check,
     Denied,
     Ended,
     Granted,
@@ -56,7 +57,8 @@ FROZEN = [
         "98a57374617274a174a173dc0019a173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c2"
         "c0c2a0900007a16b01c40170",
     ),
-    (Cancel("t", "s", "why"), "94a663616e63656ca174a173a3776879"),
+    (Cancel("t", "s", "why"), "95a663616e63656ca174a173a3776879c2"),
+    (Check("t", "s"), "93a5636865636ba174a173"),
     (Reserve("s", "t", SOME), "94a772657365727665a173a1749401020304"),
     (
         Granted("t", "s", total=SOME, ceiling=(5, 6, 7, 8)),

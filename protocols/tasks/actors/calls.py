@@ -4,7 +4,7 @@ A child lives in its caller's partition, and a turn in its actor's. So the calle
 a child that never runs, and ends as the turn does. The two exchange these messages over the durable
 channels between their partitions, so both can be paged out while they wait.
 
-    stand-in -> turn    Start, Cancel, Awaited, Granted, Denied, Charged
+    stand-in -> turn    Start, Check, Cancel, Awaited, Granted, Denied, Charged
     turn -> stand-in    Reserve, Charge, Ended
 
 `Reserve` and its answers are needed only if the caller's run has a budget. A turn that goes on
@@ -16,15 +16,18 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec.structs import replace
 
-from protocols.machine import Now
+from protocols.machine import SECOND_NS, Now
+from protocols.tasks.actors.mailboxes import AGAIN_NS
 from protocols.tasks.bounds import NOTHING, Address, Amounts, Bounds, Budget
 from protocols.tasks.events import Settled
 from protocols.tasks.fingerprints import fingerprint
-from protocols.tasks.following import failure
-from protocols.tasks.lifecycle.outcomes import told_of
+from protocols.tasks.following import LOST_TRACK, failure
+from protocols.tasks.lifecycle.addressing import is_turn
+from protocols.tasks.lifecycle.outcomes import must_compensate, told_of
 from protocols.tasks.lifecycle.submission import key_conflict
 from protocols.tasks.messages import KeyField, TaskId
 from protocols.tasks.options import Envelope, TaskSpec
+from protocols.tasks.parameters import CLOCK_LOOK_NS
 from protocols.tasks.replication.tables import UNREADABLE
 from protocols.tasks.replication.tombstones import ERASED_KEY
 from protocols.tasks.state.task import CANCELLED, FAILED, SETTLED, UNDECIDED, WAITING, Task
@@ -35,6 +38,12 @@ if TYPE_CHECKING:
 
 CALLERS_LIMIT = 1024
 """How many handlers can wait for one turn, which they share by its idempotency key."""
+CHECK_FIRST_NS, CHECK_MOST_NS = 600 * SECOND_NS, 24 * 3600 * SECOND_NS
+"""The first and the longest pause before a stand-in checks on its turn. The pauses double."""
+LOST = (
+    "its actor's partition no longer has the turn, as after `mesh recover`; it may have run, so "
+    "look at the actor before you call it again"
+)
 OUT_OF_REACH = (
     "the run that paid for this turn no longer waits for it, and its budget cannot be charged any "
     "more; redrive that run, or this turn with `mesh redrive --raise-budget`"
@@ -56,6 +65,10 @@ class Start(_About, frozen=True, tag="start"):
     key: KeyField
     weight_us: CountField
     accepted_by: bytes
+
+
+class Check(_About, frozen=True, tag="check"):
+    """The caller still waits. A recovery may have lost the turn, or the report of its end."""
 
 
 class Cancel(_About, frozen=True, tag="cancel"):
@@ -112,7 +125,7 @@ class Ended(_About, frozen=True, tag="ended"):
 
 
 _decoder = msgspec.msgpack.Decoder(
-    Start | Cancel | Awaited | Reserve | Granted | Denied | Charge | Charged | Ended
+    Start | Check | Cancel | Awaited | Reserve | Granted | Denied | Charge | Charged | Ended
 )
 
 
@@ -135,6 +148,7 @@ class ActorCalls:
             self._gate.note_turn(
                 task, is_forwarded=True, ticket=ticket, wanted=NOTHING, granted=NOTHING
             )
+            self._check_later(task, now)
         if (wanted := task.turn.wanted) != task.turn.granted:
             if not budgets.covers(task, wanted, now):
                 return
@@ -186,21 +200,55 @@ class ActorCalls:
         self._gate.note_turn(stand_in, wanted=stand_in.turn.granted)
         self._gate.touch(stand_in)
 
-    def look(self, task: Task) -> None:
-        """Tell the other end of a call if this one has ended."""
+    def expires_with_turn(self, task: Task) -> bool:
+        """Return whether a stand-in leaves its deadline to its turn, which may have succeeded.
+
+        A caller with undo steps has to know that. A shared turn may have another deadline.
+        """
+        caller = self._custodian.store.tasks.get(task.envelope.parent)
+        if caller is None or not task.turn.is_forwarded or task.key:
+            return False
+        return must_compensate(caller) or caller.ending is not None
+
+    def look(self, task: Task, now: Now) -> None:
+        """Tell the other end of a call if this one has ended, or has long been waiting."""
         if task.state not in SETTLED:
-            return
-        if task.turn.is_forwarded:
+            if task.turn.is_forwarded:
+                self._check_when_due(task, now)
+        elif task.turn.is_forwarded:
             self._gate.note_turn(task, is_forwarded=False)
             cancel = Cancel(task.envelope.stands_for, task.id, task.error_message)
             self._post(task.partition, cancel)
         elif task.turn.callers or task.turn.wanted != NOTHING or task.turn.denied:
-            # What its descendants have reserved will never be settled with the caller.
-            used = self._custodian.budgets.used_by(task)
-            for caller in task.turn.callers:
-                spent = used if caller == task.turn.payer else NOTHING
-                self._post(task.partition, Ended(caller, task.id, told_of(task), spent))
-            self._gate.note_turn(task, callers=(), wanted=NOTHING, granted=NOTHING, denied=None)
+            self._report_end(task, now)
+
+    def _report_end(self, turn: Task, now: Now) -> None:
+        """Tell as many callers as one step can, because each gets a copy of the result."""
+        custodian, left = self._custodian, list(turn.turn.callers)
+        # What its descendants have reserved will never be settled with the caller.
+        used = custodian.budgets.used_by(turn)
+        while left and not (custodian.partitions.has_loaded_enough or custodian.outbox.is_full):
+            caller = left.pop(0)
+            spent = used if caller == turn.turn.payer else NOTHING
+            self._post(turn.partition, Ended(caller, turn.id, told_of(turn), spent))
+        self._gate.note_turn(
+            turn, callers=tuple(left), wanted=NOTHING, granted=NOTHING, denied=None
+        )
+        if left:
+            custodian.mailboxes.look_again(turn, AGAIN_NS, now)
+
+    def _check_when_due(self, stand_in: Task, now: Now) -> None:
+        if (left := stand_in.turn.until_wall_ns - now.wall_ns) > 0:
+            self._custodian.mailboxes.look_again(stand_in, min(left, CLOCK_LOOK_NS), now)
+        else:
+            self._post(stand_in.partition, Check(stand_in.envelope.stands_for, stand_in.id))
+            self._check_later(stand_in, now)
+
+    def _check_later(self, stand_in: Task, now: Now) -> None:
+        start = max(stand_in.accepted_wall, stand_in.bounds.not_before_wall_ns)
+        pause = max(CHECK_FIRST_NS, min(now.wall_ns - start, CHECK_MOST_NS))
+        self._gate.note_turn(stand_in, until_wall_ns=max(start, now.wall_ns) + pause)
+        self._check_when_due(stand_in, now)
 
     def _post(self, partition: int, message: _About) -> int:
         return self._custodian.channels.post(partition, message.task, message)
@@ -221,6 +269,8 @@ class ActorCalls:
         task = custodian.store.tasks.get(message.task)
         if isinstance(message, Start):
             self._start(partition, task, message, now)
+        elif isinstance(message, Check):
+            self._check(partition, task, message)
         elif isinstance(message, Charge):
             self._charge(partition, task, message)
         elif task is not None and task.state in UNDECIDED:
@@ -248,10 +298,22 @@ class ActorCalls:
             self._gate.note_turn(task, payer=start.sender)
         elif start.sender == task.turn.payer:
             self._gate.note_turn(task, wanted=NOTHING, denied=None)  # It asks for its budget again.
-        self._gate.note_turn(task, callers=tuple(dict.fromkeys((*task.turn.callers, start.sender))))
-        self._gate.touch(task)
+        self._add_caller(task, start.sender)
+
+    def _check(self, partition: int, turn: Task | None, check: Check) -> None:
+        if turn is None or turn.bounds.turn is None:
+            end = failure(check.task, FAILED, LOST_TRACK, LOST)
+            self._post(partition, Ended(check.sender, check.task, end))
+        elif len(turn.turn.callers) < CALLERS_LIMIT:
+            self._add_caller(turn, check.sender)
+
+    def _add_caller(self, turn: Task, caller: str) -> None:
+        self._gate.note_turn(turn, callers=tuple(dict.fromkeys((*turn.turn.callers, caller))))
+        self._gate.touch(turn)
 
     def _refusal(self, task: Task | None, start: Start) -> tuple[str, str] | None:
+        if not is_turn(start.task, start.envelope) or (task and task.bounds.turn is None):
+            return "InvalidInput", "the call names no valid actor of its partition"
         if task is None:
             if self._custodian.partitions.has_erased_any([start.task]):
                 return "KeyConflict", f"the key {(start.key or start.task)[:64]!r} {ERASED_KEY}"
@@ -303,7 +365,8 @@ class ActorCalls:
                 custodian.outcomes.due(task)
         elif isinstance(message, Ended) and message.end.state in SETTLED:
             self._gate.note_turn(task, is_forwarded=False, tries=message.end.attempts)
-            custodian.budgets.settle_call(task, message.spent)
+            if message.end.error_kind != LOST_TRACK:  # Otherwise its reservation counts as spent.
+                custodian.budgets.settle_call(task, message.spent)
             custodian.outcomes.end_like(task, message.end, now)
             custodian.pools.touch(task.pool)
 

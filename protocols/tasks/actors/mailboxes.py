@@ -166,7 +166,7 @@ class Mailboxes:
             self._watch_holder(task, now)
         elif task.state in UNDECIDED and (until := task.turn.until_wall_ns):
             if now.wall_ns < until:
-                self._look_again(task, min(until - now.wall_ns, CLOCK_LOOK_NS), now)
+                self.look_again(task, min(until - now.wall_ns, CLOCK_LOOK_NS), now)
                 return
             self._end_deadlock(task, task.bounds.chain, now)
 
@@ -188,7 +188,7 @@ class Mailboxes:
                 self._custodian.actor_calls.report_wait(call, chain_below(task))
             until = now.wall_ns + DEADLOCK_NS
             self._gate.note_turn(task, until_wall_ns=until)
-        self._look_again(task, min(until - now.wall_ns, CLOCK_LOOK_NS), now)
+        self.look_again(task, min(until - now.wall_ns, CLOCK_LOOK_NS), now)
 
     def end_if_stuck(self, task: Task, chain: tuple[Address, ...], now: Now) -> None:
         """End a turn that the holders of `chain` have long waited for, if it is still queued."""
@@ -209,15 +209,15 @@ class Mailboxes:
 
     def _leave(self, task: Task, now: Now) -> None:
         if not self._end_joined(task, now) or self._may_still_run(task, now):
-            self._look_again(task, AGAIN_NS, now)
+            self.look_again(task, AGAIN_NS, now)
             return
         state, actor = task.turn, self.actor_of(task)
         if state.holds_key:
             if actor.queued and self._handovers >= HANDOVERS_PER_STEP:
-                self._look_again(task, 1, now)
+                self.look_again(task, 1, now)
                 return
             if not self._hand_over(task, actor, now):
-                self._look_again(task, AGAIN_NS, now)
+                self.look_again(task, AGAIN_NS, now)
                 return
             may_go_stale = state.has_read or task.ending is not None
             if may_go_stale and state.seen is None and task.state != DONE:
@@ -258,7 +258,7 @@ class Mailboxes:
         """Take back the `acquire` of a failed attempt, because its retry goes on before that."""
         steps = steps_of(task)
         if _has_released(steps, steps.ended[:-1]) and not self.release(task, now):
-            self._look_again(task, AGAIN_NS, now)
+            self.look_again(task, AGAIN_NS, now)
             return
         before = steps.size
         steps.drop(steps.ended[-1:])
@@ -358,7 +358,8 @@ class Mailboxes:
             self._partitions.page_in(task_id, beside.partition, now, can_wait)
         return self._store.tasks.get(task_id)
 
-    def _look_again(self, task: Task, after_ns: int, now: Now) -> None:
+    def look_again(self, task: Task, after_ns: int, now: Now) -> None:
+        """Have the gatekeeper look at a task after this long at the latest."""
         if (due := now.monotonic_ns + after_ns) < self._timed.get(task.id, NEVER):
             self._timed[task.id] = due
             heapq.heappush(self._timers, (due, task.id))

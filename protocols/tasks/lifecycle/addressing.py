@@ -11,6 +11,7 @@ from protocols.tasks.bounds import ACTOR_KEY_BYTES, UNBOUND, ActorTerms, Address
 from protocols.tasks.ids import HINT_LENGTH, HINTS_REMEMBERED, Ids, keyed_id, with_hint
 from protocols.tasks.options import Envelope, TaskSpec
 from protocols.tasks.state.task import Task
+from protocols.wire import NAME_LIMIT
 
 
 def address_of(spec: TaskSpec, actor: ActorTerms) -> Address:
@@ -78,6 +79,18 @@ def check_id(spec: TaskSpec, address: Address) -> None:
     task = spec.stands_for or spec.id
     if not task.endswith(_keyed_turn_id(address, spec.key) if spec.key else hint_of(address)):
         raise disagreement(spec)
+
+
+def is_turn(task: str, envelope: Envelope) -> bool:
+    """Return whether a task that another leader has sent is a turn of a valid actor."""
+    turn = (envelope.bounds or UNBOUND).turn
+    if turn is None or envelope.parent or envelope.stands_for:
+        return False
+    kind, key, space = turn.address
+    fits = (
+        len(key.encode()) <= ACTOR_KEY_BYTES and max(len(kind.encode()), len(space)) <= NAME_LIMIT
+    )
+    return fits and "\0" not in kind + key and task.endswith(hint_of(turn.address))
 
 
 def disagreement(spec: TaskSpec) -> Refused:

@@ -97,8 +97,8 @@ class Erasure:
             raise Refused("UnknownTask", "it is gone, and its id belongs to a later task by now")
         if top.state in UNDECIDED:
             raise _not_ended("it", top)
-        if top.turn.has_arrived:
-            raise Refused("Busy", "its handler is still being stopped: try again in a few seconds")
+        if top.turn.has_arrived or top.turn.callers:
+            raise Refused("Busy", "its end is still being passed on: try again in a few seconds")
         run = _Run()
         is_whole = self._gather(top, run, now)
         if is_whole is None:

@@ -148,8 +148,9 @@ class Gatekeeper:
         self._budgets.look(task, now)
         self._rates.look(task, now.monotonic_ns)
         if task.bounds.turn is not None or task.bounds.chain:
-            self._actor_calls.look(task)
-            self._mailboxes.look(task, now)
+            self._actor_calls.look(task, now)
+            if not task.envelope.stands_for:
+                self._mailboxes.look(task, now)
         if task.bounds.event is not None:
             self._deliveries.look(task, task.bounds.event)
         if task.account.nth:

@@ -84,8 +84,8 @@ def _is_idle(task: Task, store: TaskStore) -> bool:
     if task.account.tab is not None:
         return False
     if task.state in SETTLED:
-        # It may have yet to pass on the key of its actor or its event.
-        return not (task.turn.has_arrived or task.account.subscription)
+        # It may have yet to pass on its result, or the key of its actor or its event.
+        return not (task.turn.has_arrived or task.turn.callers or task.account.subscription)
     envelope = task.envelope
     is_tended = (
         task.is_watched

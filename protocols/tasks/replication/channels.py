@@ -70,6 +70,7 @@ class Channels:
         value = encode((partition.generation, message))
         rows.changes.update(tables.pieces_of(key + number_key(number), value))
         rows.changes[key] = encode((first, number + 1))
+        self._partitions.loaded_bytes += len(value)
         self.due = min(self.due, self._sending.setdefault((source, target), _Sending()).due)
         return number
 

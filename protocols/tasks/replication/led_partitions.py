@@ -24,7 +24,7 @@ class LedPartitions:
     Attributes:
         by_number: The partitions, for reading. `change` returns one that is to be changed.
         loading: The partitions that this peer will lead once it has read their tasks.
-        loaded_bytes: How much has been paged in since the last commit.
+        loaded_bytes: How much has been paged in, or copied into channels, since the last commit.
     """
 
     def __init__(
