@@ -31,7 +31,8 @@ def run(actors: int = 1_000_000) -> Iterator[Figure]:
         before_mb, share = memory_mb(up), actors // REPORTS
         for last in range(share, actors + 1, share):
             for first in range(last - share, last, CHUNK):
-                client.map("write", [{"number": n} for n in range(first, min(first + CHUNK, last))])
+                inputs = [{"number": n} for n in range(first, min(first + CHUNK, last))]
+                list(client.map("write", inputs))
             time.sleep(REST_S)
             yield Figure(f"added by {last:,} idle actors", memory_mb(up) - before_mb, "MB", "< 50")
         for number in range(0, share * REPORTS, max(1, actors // 100)):
