@@ -4,11 +4,13 @@ import random
 from typing import Annotated
 from uuid import UUID
 
+import msgspec
 import pytest
 
 from mesh import Agent, Context, NoRetry, Refused, Sensitive, TaskFailed, Unanswered
 from mesh.telemetry.step_titles import title_of
 from mesh.testing import replay
+from protocols.tasks.actors.calls import ActorCalls
 from tests.testing.workflow_rig import (
     DAY_S,
     answer,
@@ -698,3 +700,19 @@ def test_a_cancelled_caller_undoes_a_turn_that_succeeded_at_the_last_moment(agen
             run.cancel()
             ended(mesh, run)
             assert said(mesh, user) == ["debited", "refunded"]
+
+
+def test_a_call_is_not_reported_as_expired_while_its_result_is_under_way(agent, desk, monkeypatch):
+    @agent.workflow(retries=0)
+    async def hurried(ctx: Context) -> None:
+        await ctx.options(deadline=3).call("say", user="a", text="debited")
+
+    def apply_results_late(calls, link, partition, body, now):
+        is_held = msgspec.msgpack.decode(body)[0] == "ended" and mesh.now < 5
+        return not is_held and apply(calls, link, partition, body, now)
+
+    apply = ActorCalls.apply
+    monkeypatch.setattr(ActorCalls, "apply", apply_results_late)
+    with local_mesh([agent], peers=3) as mesh:
+        mesh.client.call(hurried)
+        assert said(mesh, "a") == ["debited"]

@@ -348,7 +348,7 @@ class Submissions:
             self._outcomes.put_to_people(task)
         else:
             self._gate.enter(task)
-        if task.envelope.deadline_wall_ns:
+        if task.expires_wall:
             self._set_deadline(task, now)
 
     def _joined(self, task: Task, spec: TaskSpec) -> Accepted | None:
@@ -367,7 +367,7 @@ class Submissions:
 
     def resume(self, task: Task, now: Now) -> None:
         """Set the deadline of a restored or redriven task, and mark its pool for scheduling."""
-        if task.envelope.deadline_wall_ns:
+        if task.expires_wall:
             self._set_deadline(task, now)
         self._pools.touch(task.pool)
 

@@ -293,6 +293,11 @@ class Task:
         """How far it has got as the turn of an actor."""
         return self.account.turn
 
+    @property
+    def expires_wall(self) -> int:
+        """When its leader ends it as expired, or 0. A stand-in leaves that to its turn's leader."""
+        return 0 if self.envelope.stands_for else self.envelope.deadline_wall_ns
+
     def move(self, state: str) -> None:
         """Changes the state along `TRANSITIONS`."""
         assert (self.state, state) in TRANSITIONS, f"settled-stays: {self.state} to {state}"
