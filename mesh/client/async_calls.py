@@ -1424,10 +1424,11 @@ class AsyncCalls(AsyncTopicCalls):
         try:
             async for event in self._read_stream(entry, reader, timeout):
                 yield event
-        except TaskFailed:
-            # There is no result, but the leader has the parts of a workflow for late readers.
+        except TaskFailed as failed:
+            # The leader has the parts of a workflow. If it was stopped, the live ones are newer.
             with contextlib.suppress(Refused):
-                is_late = not reader.is_live
+                is_late = not reader.is_live or failed.state in ("failed", "dead")
+                reader.advance(None)  # The peer that has answered so far need not be the leader.
                 while is_late and (told := await self._next_parts(reader)):
                     for event in reader.take(told):
                         yield event

@@ -158,6 +158,16 @@ def test_a_workflow_without_a_result_still_has_its_parts(mesh, then):
         next(events)
 
 
+def test_a_slow_reader_gets_all_parts_before_an_error(mesh):
+    events = mesh.client.submit(write, then="fail").stream()
+    assert next(events).value == "a1.0"
+    mesh.run(10)
+    mesh.client.tasks()  # The client hears of the end.
+    assert shown(islice(events, 5)) == answer("a1", "b1")[1:]
+    with pytest.raises(TaskFailed):
+        next(events)
+
+
 def test_a_forwarded_restart_discards_all_parts_and_readers_keep_those_that_come_again(mesh):
     handle = mesh.client.submit(article)
     events = handle.stream()
