@@ -49,9 +49,11 @@ class Publishing(Spending):
         refuse_secrets(f"the topic {topic}", f"{key} {id}", [event["data"]])
         content = [topic, event["key"], event["id"], decode_value(event["data"])]
         given = event["id"] or self._options.key
+        # Once a key is forgotten, a new task can have the same id, and its events are new too.
+        run = f"@{self._job.keyed_ms}" if self._job.keyed_ms else ""
 
         async def send(generated: str) -> dict[str, Any]:
-            events = [{**event, "id": given or generated}]
+            events = [{**event, "id": given or generated + run}]
             wanted = {
                 "topic": topic, "events": events, "traceparent": self.traceparent,
                 "from_handler": True, "may_differ": not given,

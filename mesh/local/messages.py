@@ -406,6 +406,8 @@ class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     scheduled_ms: int = 0
     """The time that a schedule fired it for, since 1970."""
     event: TopicEvent | None = None
+    keyed_ms: int = 0
+    """When it was accepted, since 1970, if it has a caller's idempotency key."""
 
 
 class Run(LocalMessage, frozen=True, tag="run"):

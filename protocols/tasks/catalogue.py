@@ -13,7 +13,7 @@ import msgspec
 
 from protocols.identity import text_id
 from protocols.signals import LoadChanged, MemberUp
-from protocols.tasks.bounds import ActorTerms
+from protocols.tasks.bounds import ActorTerms, SubscriptionTerms
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.messages import DescribeSkill, SkillDescribed
 from protocols.tasks.outbox import TaskOutbox
@@ -86,6 +86,8 @@ class Catalogue:
         """The skills of which some stored spec may ask for a text index."""
         self.subscribers: dict[str, None] = {}
         """The skills of which some stored spec may declare a subscription."""
+        self.subscriptions: dict[tuple[str, str], tuple[str, SubscriptionTerms]] = {}
+        """By topic and name, the skill whose newest hosted version declares a subscription."""
         self._known: dict[bytes, KnownSkill | str] = {}
         self._wanted: dict[bytes, _Wanted] = {}
 
@@ -311,6 +313,14 @@ class Catalogue:
     def hosted_or_remembered(self, name: str, version: str) -> KnownSkill | None:
         """Return a skill as it is hosted now, or else as it was last stored."""
         return self.skill(name, version) or self.remembered(name, version)
+
+    def read_subscriptions(self) -> None:
+        """Update `subscriptions`. If two skills declare the same one, the first by name is used."""
+        self.subscriptions.clear()
+        for skill in sorted(self.subscribers):
+            known = self.skill(skill, self.newest(skill) or "")
+            for terms in () if known is None else known.subscriptions:
+                self.subscriptions.setdefault((terms.topic, terms.name), (skill, terms))
 
     def actor_of(self, name: str, version: str) -> ActorTerms | None:
         """Return the actor that a skill belongs to, if any. "" stands for the newest version."""

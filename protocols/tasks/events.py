@@ -674,6 +674,7 @@ class RunJob(msgspec.Struct, frozen=True):
     workflow: WorkflowProgress | None = None
     scheduled_ms: int = 0
     event: TopicEvent | None = None
+    keyed_ms: int = 0
 
 
 class RunJobs(msgspec.Struct, frozen=True, tag="tasks.run-jobs"):

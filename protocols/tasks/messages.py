@@ -141,6 +141,8 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     scheduled_ms: CountField = 0
     """The time that a schedule fired it for, since 1970."""
     event: TopicEvent | None = None
+    keyed_ms: CountField = 0
+    """When it was accepted, if it has a caller's key. A later task can have its key and its id."""
 
 
 class Assign(Message, frozen=True, array_like=True, tag="tasks.assign"):

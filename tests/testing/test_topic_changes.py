@@ -191,3 +191,62 @@ def test_a_wrong_declaration_is_refused_at_once():
         agent.subscribe("last", name="b")(other)
     with pytest.raises(ValueError, match="above other decorators"):
         agent.skill(other)
+
+
+@pytest.mark.parametrize("kind", ["workflow", "skill"])
+def test_a_new_task_under_a_forgotten_key_publishes_its_own_event(kind):
+    (agent, seen), runs = listening(), []
+
+    @getattr(agent, kind)
+    async def shop(ctx: Context) -> None:
+        await ctx.publish("orders", {"n": 1})
+        runs.append(ctx.task)
+        if len(runs) % 2:
+            raise OSError("once more")
+        await ctx.sleep(1000)
+
+    @agent.workflow
+    async def visit(ctx: Context) -> None:
+        for _ in range(2):
+            await ctx.first(ctx.call(order), ctx.sleep(5))
+            await ctx.sleep(5)
+
+    @agent.workflow
+    async def order(ctx: Context) -> None:
+        await ctx.options(key="cart").call(shop)
+
+    with LocalMesh(peers=1, agents=agent) as mesh:
+        mesh.client.call(visit)
+    assert (len(runs), len(set(runs))) == (4, 1)
+    assert numbers(seen) == [1, 1]
+
+
+@pytest.mark.parametrize("is_actor", [False, True])
+def test_deliveries_follow_their_subscription_to_a_renamed_skill(is_actor):
+    old, new, seen = Agent("old"), Agent("new"), []
+
+    def declared(agent):
+        return agent.actor("account", key="who").handler if is_actor else agent.workflow
+
+    @old.subscribe("orders", name="billing")
+    @declared(old)(backoff=5)
+    async def bill(ctx: Context, who: str, n: int) -> None:
+        raise OSError("a bug") if n else NoRetry("a bug")
+
+    @new.subscribe("orders", name="billing")
+    @declared(new)
+    async def charge(ctx: Context, who: str, n: int) -> None:
+        seen.append(n)
+
+    with LocalMesh(agents={"peer-2": old, "peer-3": new}, peers=5) as mesh:
+        mesh.kill("peer-3")
+        mesh.client.publish_many("orders", [{"who": "a", "n": n} for n in range(3)], keys="kkk")
+        mesh.run(2)
+        stop(mesh, "peer-2")
+        mesh.restart("peer-3")
+        mesh.run(10)
+        assert seen == [1, 2]
+        assert len(mesh.client.redrive(all=True)["redriven"]) == 1
+        mesh.run(2)
+        assert seen == [1, 2, 0]
+        assert len(mesh.client.tasks("done", skill="charge")) == 3

@@ -132,6 +132,7 @@ def local_job(number: int, run: RunJob) -> LocalJob:
         if run.workflow is None
         else WorkflowProgress(*msgspec.structs.astuple(run.workflow)),
         scheduled_ms=run.scheduled_ms,
+        keyed_ms=run.keyed_ms,
         event=run.event,
     )
 

@@ -16,7 +16,7 @@ from protocols.signals import CompletionObserved
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
-from protocols.tasks.ids import LOCAL
+from protocols.tasks.ids import LOCAL, drawn_hint
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.outcomes import LATE, Change, Outcomes, must_compensate
 from protocols.tasks.lifecycle.redaction import redacted
@@ -734,6 +734,7 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int, memory: bytes = b
         1 if steps is None else 1 + len(steps), NIL if steps is None else steps.state,
         None if envelope.bounds is None else envelope.bounds.limits, progress,
         scheduled_wall_ns(task) // MILLISECOND_NS if task.key else 0, task.bounds.event,
+        task.accepted_wall // MILLISECOND_NS if task.key and not drawn_hint(task.key) else 0,
     )  # fmt: skip
 
 

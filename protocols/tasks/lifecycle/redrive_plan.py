@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.workflow_outcomes import RAISED
 from protocols.tasks.messages import BEGIN, CALL, DONE, NIL, OPEN, RECEIVE, UNDO, RedriveWanted
-from protocols.tasks.placement.versions import follows_deployments
+from protocols.tasks.placement.versions import follows_deployments, latest_of
 from protocols.tasks.records import KeptStep, Redriven
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.steps import Steps, is_fresh, is_stray, is_undo
@@ -92,8 +92,8 @@ class Plan:
             )
         envelope = task.envelope
         may_move = task.bounds.event is not None and follows_deployments(task)
-        version = (may_move and self._catalogue.newest(envelope.skill)) or envelope.version
-        hosts = self._catalogue.hosts(envelope.skill, version)
+        own = (envelope.skill, envelope.version)
+        hosts = self._catalogue.hosts(*(latest_of(task, self._catalogue) if may_move else own))
         if not hosts or (envelope.to and envelope.to not in hosts):
             where = "its peer does not host" if envelope.to else "no live peer hosts"
             raise Objection(f"{where} {envelope.skill}@{envelope.version}")

@@ -2,9 +2,11 @@
 
 That happens when a workflow continues as new in another version, and when a call was accepted while
 no peer hosted its skill and a different version has come up since. An actor's turn and the
-delivery of an event take the newest version when they start.
+delivery of an event take the newest version when they start. A delivery whose skill is gone follows
+its subscription to the skill that declares it now.
 """
 
+from collections.abc import Iterable
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -44,12 +46,11 @@ class Versions:
             Refused: The mesh does not know that version, or that version cannot run this task.
         """
         old, catalogue = task.envelope, self._catalogue
-        if version == LATEST:
-            version = catalogue.newest(old.skill, old.to) or old.version
-        if version == old.version:
+        skill, version = latest_of(task, catalogue) if version == LATEST else (old.skill, version)
+        if (skill, version) == (old.skill, old.version):
             return old
-        name = f"{old.skill}@{version}"
-        new = catalogue.hosted_or_remembered(old.skill, version)
+        name = f"{skill}@{version}"
+        new = catalogue.hosted_or_remembered(skill, version)
         if new is None:
             raise Refused("UnknownSkill", f"cannot move to {name}: no peer has hosted that version")
         if old.is_workflow and task.attempts and not new.is_workflow:
@@ -65,6 +66,7 @@ class Versions:
         asked = set(old.requires).difference(was.spec.requires)
         return replace(
             old,
+            skill=skill,
             version=version,
             timeout_ms=_follow(old.timeout_ms, was.spec.timeout_ms, new.spec.timeout_ms),
             retries=_follow(old.retries, was.spec.retries, new.spec.retries),
@@ -96,17 +98,27 @@ class Versions:
     def follow_hosts(self, now: Now) -> None:
         """Move queued calls that named no version to the latest one, if nobody hosts theirs."""
         for pool in self._pools.all():
-            if not len(pool.queue) or not self._is_replaced(pool):
-                continue
-            queued = pool.queue.upcoming()
-            moves = {task: new for task in queued if (new := self._latest_or_aside(task))}
-            pool.queue.purge(moves)
-            for task, envelope in moves.items():
-                self.move(task, envelope, now)
-                if task.bounds.event is None:
-                    task.pool.queue.push(task)
-                else:
-                    self._gate.enter(task)
+            if len(pool.queue) and self._is_replaced(pool):
+                self._move_queued(pool, pool.queue.upcoming(), now)
+
+    def follow_subscriptions(self, now: Now) -> None:
+        """Move the queued deliveries whose skill is gone, if another has their subscription."""
+        catalogue = self._catalogue
+        for pool in self._pools.all():
+            if pool.skill in catalogue.subscribers and catalogue.newest(pool.skill) is None:
+                queued = pool.queue.upcoming()
+                moving = [task for task in queued if latest_of(task, catalogue)[0] != pool.skill]
+                self._move_queued(pool, moving, now)
+
+    def _move_queued(self, pool: Pool, queued: Iterable[Task], now: Now) -> None:
+        moves = {task: new for task in queued if (new := self._latest_or_aside(task))}
+        pool.queue.purge(moves)
+        for task, envelope in moves.items():
+            self.move(task, envelope, now)
+            if task.bounds.event is None:
+                task.pool.queue.push(task)
+            else:
+                self._gate.enter(task)
 
     def follow_host(self, task: Task, now: Now) -> None:
         """Do the same for a call that is about to pass the gate, and is in no queue yet."""
@@ -148,6 +160,16 @@ def follows_deployments(task: Task) -> bool:
     steps, bounds = task.steps, task.bounds
     is_open = task.envelope.is_version_open and (bounds.turn or bounds.event) is not None
     return is_open and (steps is None or (not steps and steps.state == NIL))
+
+
+def latest_of(task: Task, catalogue: Catalogue) -> tuple[str, str]:
+    """Return the skill and the newest hosted version for a task, or its own if there is none."""
+    old, event = task.envelope, task.bounds.event
+    skill, version = old.skill, catalogue.newest(old.skill, old.to)
+    if version is None and event is not None and follows_deployments(task):
+        skill = catalogue.subscriptions.get((event.topic, event.subscription), (skill,))[0]
+        version = catalogue.newest(skill)
+    return (old.skill, old.version) if version is None else (skill, version)
 
 
 def _actor_in(known: KnownSkill) -> tuple[str, str, bool] | None:

@@ -108,7 +108,8 @@ class Deliveries:
         topics = self._topics
         if self._must_declare:
             self._must_declare = False
-            topics.read_declarations()
+            self._catalogue.read_subscriptions()
+            self._custodian.versions.follow_subscriptions(now)
             for skill, terms in topics.declared.values():
                 if (partition := topics.partition_of(terms.topic)) in topics.by_partition:
                     with suppress(Refused):  # `mesh up` and `mesh reload` ask, and are told why.

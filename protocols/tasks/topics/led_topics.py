@@ -45,11 +45,10 @@ class LedTopics:
     """
 
     def __init__(self, catalogue: Catalogue, leaders: Leaders, partitions: LedPartitions) -> None:
-        self._catalogue = catalogue
         self._leaders = leaders
         self._partitions = partitions
         self.by_partition: dict[int, dict[str, Topic]] = {}
-        self.declared: dict[tuple[str, str], tuple[str, SubscriptionTerms]] = {}
+        self.declared = catalogue.subscriptions
 
     def load(self, partition: Partition) -> None:
         """Read the topics of a partition whose leadership starts."""
@@ -100,14 +99,6 @@ class LedTopics:
         for topics in self.by_partition.values():
             for topic in topics.values():
                 yield from topic.subscriptions.values()
-
-    def read_declarations(self) -> None:
-        """Find out what the hosted skills declare. Of two rivals, the first by name is used."""
-        catalogue, self.declared = self._catalogue, {}
-        for skill in sorted(catalogue.subscribers):
-            known = catalogue.skill(skill, catalogue.newest(skill) or "")
-            for terms in () if known is None else known.subscriptions:
-                self.declared.setdefault((terms.topic, terms.name), (skill, terms))
 
     def subscribe(self, partition: int, skill: str, terms: SubscriptionTerms, now: Now) -> None:
         """Store a declared subscription, unless it exists.

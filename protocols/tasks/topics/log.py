@@ -33,6 +33,7 @@ class LogHead(msgspec.Struct, array_like=True):
         size: The bytes of its events.
         first_ms: When its oldest event was published.
         revision: A number that changes with its retention.
+        latest_ms: The highest time that any of its events has had.
     """
 
     first: int = 0
@@ -42,16 +43,22 @@ class LogHead(msgspec.Struct, array_like=True):
     retention_ms: int = RETENTION_MS
     retention_bytes: int = RETENTION_BYTES
     revision: int = 0
+    latest_ms: int = 0
 
 
 class Event(msgspec.Struct, frozen=True, array_like=True):
-    """An event in a log. Its time is that of the leader that appended it."""
+    """An event in a log. Its time is that of the leader that appended it.
+
+    Attributes:
+        latest_ms: The highest time up to this event. Unlike `time_ms`, it never decreases.
+    """
 
     id: str
     key: str
     time_ms: int
     data: msgspec.Raw
     traceparent: str = ""
+    latest_ms: int = 0
 
 
 _event = msgspec.msgpack.Decoder(Event)
@@ -82,7 +89,7 @@ class Log:
     def offset_at(self, time_ms: int) -> int:
         """Return the offset of the first event that was published at or after a time."""
         offsets = range(self.head.first, self.head.end)
-        return offsets.start + bisect_left(offsets, time_ms, key=lambda at: self.read(at).time_ms)
+        return offsets.start + bisect_left(offsets, time_ms, key=lambda at: self.read(at).latest_ms)
 
     def find(self, event_id: str) -> tuple[int, bytes] | None:
         """Return the offset and the digest of the event with an id, if that id is remembered."""
@@ -96,7 +103,9 @@ class Log:
             head.first_ms = events[0][0].time_ms
         hashes = [self._hash_of(event.id) for event, _ in events]
         for hashed, (event, digest) in zip(hashes, events, strict=True):
-            changes[self._prefix + number_key(head.end)] = value = encode(event)
+            head.latest_ms = max(head.latest_ms, event.time_ms)
+            value = encode(msgspec.structs.replace(event, latest_ms=head.latest_ms))
+            changes[self._prefix + number_key(head.end)] = value
             changes[IDS + hashed] = encode((head.end, digest))
             head.end += 1
             head.size += len(value)

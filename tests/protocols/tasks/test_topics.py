@@ -182,3 +182,16 @@ def test_a_partition_has_a_limited_number_of_topics_and_subscriptions(monkeypatc
     assert [publish(made, "a"), publish(made, "a", topic="other")] == ["", "TooMany"]
     told = [ask(made, AwaitSubscription("t", name)).refusal for name in ("one", "two")]
     assert told == ["", "TooMany"]
+
+
+def test_an_event_from_a_clock_that_was_behind_hides_no_earlier_one():
+    made = founded(echo())
+    pass_days(made, 2)
+    start_ms = made.clock().wall_ns // MILLISECOND_NS
+    for ids, days in (("ab", -1), ("c", 1), ("d", 0)):
+        publish(made, ids)
+        made.wall_ahead_ns += days * DAY_MS * MILLISECOND_NS
+    made.crash("w")
+    made.start("w", subscriber(start_ms=start_ms))
+    made.run()
+    assert handled(made) == "abcd"
