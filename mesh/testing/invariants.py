@@ -179,7 +179,7 @@ def _stuck(world: World, tasks: list[str]) -> list[str]:
     """The open tasks that have no reason to wait.
 
     A task may wait for somebody, for the time, for its turn, or for the key of a suspended
-    workflow. A workflow, and a call of a handler, may wait for a peer that hosts its skill.
+    workflow. A workflow, a handler's call and a delivery may wait for a peer that hosts its skill.
     """
     views = {task: found[1] for task in tasks if (found := kept(world, task)) is not None}
     keys = [view.exclusive for view in views.values() if view.exclusive and is_away(view)]
@@ -187,7 +187,8 @@ def _stuck(world: World, tasks: list[str]) -> list[str]:
     def may_wait(view: TaskView) -> bool:
         if is_away(view) or view.is_held or view.exclusive in keys:
             return True
-        return bool(view.is_workflow or view.parent) and not _is_hosted(world, view)
+        is_delivery = {"topic", "event"} <= dict(view.tags).keys()
+        return bool(view.is_workflow or view.parent or is_delivery) and not _is_hosted(world, view)
 
     return [task for task in tasks if task not in views or not may_wait(views[task])]
 
