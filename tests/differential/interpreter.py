@@ -71,6 +71,18 @@ def fail(run: int, address: str, is_outage: bool) -> None:
         raise Planned(f"{'outage' if is_outage else 'failure'} at {address}")
 
 
+async def tokens(run, address, digest, failures):
+    """Yields the number of this try three times, so that two tries differ."""
+    tries = RUNS[run].tries
+    number = tries["tokens", address] = tries["tokens", address] + 1
+    yield number
+    await current_context().sleep(0.1)
+    act(run, address, digest, "step", failures)
+    for _ in range(2):
+        yield number
+        await current_context().sleep(0.1)
+
+
 def functions_for(index, hint):
     """A plain step, a slow one and a skill, which return a value of this type."""
 
@@ -379,6 +391,20 @@ class Interpreter:
             self.trace.seen.append((address, type(part).__name__))
             parts = [] if isinstance(part, Restart) else [*parts, part]
         return self.expect(address, parts, list(range(stream.parts)))
+
+    @perform.register
+    async def _(self, step: op.StreamStep, address, digest):
+        options, parts = self.ctx.options(retries=OFTEN, backoff=SOON), []
+        async for part in options.stream_step(tokens, self.run, address, digest, step.failures):
+            parts.append(part)
+            if step.loop == "steps":
+                self.expect(address, await self.ctx.step(abs, part), part)
+            if step.loop == "leaves" and len(parts) == 2:
+                break
+        if step.loop == "leaves":
+            await self.ctx.now()  # Only a step waits until the parts are recorded.
+        self.trace.seen.append((address, parts))
+        return len(self.expect(address, parts, parts[:1] * len(parts)))
 
     @perform.register
     async def _(self, child: op.Child, address, digest):

@@ -84,6 +84,14 @@ class Stream:
 
 
 @operation
+class StreamStep:
+    """A streaming step whose first tries fail after a part, and what the loop over it does."""
+
+    failures: int
+    loop: str
+
+
+@operation
 class Child:
     """A block that runs as a workflow of its own."""
 
@@ -210,6 +218,7 @@ LEAVES = st.one_of(
     FAILURES,
     st.builds(Map, st.integers(0, 3), st.integers(-4, 2), MODE),
     st.builds(Stream, st.integers(0, 3)),
+    st.builds(StreamStep, one_of(0, 0, 1, 2), one_of("reads", "steps", "leaves")),
     st.builds(Ask, one_of("answered", "answered", "answered", "default", "unanswered")),
     st.builds(Receive, st.integers(1, 2), one_of("plainly", "timeout", "race")),
     st.builds(Send, VALUE),
