@@ -85,6 +85,7 @@ class Journal:
         recording_s: how long the handler has done nothing but wait for steps to be recorded.
         may_be_undone: whether the workflow has announced undo steps.
         has_sensitive_values: whether a step of this attempt may have returned a sensitive value.
+        has_lost_key: a turn has stopped waiting to get its actor's key back, so it cannot go on.
         is_halted: the worker has read that the attempt has to stop or to wind down, so no new work
             starts. The thread that reads sets this, because a loop that was blocked lets the
             handler go on before it looks at what has arrived.
@@ -126,6 +127,7 @@ class Journal:
         self.recording_s = 0.0
         self.may_be_undone = False
         self.has_sensitive_values = False
+        self.has_lost_key = False
         self.is_halted = False
         self._timeouts = LoopTimeouts(self._limit_began)
         self._outer_deadline = math.inf
@@ -155,6 +157,7 @@ class Journal:
     def begin_again(self) -> None:
         """The handler has been put aside; what follows has branches and waits of its own."""
         self.scheduler.root.is_cancelled = True
+        self.has_lost_key = False  # The leader takes the key for undo steps.
         self.scheduler = Scheduler(self.history, self.host, self._listener)
 
     def halt(self) -> None:
@@ -271,6 +274,12 @@ class Journal:
             raise Cancelled(
                 f"{what} begins in a branch that was cancelled, and cleanup code there cannot use "
                 "ctx"
+            )
+        if self.has_lost_key:
+            raise Refused(
+                "InRace",
+                f"{what} would run beside another turn, because the wait for the actor's key was "
+                "cut short: put the time limit inside `async with ctx.actor.released():`",
             )
         if STEP.get():
             raise Refused(

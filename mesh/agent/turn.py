@@ -150,4 +150,8 @@ class Turn:
                 # This place is the same if a retry gets further in the block than this attempt.
                 request = Request(below(place).following, ACQUIRE, ACQUIRE)
                 journal.causes.note((request.place,), journal.branch)
-                await steps.take(request, patience="tasks")
+                try:
+                    await steps.take(request, patience="tasks")
+                except BaseException:
+                    journal.has_lost_key = True
+                    raise

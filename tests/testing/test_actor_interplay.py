@@ -1,10 +1,11 @@
 """Actors keep their promises through deployments, retries, undo steps and large values."""
 
 from contextlib import suppress
+from typing import Annotated
 
 import pytest
 
-from mesh import Agent, Context, Refused
+from mesh import Agent, Context, Refused, Sensitive
 from mesh.core.settings import CoreSettings
 from mesh.limits import DEPTH_LIMIT
 from mesh.testing import LocalMesh
@@ -97,6 +98,33 @@ def test_a_peer_can_be_called_while_its_skill_becomes_an_actor_elsewhere(agent):
     newer.actor("account", key="user").handler(version="2")(has_actor)
     with local_mesh({"peer-1": [agent], "peer-2": [newer]}, peers=2) as mesh:
         assert [mesh.client.call(relay, peer=peer) for peer in mesh.peers] == [False, True]
+
+
+def test_a_result_is_masked_by_the_version_that_gave_it(agent, account):
+    newer = Agent("newer")
+
+    @account.handler(name="token")
+    async def old(ctx: Context, user: str) -> str:
+        return ""
+
+    @newer.actor("account", key="user").handler(version="2")
+    async def token(ctx: Context, user: str) -> Annotated[str, Sensitive]:
+        return "hunter2"
+
+    @agent.workflow
+    async def caller(ctx: Context) -> int:
+        return len(await ctx.options(delay=20).call("token", user="ann"))
+
+    with local_mesh({"peer-1": [agent], "peer-2": [agent], "peer-3": [newer]}, peers=3) as mesh:
+        mesh.kill("peer-3")
+        mesh.run(20)
+        run = mesh.client.submit(caller)
+        until_suspended(mesh, run)
+        mesh.restart("peer-3")
+        assert run.result() == len("hunter2")
+        assert "hunter2" not in str(mesh.client.steps(run.id))
+        restart_all(mesh)
+        assert "hunter2" not in str(mesh.client.steps(run.id))
 
 
 # Retries and undo steps.

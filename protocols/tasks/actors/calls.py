@@ -31,7 +31,7 @@ from protocols.tasks.parameters import CLOCK_LOOK_NS
 from protocols.tasks.replication.tables import UNREADABLE
 from protocols.tasks.replication.tombstones import ERASED_KEY
 from protocols.tasks.state.task import CANCELLED, FAILED, SETTLED, UNDECIDED, WAITING, Task
-from protocols.wire import CountField, TextField
+from protocols.wire import CountField, NameField, TextField
 
 if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
@@ -118,10 +118,11 @@ class Charged(_About, frozen=True, tag="charged"):
 
 
 class Ended(_About, frozen=True, tag="ended"):
-    """The turn has ended, and this caller is charged with `spent` in all."""
+    """The turn has ended on this version, and this caller is charged with `spent` in all."""
 
     end: Settled
     spent: Amounts = NOTHING
+    version: NameField = ""
 
 
 _decoder = msgspec.msgpack.Decoder(
@@ -230,7 +231,8 @@ class ActorCalls:
         while left and not (custodian.partitions.has_loaded_enough or custodian.outbox.is_full):
             caller = left.pop(0)
             spent = used if caller == turn.turn.payer else NOTHING
-            self._post(turn.partition, Ended(caller, turn.id, told_of(turn), spent))
+            ended = Ended(caller, turn.id, told_of(turn), spent, turn.envelope.version)
+            self._post(turn.partition, ended)
         self._gate.note_turn(
             turn, callers=tuple(left), wanted=NOTHING, granted=NOTHING, denied=None
         )
@@ -367,6 +369,8 @@ class ActorCalls:
             self._gate.note_turn(task, is_forwarded=False, tries=message.end.attempts)
             if message.end.error_kind != LOST_TRACK:  # Otherwise its reservation counts as spent.
                 custodian.budgets.settle_call(task, message.spent)
+            if message.version:  # Its schema says which parts of the result are sensitive.
+                custodian.versions.move(task, replace(task.envelope, version=message.version), now)
             custodian.outcomes.end_like(task, message.end, now)
             custodian.pools.touch(task.pool)
 
