@@ -203,9 +203,10 @@ class Asked(msgspec.Struct, frozen=True):
 
 
 class CancelAsked(msgspec.Struct, frozen=True):
-    """A client is about to cancel a task."""
+    """A client is about to cancel a task, perhaps only because it `gives_up` waiting."""
 
     task: str
+    gives_up: bool = False
 
 
 class RedriveAsked(msgspec.Struct, frozen=True):

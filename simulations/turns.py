@@ -50,6 +50,7 @@ class ActorCall(msgspec.Struct):
     may_deadlock: bool = False
     readers: dict[str, None] = {}
     ends: set[str] = set()
+    is_delivery: bool = False
 
 
 class Turns:
@@ -88,6 +89,10 @@ class Turns:
                 yield call.stands_for
                 yield from self.answerers(call.stands_for)
 
+    def has_read_calls(self, task: str) -> bool:
+        """Return whether a turn has read any call by steering."""
+        return any(task in call.readers for call in self.calls.values())
+
     def explains(self, end: Settled) -> bool:
         """Return whether an end follows from the rules of actors; see `checkers/turns.py`."""
         if end.task not in self.calls:
@@ -125,6 +130,7 @@ class Turns:
             envelope.stands_for,
             envelope.retention_ms,
             envelope.parent,
+            is_delivery=bounds.event is not None,
         )
         call = self.calls.setdefault(head.accepted.task, new)
         if call is new and envelope.parent and not envelope.deadline_wall_ns:

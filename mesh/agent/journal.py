@@ -86,6 +86,7 @@ class Journal:
         may_be_undone: whether the workflow has announced undo steps.
         has_sensitive_values: whether a step of this attempt may have returned a sensitive value.
         has_lost_key: a turn has stopped waiting to get its actor's key back, so it cannot go on.
+        overtaken: how often a turn has got its key back with a memory that others had changed.
         is_halted: the worker has read that the attempt has to stop or to wind down, so no new work
             starts. The thread that reads sets this, because a loop that was blocked lets the
             handler go on before it looks at what has arrived.
@@ -128,6 +129,7 @@ class Journal:
         self.may_be_undone = False
         self.has_sensitive_values = False
         self.has_lost_key = False
+        self.overtaken = 0
         self.is_halted = False
         self._timeouts = LoopTimeouts(self._limit_began)
         self._outer_deadline = math.inf

@@ -203,7 +203,8 @@ def as_undo_step(method: Any) -> Callable[..., Any] | None:
     owner = getattr(method, "__self__", None)
     if not isinstance(owner, Memory | MemoryBatch):
         return None
-    steps = owner._steps._replace(options=Options())  # noqa: SLF001  # It is of this module.
+    steps = owner._steps  # noqa: SLF001  # It is of this module.
+    steps = steps._replace(options=Options(), overtaken=steps.journal.overtaken)
     if isinstance(owner, Memory) and method.__name__ in WRITES:
         return partial(method.__func__, Memory(steps))
     if isinstance(owner, MemoryBatch) and method.__name__ == "commit":
@@ -246,7 +247,13 @@ def _body_of(steps: TurnSteps, operations: list[_Operation]) -> msgspec.Raw:
         raise Refused("TooLarge", f"one step can append {PAGE_ITEMS} items: append fewer at a time")
     body = msgspec.msgpack.encode(
         [
-            (verb, name, [stored(verb, value) for value in values], start, most)
+            (
+                verb,
+                name,
+                [stored(verb, value) for value in values],
+                start,
+                steps.overtaken if verb in WRITES else most,
+            )
             for verb, name, values, start, most, *_ in operations
         ]
     )

@@ -45,6 +45,8 @@ class TurnSteps(NamedTuple):
     signature: Signature
     journal: Journal
     options: Options
+    overtaken: int = 0
+    """For an undo step, what `Journal.overtaken` was when it was registered."""
 
     def place(self, what: str, *, is_harmless: bool, page: int = 0) -> AbstractContextManager[str]:
         """Begins a step and gives its place. Each page of a long read needs a name of its own."""
@@ -151,7 +153,9 @@ class Turn:
                 request = Request(below(place).following, ACQUIRE, ACQUIRE)
                 journal.causes.note((request.place,), journal.branch)
                 try:
-                    await steps.take(request, patience="tasks")
+                    journal.overtaken = (
+                        decode_value(await steps.take(request, patience="tasks")) or 0
+                    )
                 except BaseException:
                     journal.has_lost_key = True
                     raise

@@ -1000,7 +1000,7 @@ class ClientCore:
             self._outgoing.append(data)
 
     def _stop(self, task: str, reason: str) -> None:
-        self._send(Cancel(request=next(self._requests), task=task, reason=reason))
+        self._send(Cancel(request=next(self._requests), task=task, reason=reason, gives_up=True))
 
     def _send(self, message: LocalMessage) -> None:
         self._outgoing.append(pack(message))

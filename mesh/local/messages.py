@@ -222,6 +222,8 @@ class Cancel(LocalMessage, frozen=True, tag="cancel"):
     reason: str = "cancelled by the caller"
     force: bool = False
     """A workflow ends at once, without its undo steps."""
+    gives_up: bool = False
+    """Its caller only stops waiting, so a turn goes on for the calls that it has read."""
 
 
 class Ask(LocalMessage, frozen=True, tag="ask"):

@@ -75,7 +75,7 @@ class Driver:
                 number = self._first_order + command.request
                 command = msgspec.structs.replace(command, request=number)
             if isinstance(command, CancelTasks):
-                self._world.observe(self._peer, CancelAsked(command.task))
+                self._world.observe(self._peer, CancelAsked(command.task, command.gives_up))
             elif isinstance(command, CastAnswer | RedriveTasks):
                 self._world.observe(self._peer, command)
             refused = self._peer.submit(command)

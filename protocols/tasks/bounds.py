@@ -171,6 +171,9 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
         ceiling: What was left for it of those budgets at the last grant.
         denied: A total that those budgets have refused, and why, until a reservation has failed.
         tries: How many attempts this stand-in's turn has had.
+        abandoned: Why it is to be cancelled once `steered` is empty, if its own caller has left.
+        left: The number and revision of the memory when it released the key.
+        overtaken: How often it has got the key back with a memory that others had changed.
     """
 
     has_arrived: bool = False
@@ -190,6 +193,9 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
     ceiling: Amounts | None = None
     denied: tuple[Amounts, str] | None = None
     tries: CountField = 0
+    abandoned: str | None = None
+    left: tuple[int, int] | None = None
+    overtaken: CountField = 0
 
 
 NO_TURN = TurnState()

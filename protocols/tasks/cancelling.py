@@ -30,13 +30,18 @@ class Cancellation(NamedTuple):
     signature: bytes
     force: bool = False
     """Whether a workflow ends without running its undo steps."""
+    gives_up: bool = False
+    """Its caller only stops waiting, so a turn goes on for the calls that it has read."""
 
 
 def cancellation(keyring: Keyring, number: int, command: CancelTasks, now: Now) -> CancelTask:
     """Build the signed message that asks a task's leader to cancel it for a user of this peer."""
     user, reason = _cut(command.user, USER_BYTES), _cut(command.reason, REASON_BYTES)
     said = encode(Cancelled(command.task, user, reason, now.wall_ns // MILLISECOND_NS))
-    return CancelTask(number, command.task, said, keyring.sign(CANCELLED, said), command.force)
+    signature = keyring.sign(CANCELLED, said)
+    return CancelTask(
+        number, command.task, said, signature, command.force, gives_up=command.gives_up
+    )
 
 
 def judged(keyring: Keyring, link: bytes, message: CancelTask) -> Cancellation:
@@ -51,7 +56,9 @@ def judged(keyring: Keyring, link: bytes, message: CancelTask) -> Cancellation:
     if said.task != message.task:
         raise Malformed("a cancellation that it signed for another task")
     envelope = encode(Signed(CANCELLED, link, message.said, message.signature))
-    return Cancellation(said.reason, f"{text_id(link)} {said.user}", envelope, message.force)
+    return Cancellation(
+        said.reason, f"{text_id(link)} {said.user}", envelope, message.force, message.gives_up
+    )
 
 
 def _cut(text: str, limit: int) -> str:

@@ -55,6 +55,8 @@ class CancelTasks(msgspec.Struct, frozen=True):
     """The system user's name."""
     force: bool = False
     """A workflow ends at once, without its undo steps."""
+    gives_up: bool = False
+    """Its caller only stops waiting, so a turn goes on for the calls that it has read."""
 
 
 class LookUpTask(msgspec.Struct, frozen=True):

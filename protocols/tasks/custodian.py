@@ -245,8 +245,10 @@ class Custodian:
 
     def cancel_task(self, task: Task, cancellation: Cancellation, now: Now) -> None:
         """Cancel a task, unless it has ended, and its descendants."""
-        reason, by, signature, force = cancellation
-        if task.state in UNDECIDED:
+        reason, by, signature, force, gives_up = cancellation
+        if task.state in UNDECIDED and gives_up and task.turn.steered:
+            self.mailboxes.abandon(task, reason, now)
+        elif task.state in UNDECIDED:
             self.attempts.stop(
                 task, CANCELLED, "Cancelled", reason, now, by=by, signature=signature
             )

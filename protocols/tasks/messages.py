@@ -373,6 +373,8 @@ class CancelTask(Message, frozen=True, array_like=True, tag="tasks.cancel-task")
     signature: Annotated[bytes, msgspec.Meta(max_length=64)] = b""
     force: bool = False
     partition: AskedField = LOCAL
+    gives_up: bool = False
+    """Its caller only stops waiting, so a turn goes on for the calls that it has read."""
 
 
 # The steps that an attempt asks its leader to record: docs/protocols/runs.md.

@@ -60,6 +60,8 @@ class EndsHaveReasons:
         """What was accepted, and when it was first asked for."""
         self._due: dict[str, Instant] = {}
         self._cancelled: dict[str, None] = {}
+        self._insisted: set[str] = set()
+        """Those whose cancellation was more than a caller that gave up waiting."""
         self._undoing: dict[str, str] = {}
         """Workflows that must end after undo steps, and the invariant that says so."""
         self._uncommitted: dict[str, tuple[SimulatedPeer, Instant]] = {}
@@ -85,6 +87,8 @@ class EndsHaveReasons:
                     self._ended(world, peer, settled)
             case CancelAsked():
                 self._cancelled[event.task] = None
+                if not event.gives_up:
+                    self._insisted.add(event.task)
             case CancelAnswered():
                 world.coverage[f"cancel answered: {event.state or 'unknown'}"] += 1
                 self._answered(world, event)
@@ -180,6 +184,8 @@ class EndsHaveReasons:
 
     def _answered(self, world: World, event: CancelAnswered) -> None:
         if event.state not in UNDECIDED:
+            return
+        if event.task not in self._insisted and world.turns.has_read_calls(event.task):
             return
         if not world.workflows.is_workflow(event.task):
             raise Violation(f"cancel-ends: {event.task} is {event.state} after it was cancelled")

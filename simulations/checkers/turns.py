@@ -7,6 +7,7 @@ Invariants:
         a call with ``busy="interrupt"`` interrupts, in both cases beside another turn of the same
         actor. A deadlock ends only a call that has waited long while its caller held a key. A turn
         is otherwise cancelled only on request, or with its caller if it has no idempotency key.
+        A delivery is never interrupted, and no call is cancelled because another's caller left.
 """
 
 import re
@@ -30,6 +31,7 @@ class TurnsEndByTheRules:
 
     def __init__(self) -> None:
         self._cancelled: set[str] = set()
+        self._given_up: set[str] = set()
         self._results: dict[str, set[bytes]] = {}
         """A key that is used again after its retention has several."""
         self._passed_on: dict[str, None] = {}
@@ -39,7 +41,7 @@ class TurnsEndByTheRules:
         calls = world.turns.calls
         match event:
             case CancelAsked():
-                self._cancelled.add(event.task)
+                (self._given_up if event.gives_up else self._cancelled).add(event.task)
             case JobHanded() if event.task in calls and calls[event.task].stands_for:
                 raise Violation(f"answered-by-turn: the stand-in {event.task} runs at {peer.name}")
             case TasksSettled():
@@ -72,13 +74,17 @@ class TurnsEndByTheRules:
             return call.turn.busy == "reject" and bool(others) and not end.attempts
         if how == (CANCELLED, INTERRUPTED):
             world.coverage["a turn is interrupted"] += 1
-            return any(each.busy == "interrupt" for each in others)
+            return not call.is_delivery and any(each.busy == "interrupt" for each in others)
         if how == (EXPIRED, DEADLOCK):
             world.coverage["a wait for a key is taken for a deadlock"] += 1
             error_ns = 2 * SKEW_MOST_NS + sum(peer.clocks.moved_ns for peer in world.peers)
             waited_ns = world.now - call.stored_at + error_ns
             return any(each.may_deadlock for each in callers) and waited_ns >= mailboxes.DEADLOCK_NS
         if end.state != CANCELLED or task in self._cancelled:
+            return True
+        if task != end.task:
+            return False
+        if task in self._given_up:
             return True
         world.coverage["a turn is cancelled with its caller"] += 1
         return not call.key and any(

@@ -39,8 +39,9 @@ FROZEN = [
             used_wall_ns=7,
             expire_ms=8,
             expiry_wall_ns=9,
+            interrupter="i",
         ),
-        "9aa174010203040506070809",
+        "9ba174010203040506070809a169",
     ),
     (Entry(size=1, list=2, length=3), "93010203"),
     (

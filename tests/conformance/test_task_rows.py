@@ -52,7 +52,7 @@ FROZEN = [
         messages.CancelTask(
             request=1, task="t", said=b"s", signature=b"g", force=True, partition=2
         ),
-        "97b17461736b732e63616e63656c2d7461736b01a174c40173c40167c302",
+        "98b17461736b732e63616e63656c2d7461736b01a174c40173c40167c302c2",
     ),
     (
         messages.MessageGiven(1, "t", "m", "n", SEVEN, partition=2),

@@ -290,7 +290,9 @@ class TaskService:
 
         number = self._question(answered)
         user = self._user_of(connection)
-        command = CancelTasks(number, message.task, message.reason, user, message.force)
+        command = CancelTasks(
+            number, message.task, message.reason, user, message.force, message.gives_up
+        )
         self._command(connection, message.request, number, command)
 
     def look_up(

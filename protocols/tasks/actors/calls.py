@@ -30,7 +30,7 @@ from protocols.tasks.options import Envelope, TaskSpec
 from protocols.tasks.parameters import CLOCK_LOOK_NS
 from protocols.tasks.replication.tables import UNREADABLE
 from protocols.tasks.replication.tombstones import ERASED_KEY
-from protocols.tasks.state.task import CANCELLED, FAILED, SETTLED, UNDECIDED, WAITING, Task
+from protocols.tasks.state.task import FAILED, SETTLED, UNDECIDED, WAITING, Task
 from protocols.wire import CountField, NameField, TextField
 
 if TYPE_CHECKING:
@@ -357,7 +357,7 @@ class ActorCalls:
             # A turn with an idempotency key runs to its end, because anybody may ask for it.
             if not task.key:
                 why = f"its caller stopped waiting for it: {message.why}"
-                self._custodian.attempts.stop(task, CANCELLED, "Cancelled", why, now)
+                self._custodian.mailboxes.abandon(task, why, now)
 
     def _tell_stand_in(self, task: Task, message: _About, now: Now) -> None:
         custodian = self._custodian

@@ -17,6 +17,7 @@ Invariants:
 import heapq
 from typing import TYPE_CHECKING
 
+import msgspec
 from msgspec.structs import replace
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
@@ -39,6 +40,7 @@ from protocols.tasks.state.task import (
     WAITING,
     Task,
 )
+from protocols.wire import encode
 
 if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
@@ -53,7 +55,7 @@ HANDOVERS_PER_STEP = 128
 AWAITED_LIMIT = 64
 """How many of the steps that a suspended holder waits for are checked for a deadlock."""
 JOINED_LIMIT, JOINED_BYTES = 256, 4 * 1024 * 1024
-"""How many calls one turn can read by steering, and how many bytes of them in one step."""
+"""How many calls can wait for the turn that has read them, and how many bytes one step reads."""
 
 
 class Mailboxes:
@@ -89,7 +91,7 @@ class Mailboxes:
                 text = f"the actor {name} is busy with the task {actor.holder}, so nothing was done"
                 return self._fail(task, "ActorBusy", f"{text}; make a new call later", now)
             if actor.holder and turn.busy == "interrupt" and not task.redriven_wall:
-                self._interrupt(task, actor.holder, now)
+                self._interrupt(task, actor, now)
             self._arrive(task, actor, now)
         if task.turn.is_released and task.ending is None and not _acquires(task):
             return True
@@ -117,14 +119,18 @@ class Mailboxes:
         is_released = _has_released(steps, steps.ended)
         self._gate.note_turn(
             task, has_arrived=True, is_released=is_released, until_wall_ns=0,
-            seen=None if is_released else task.turn.seen,
+            seen=None if is_released else task.turn.seen, abandoned=None,
         )  # fmt: skip
 
-    def _interrupt(self, task: Task, holder_id: str, now: Now) -> None:
-        holder = self._load(holder_id, task, now)
-        if holder is not None and holder.state in UNDECIDED:
-            text = f"a newer call of its actor (task {task.id}) interrupted it"
-            self._custodian.attempts.stop(holder, CANCELLED, "Interrupted", text, now)
+    def _interrupt(self, task: Task, actor: Actor, now: Now) -> None:
+        """Stop the holder and the queued interrupting call, which has stopped those before it."""
+        text = f"a newer call of its actor (task {task.id}) interrupted it"
+        for task_id in filter(None, (actor.holder, actor.interrupter)):
+            older = self._load(task_id, task, now)
+            # Nobody would send the event of a delivery again.
+            if older is not None and older.state in UNDECIDED and older.bounds.event is None:
+                self._custodian.attempts.stop(older, CANCELLED, "Interrupted", text, now)
+        actor.interrupter = task.id
 
     def acquire(self, task: Task, now: Now) -> bool:
         """Ask for a turn's key unless it has done so, and return whether it holds the key."""
@@ -160,6 +166,8 @@ class Mailboxes:
         """Follow a turn that has changed, has been loaded, or whose timer has ended."""
         if task.state in SETTLED and task.turn.has_arrived:
             self._leave(task, now)
+        elif task.turn.joined and task.state in (CANCELLED, EXPIRED):
+            self._leave_reader(task, now)
         elif task.turn.holds_key and _has_acquired_to_fail(task):
             self._release_for_retry(task, now)
         elif task.turn.holds_key or (task.bounds.chain and not task.turn.has_arrived):
@@ -235,6 +243,8 @@ class Mailboxes:
             actors = self._partitions.change(task.partition).actors
             actors.dequeue(turn_in(task).address, actor, task.turn.ticket)
             self._gate.note_turn(task, ticket=0, until_wall_ns=0)
+            if actor.interrupter == task.id:
+                actor.interrupter = ""
 
     def _may_still_run(self, task: Task, now: Now) -> bool:
         """Return whether the holder's handler was told to stop, and may not have stopped yet."""
@@ -251,7 +261,8 @@ class Mailboxes:
             if not self._hand_over(task, actor, now):
                 return False
             self.save(task, actor, now)
-            self._gate.note_turn(task, holds_key=False, is_released=True, has_read=False)
+            left = (actor.memory, actor.revision)
+            self._gate.note_turn(task, holds_key=False, is_released=True, has_read=False, left=left)
         return True
 
     def _release_for_retry(self, task: Task, now: Now) -> None:
@@ -285,9 +296,11 @@ class Mailboxes:
         self._gate.note_turn(task, holds_key=True)
         if task.state in SETTLED:
             return  # It has just ended, and passes the key on when it is looked at.
-        self._gate.note_turn(task, is_released=False)
+        has_changed = task.turn.left not in (None, (actor.memory, actor.revision))
+        overtaken = task.turn.overtaken + has_changed
+        self._gate.note_turn(task, is_released=False, left=None, overtaken=overtaken)
         for step in _acquires(task):
-            ended = replace(step, state=DONE, ended_wall_ns=now.wall_ns)
+            ended = replace(step, state=DONE, value=acquired(task), ended_wall_ns=now.wall_ns)
             self._custodian.open_steps.end(task, ended, now)
         is_suspended = task.steps is not None and task.steps.awaited
         if task.state == WAITING and not (is_suspended or task.due_wall):
@@ -315,6 +328,21 @@ class Mailboxes:
         self.save(task, actor, now)
         self._gate.note_turn(task, steered=(*task.turn.steered, *[call.id for call in joined]))
         return joined
+
+    def abandon(self, task: Task, why: str, now: Now) -> None:
+        """Cancel a turn whose own caller has left, as soon as no call that it has read waits."""
+        if task.turn.steered:
+            self._gate.note_turn(task, abandoned=why)
+        else:
+            self._custodian.attempts.stop(task, CANCELLED, "Cancelled", why, now)
+
+    def _leave_reader(self, call: Task, now: Now) -> None:
+        reader = self._load(call.turn.joined, call, now)
+        if reader is not None and reader.state in UNDECIDED and call.id in reader.turn.steered:
+            others = [each for each in reader.turn.steered if each != call.id]
+            self._gate.note_turn(reader, steered=tuple(others))
+            if reader.turn.abandoned is not None:
+                self.abandon(reader, reader.turn.abandoned, now)
 
     def _end_joined(self, task: Task, now: Now) -> bool:
         """End the calls that a turn has read as the turn has. Return whether all have ended."""
@@ -394,6 +422,11 @@ def turn_in(task: Task) -> Turn:
     """Return which actor a turn belongs to, and how."""
     assert task.bounds.turn is not None, "one-key-holder: the task belongs to no actor"
     return task.bounds.turn
+
+
+def acquired(task: Task) -> msgspec.Raw:
+    """Return the value of an `acquire` step, which the undo steps registered after it send back."""
+    return msgspec.Raw(encode(task.turn.overtaken))
 
 
 def _acquires(task: Task) -> list[KeptStep]:

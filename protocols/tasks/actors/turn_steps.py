@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from mesh.limits import DEFERRED_STEPS, SENSITIVE_PREFIX
 from protocols.errors import Refused
 from protocols.machine import Now
-from protocols.tasks.actors.mailboxes import Mailboxes, turn_in
+from protocols.tasks.actors.mailboxes import Mailboxes, acquired, turn_in
 from protocols.tasks.actors.memory import INVALID, READS, Memory
 from protocols.tasks.marks import SENSITIVE_VALUE
 from protocols.tasks.messages import ACQUIRE, DONE, MEMORY, OPEN, RELEASE, Operations, Step
@@ -56,8 +56,9 @@ class TurnSteps:
             ended_wall_ns=now.wall_ns, fingerprint=step.fingerprint,
         )  # fmt: skip
         if step.kind == ACQUIRE:
-            is_held = mailboxes.acquire(task, now)
-            return kept if is_held else replace(kept, state=OPEN, ended_wall_ns=0)
+            if mailboxes.acquire(task, now):
+                return replace(kept, value=acquired(task))
+            return replace(kept, state=OPEN, ended_wall_ns=0)
         if step.kind == RELEASE:
             if not mailboxes.release(task, now):
                 raise busy("the actor's next turn is being loaded: try again shortly")
@@ -122,6 +123,14 @@ class TurnSteps:
                 "MemoryChanged",
                 "the actor's memory has changed since this turn ended, so the undo step could "
                 "destroy what later turns wrote; correct the memory with a new call",
+            )
+        if task.ending is not None and any(
+            each.verb in OVERWRITES and each.count < task.turn.overtaken for each in operations
+        ):
+            raise Refused(
+                "MemoryChanged",
+                "other turns changed the actor's memory while this turn had released the key, so "
+                "the undo step could destroy what they wrote; correct the memory with a new call",
             )
         results = Memory(self._partitions.change(task.partition).actors, actor).apply(operations)
         if not all(reads):

@@ -39,6 +39,7 @@ class Actor(msgspec.Struct, array_like=True):
         used_wall_ns: When its last turn arrived or ended.
         expire_ms: How long it may be idle, or 0 for ever.
         expiry_wall_ns: The time of its row in `EXPIRIES`, or 0. It may be too early.
+        interrupter: The id of the newest interrupting call while it waits to start, or "".
     """
 
     holder: str = ""
@@ -51,6 +52,7 @@ class Actor(msgspec.Struct, array_like=True):
     used_wall_ns: int = 0
     expire_ms: int = 0
     expiry_wall_ns: int = 0
+    interrupter: str = ""
 
     @property
     def expires_wall_ns(self) -> int:
