@@ -32,6 +32,8 @@ async def answer_replay(
         if history.skill != skill.name:
             text = f"it is a run of {history.skill}, not of {skill.name}"
             return Replayed(request=request.request, refusal="OtherSkill", message=text)
+        if history.event is not None:
+            history = await read_history(ask, request.task, sensitive=True, version=skill.version)
         report = await replay(skill, history, ask)
     except Refused as error:
         return Replayed(request=request.request, refusal=error.kind, message=error.message)

@@ -134,7 +134,9 @@ def _journal_lines(story: dict[str, Any], begin: float) -> list[str]:
 def size(amount: int) -> str:
     """Bytes, for people."""
     if amount < 1000:
-        return f"{amount} bytes"
+        return "1 byte" if amount == 1 else f"{amount} bytes"
+    if amount >= 1_000_000_000:
+        return f"{amount / 1_000_000_000:.1f} GB"
     return f"{amount / 1_000_000:.1f} MB" if amount >= 1_000_000 else f"{amount / 1000:.1f} kB"
 
 

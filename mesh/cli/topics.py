@@ -67,6 +67,8 @@ def ls(
     """
     with _client(folder) as client:
         rows = client.topics(topic)
+    if topic and not rows and not rows.unanswered:
+        fail_refused("UnknownTopic", f"there is no topic {topic!r}; `mesh topics` lists them")
     if as_json:
         for row in rows:
             print_json(row)
@@ -107,9 +109,13 @@ def retain(
     as_json: JsonOption = False,
 ) -> None:
     """Set a topic's retention. It also deletes events that a subscription has not got yet."""
+    from mesh.cli import stories
+    from mesh.web.wording import exact_duration
+
     with _client(folder) as client:
         told = client.set_retention(topic, age=age, size=size)
-    kept = f"{told['retention_seconds']:,.0f} seconds, up to {told['retention_bytes']:,} bytes"
+    duration = exact_duration(round(told["retention_seconds"] * 1000))
+    kept = f"{duration}, up to {stories.size(told['retention_bytes'])}"
     _print(told, f"{topic} keeps its events for {kept}", as_json)
 
 

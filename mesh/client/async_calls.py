@@ -155,7 +155,7 @@ class AsyncHandle(Generic[T]):
             yield part
 
     async def stream(
-        self, start: int | str = 0, timeout: float | None = None
+        self, start: int | str | None = 0, timeout: float | None = None
     ) -> AsyncIterator[StreamEvent]:
         """Yields the task's stream from a given point, whether the task runs, waits or has ended.
 
@@ -165,6 +165,7 @@ class AsyncHandle(Generic[T]):
         Args:
             start: The `position` of the last item that you have, or the number of the first part
                 that you want. Only a position detects changes that happened while you were away.
+                None, as for an absent ``Last-Event-ID`` header, starts at the beginning.
             timeout: The number of seconds to wait for the task's end.
 
         Raises:
@@ -172,7 +173,9 @@ class AsyncHandle(Generic[T]):
             TaskFailed: The task ended without a result.
             TimeoutError: The task did not end within `timeout` seconds. It keeps running.
         """
-        async for event in self._client.stream_of(self._entry, start, timeout):
+        async for event in self._client.stream_of(
+            self._entry, 0 if start is None else start, timeout
+        ):
             yield event
 
     async def cancel(self, reason: str = "cancelled by the caller", *, force: bool = False) -> str:

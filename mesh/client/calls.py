@@ -151,7 +151,9 @@ class Handle(Generic[T]):
         """
         yield from self._client.parts_of(self._entry, timeout)
 
-    def stream(self, start: int | str = 0, timeout: float | None = None) -> Iterator[StreamEvent]:
+    def stream(
+        self, start: int | str | None = 0, timeout: float | None = None
+    ) -> Iterator[StreamEvent]:
         """Yields the task's stream from a given point, whether the task runs, waits or has ended.
 
         Each item is a `StreamPart`, or a `Rewind` if parts that you already have were replaced,
@@ -160,6 +162,7 @@ class Handle(Generic[T]):
         Args:
             start: The `position` of the last item that you have, or the number of the first part
                 that you want. Only a position detects changes that happened while you were away.
+                None, as for an absent ``Last-Event-ID`` header, starts at the beginning.
             timeout: The number of seconds to wait for the task's end.
 
         Raises:
@@ -167,7 +170,7 @@ class Handle(Generic[T]):
             TaskFailed: The task ended without a result.
             TimeoutError: The task did not end within `timeout` seconds. It keeps running.
         """
-        yield from self._client.stream_of(self._entry, start, timeout)
+        yield from self._client.stream_of(self._entry, 0 if start is None else start, timeout)
 
     def cancel(self, reason: str = "cancelled by the caller", *, force: bool = False) -> str:
         """Cancels the task and returns its state, as `Client.cancel` does."""

@@ -23,14 +23,14 @@ _BLOB_NAME = re.compile(r"[0-9a-f]{64}")
 Ask = Callable[[BoardAsked], Awaitable[Any]]
 
 
-async def read_history(ask: Ask, task: str, *, sensitive: bool) -> RunHistory:
-    """The history of a run, without its blobs.
+async def read_history(ask: Ask, task: str, *, sensitive: bool, version: str = "") -> RunHistory:
+    """The history of a run, without its blobs. A delivery gets the input that `version` takes.
 
     Raises:
         Refused: as the verb ``export`` is; or ``HistoryChanged``, ``TooLarge``, ``Malformed``.
     """
     for _ in range(READS):
-        if (history := await _read_pages(ask, task, sensitive=sensitive)) is not None:
+        if (history := await _read_pages(ask, task, version, sensitive=sensitive)) is not None:
             return history
     raise Refused(
         "HistoryChanged",
@@ -38,12 +38,13 @@ async def read_history(ask: Ask, task: str, *, sensitive: bool) -> RunHistory:
     )
 
 
-async def _read_pages(ask: Ask, task: str, *, sensitive: bool) -> RunHistory | None:
+async def _read_pages(ask: Ask, task: str, version: str, *, sensitive: bool) -> RunHistory | None:
     values: list[bytes] = []
     steps: list[dict[str, Any]] = []
     revision, size = None, 0
     while True:
         arguments = {"task": task, "after": len(values) + len(steps), "sensitive": sensitive}
+        arguments |= {"version": version} if version else {}
         page = await ask(BoardAsked("export", arguments, dict))
         if revision not in (None, page["run"]["revision"]):
             return None

@@ -24,14 +24,14 @@ _BLOB_NAME = re.compile(r"[0-9a-f]{64}")
 Ask = Callable[[BoardAsked], Any]
 
 
-def read_history(ask: Ask, task: str, *, sensitive: bool) -> RunHistory:
-    """The history of a run, without its blobs.
+def read_history(ask: Ask, task: str, *, sensitive: bool, version: str = "") -> RunHistory:
+    """The history of a run, without its blobs. A delivery gets the input that `version` takes.
 
     Raises:
         Refused: as the verb ``export`` is; or ``HistoryChanged``, ``TooLarge``, ``Malformed``.
     """
     for _ in range(READS):
-        if (history := _read_pages(ask, task, sensitive=sensitive)) is not None:
+        if (history := _read_pages(ask, task, version, sensitive=sensitive)) is not None:
             return history
     raise Refused(
         "HistoryChanged",
@@ -39,12 +39,13 @@ def read_history(ask: Ask, task: str, *, sensitive: bool) -> RunHistory:
     )
 
 
-def _read_pages(ask: Ask, task: str, *, sensitive: bool) -> RunHistory | None:
+def _read_pages(ask: Ask, task: str, version: str, *, sensitive: bool) -> RunHistory | None:
     values: list[bytes] = []
     steps: list[dict[str, Any]] = []
     revision, size = None, 0
     while True:
         arguments = {"task": task, "after": len(values) + len(steps), "sensitive": sensitive}
+        arguments |= {"version": version} if version else {}
         page = ask(BoardAsked("export", arguments, dict))
         if revision not in (None, page["run"]["revision"]):
             return None

@@ -211,7 +211,7 @@ class Custodian:
         )  # fmt: skip
         forks = Forks(store, partitions, leaders, self.submissions, catalogue, outbox)
         self.run_requests = RunRequests(
-            store, partitions, catalogue, self.versions, open_steps, forks, outbox
+            store, partitions, catalogue, self.versions, open_steps, forks, self.deliveries, outbox
         )
         self.shared = SharedChildren(store, outcomes, self.stopping, following)
         self.claims = KeyClaims(leaders, ids, store, partitions, self.shared, rng, outbox)

@@ -829,6 +829,8 @@ class ExportWanted(Message, frozen=True, array_like=True, tag="tasks.export"):
     after: CountField = 0
     with_sensitive: bool = False
     partition: AskedField = LOCAL
+    version: NameField = ""
+    """With `with_sensitive`, a delivery has the input that a move to this version would give it."""
 
 
 class MoveWanted(Message, frozen=True, array_like=True, tag="tasks.move"):

@@ -30,7 +30,7 @@ DETAILS = DetailsPage(
     "t", (StepDetail(PAGE.steps[0], 1, 2, 3, "by", NIL),), 4, (MarkedValue(b"{}", NIL),)
 )
 FROZEN = [
-    (ExportWanted(1, "t", 2, True, 3), "96ac7461736b732e6578706f727401a17402c303"),
+    (ExportWanted(1, "t", 2, True, 3, "v"), "97ac7461736b732e6578706f727401a17402c303a176"),
     (MoveWanted(1, "t", "2", "r", True, 3), "97aa7461736b732e6d6f766501a174a132a172c303"),
     (
         RunAnswer(1, page=PAGE),

@@ -51,6 +51,7 @@ class _Export(msgspec.Struct, forbid_unknown_fields=True):
     task: TaskId
     after: CountField = 0
     sensitive: bool = False
+    version: VersionField | None = None
 
 
 class _Fork(msgspec.Struct, forbid_unknown_fields=True):
@@ -112,7 +113,10 @@ class RunService:
     async def export(self, arguments: Any) -> dict[str, Any]:
         """Returns one page of the history of a run."""
         asked = checked(arguments, _Export)
-        page = (await self._ask(ExportWanted(0, asked.task, asked.after, asked.sensitive))).page
+        wanted = ExportWanted(
+            0, asked.task, asked.after, asked.sensitive, version=asked.version or ""
+        )
+        page = (await self._ask(wanted)).page
         if page is None:
             raise Refused("Malformed", "the leader of the run answered without a history")
         steps = [

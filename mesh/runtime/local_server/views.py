@@ -505,4 +505,6 @@ def role_of(step: StepView | StepTold) -> str | None:
 
 def _reason(view: TaskView) -> str:
     """Why a dead letter is one, in a word."""
+    if view.error_kind == "InvalidInput" and not view.attempts:
+        return "invalid"
     return {"PoisonTask": "poison", "PeerGone": "peer-gone"}.get(view.error_kind, "retries")

@@ -21,9 +21,16 @@ def address_of(spec: TaskSpec, actor: ActorTerms) -> Address:
         Refused: Its input has no valid key.
     """
     try:
-        key = str(_key_decoder(actor.key).decode(spec.input).key)
+        given = _key_decoder(actor.key).decode(spec.input).key
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
-        key = ""
+        given = ""
+    if given is msgspec.UNSET:
+        raise Refused(
+            "InvalidInput",
+            f"{spec.skill}: the input {actor.key!r} is missing; every call needs it, because it is "
+            f"the key of the actor {actor.type!r}",
+        )
+    key = str(given)
     if not 0 < len(key.encode()) <= ACTOR_KEY_BYTES or "\0" in key:
         raise Refused(
             "InvalidInput",
@@ -35,7 +42,7 @@ def address_of(spec: TaskSpec, actor: ActorTerms) -> Address:
 
 @lru_cache(HINTS_REMEMBERED)
 def _key_decoder(name: str) -> msgspec.msgpack.Decoder[Any]:
-    fields: Any = [("key", str | int)]
+    fields: Any = [("key", str | int, msgspec.UNSET)]
     return msgspec.msgpack.Decoder(msgspec.defstruct("Keyed", fields, rename={"key": name}))
 
 

@@ -9,6 +9,7 @@ its subscription to the skill that declares it now.
 from collections.abc import Iterable
 from contextlib import suppress
 
+import msgspec
 from msgspec.structs import replace
 
 from protocols.errors import Refused
@@ -37,10 +38,11 @@ class Versions:
         self._gate = gate
         self._outbox = outbox
 
-    def envelope_for(self, task: Task, version: str) -> Envelope:
+    def envelope_for(self, task: Task, version: str, inputs: msgspec.Raw | None = None) -> Envelope:
         """Return the envelope that a task would have in a version, or in the `LATEST` one.
 
-        Options that the caller did not set take the defaults of the new version.
+        Options that the caller did not set take the defaults of the new version. `inputs` are
+        checked instead of its own, if the move replaces those.
 
         Raises:
             Refused: The mesh does not know that version, or that version cannot run this task.
@@ -56,7 +58,7 @@ class Versions:
         if old.is_workflow and task.attempts and not new.is_workflow:
             raise Refused("InvalidInput", f"cannot move to {name}: that version is not a workflow")
         is_fitted_at_gate = task.bounds.event is not None and follows_deployments(task)
-        if not is_fitted_at_gate and (fault := fault_of(new.check_input, task.input)):
+        if not is_fitted_at_gate and (fault := fault_of(new.check_input, inputs or task.input)):
             raise Refused(
                 "InvalidInput", f"cannot move to {name}, which refuses its input: {fault}"
             )

@@ -11,6 +11,7 @@ Invariants:
 
 from collections.abc import Iterable
 from contextlib import suppress
+from itertools import islice
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -94,12 +95,28 @@ class Deliveries:
         return 0 if self.is_due else min(self._full.values()) if self._full else NEVER
 
     def why_stalled(self, subscription: Subscription) -> str:
-        """Return why a subscription starts no deliveries, or "" if it does."""
+        """Return why a subscription, or one of its keys, cannot go on, or ""."""
         if (subscription.log.topic, subscription.name) not in self._topics.declared:
             return "no live peer hosts its subscriber"
         if subscription.progress.started >= STARTED_LIMIT:
             return f"it has {STARTED_LIMIT} unfinished deliveries, which is the limit"
-        return subscription.refusal
+        return subscription.refusal or self._why_stranded(subscription)
+
+    def _why_stranded(self, subscription: Subscription) -> str:
+        """Name a delivery that is ready to go on in a version that nobody hosts, if any."""
+        progress = subscription.progress
+        own = (subscription.partition, progress.number)
+        for pool in self._custodian.pools.all() if progress.started else ():
+            if pool.skill != progress.skill or self._catalogue.hosts(pool.skill, pool.version):
+                continue
+            for task in islice(pool.queue.upcoming(), WINDOW):
+                if (task.partition, task.account.subscription) == own:
+                    return (
+                        f"the delivery {task.id} began on {pool.skill}@{pool.version}, which no "
+                        "live peer hosts, and later events with its key wait for it; deploy that "
+                        "version again, or use `mesh move`"
+                    )
+        return ""
 
     # Starting.
 
@@ -214,10 +231,7 @@ class Deliveries:
             return True  # Its worker checks the input.
         data = task.input if task.accepted_wall == now.wall_ns else self._data_of(task, event)
         inputs = _inputs_in(data, known)
-        if inputs != task.input:
-            task.input = inputs
-            custodian.partitions.change(task.partition).rewrite_input(task.id)
-            custodian.outbox.touch(task)
+        self.set_input(task, inputs)
         if fault := fault_of(known.check_input, inputs) or _fault_of_key(task, known):
             text = (
                 f"the event {event.id!r} of the topic {event.topic!r} does not fit "
@@ -227,6 +241,34 @@ class Deliveries:
             custodian.attempts.stop(task, DEAD, "InvalidInput", text, now)
             return False
         return True
+
+    def input_for(self, task: Task, version: str) -> msgspec.Raw:
+        """Return the input that a run has after a move to a version. Only a delivery's changes.
+
+        Raises:
+            Refused: What is left of the event does not fit that version.
+        """
+        skill, event = task.envelope.skill, task.bounds.event
+        if event is None or task.state in SETTLED or version == task.envelope.version:
+            return task.input
+        if (known := self._catalogue.hosted_or_remembered(skill, version)) is None:
+            raise Refused("Busy", f"its leader does not know {skill}@{version} yet; try again")
+        inputs = _inputs_in(self._data_of(task, event), known)
+        if fault := fault_of(known.check_input, inputs):
+            raise Refused(
+                "InvalidInput",
+                f"its event {event.id!r} does not fit {skill}@{version}: {fault}. An event that "
+                "was deleted or sent to an actor keeps only the fields that were taken, so give "
+                f"new inputs a default, or deploy version {task.envelope.version} again",
+            )
+        return inputs
+
+    def set_input(self, task: Task, inputs: msgspec.Raw) -> None:
+        """Store the fields of its event that a delivery takes now, if they have changed."""
+        if inputs != task.input:
+            task.input = inputs
+            self._custodian.partitions.change(task.partition).rewrite_input(task.id)
+            self._custodian.outbox.touch(task)
 
     def _data_of(self, task: Task, event: TopicEvent) -> msgspec.Raw:
         """Return the whole event if it is at hand, because a new version may take more fields."""

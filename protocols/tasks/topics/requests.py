@@ -87,7 +87,7 @@ class AwaitSubscription(msgspec.Struct, frozen=True, array_like=True, tag="topic
 
 
 class SubscriptionView(msgspec.Struct, frozen=True, array_like=True):
-    """A subscription, and why it starts no deliveries ("" if it does)."""
+    """A subscription, and why it or one of its keys cannot go on, or else an empty string."""
 
     name: str
     progress: Progress

@@ -8,6 +8,8 @@ reader can tell that its pages belong together. Nothing is changed here.
 import hashlib
 from itertools import islice
 
+import msgspec
+
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.catalogue import Catalogue
@@ -69,7 +71,9 @@ def check_history(task: Task) -> None:
         raise Refused("NoHistory", "its result came from the cache, so it took no steps")
 
 
-def page_of(task: Task, wanted: ExportWanted, catalogue: Catalogue) -> HistoryPage:
+def page_of(
+    task: Task, inputs: msgspec.Raw, wanted: ExportWanted, catalogue: Catalogue
+) -> HistoryPage:
     """Return the page of a task's history that starts after `wanted.after` items.
 
     Raises:
@@ -83,7 +87,7 @@ def page_of(task: Task, wanted: ExportWanted, catalogue: Catalogue) -> HistoryPa
             "unmasked: pass --sensitive (sensitive=True) to export them",
         )
     steps = steps_of(task)
-    every_value = (task.input, steps.state, task.value)
+    every_value = (inputs, steps.state, task.value)
     values: list[bytes] = []
     told: list[StepTold] = []
     size = 0

@@ -11,6 +11,8 @@ Invariants:
 
 from functools import partial
 
+import msgspec
+
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.catalogue import Catalogue
@@ -31,6 +33,7 @@ from protocols.tasks.state.steps import steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, RUNNING, UNDECIDED, WAITING, Task
 from protocols.tasks.stored.reading import peek
+from protocols.tasks.topics.deliveries import Deliveries
 from protocols.tasks.workflows.exports import check_history, check_workflow, page_of, revision_of
 from protocols.tasks.workflows.forks import Forks
 from protocols.tasks.workflows.open_steps import OpenSteps
@@ -50,12 +53,14 @@ class RunRequests:
         versions: Versions,
         open_steps: OpenSteps,
         forks: Forks,
+        deliveries: Deliveries,
         outbox: CustodianOutbox,
     ) -> None:
         self._store = store
         self._partitions = partitions
         self._open_steps = open_steps
         self._forks = forks
+        self._deliveries = deliveries
         self._catalogue = catalogue
         self._versions = versions
         self._outbox = outbox
@@ -67,7 +72,11 @@ class RunRequests:
         answer = RunAnswer(wanted.request)
         try:
             if isinstance(wanted, ExportWanted):
-                answer = RunAnswer(wanted.request, page=page_of(task, wanted, self._catalogue))
+                inputs = task.input
+                if wanted.version and wanted.with_sensitive:
+                    inputs = self._deliveries.input_for(task, wanted.version)
+                page = page_of(task, inputs, wanted, self._catalogue)
+                answer = RunAnswer(wanted.request, page=page)
             elif isinstance(wanted, DetailsWanted):
                 steps, child_of = steps_of(task).by_place, partial(self._read_child, task)
                 details = details_of(task, steps, wanted, child_of, self._catalogue)
@@ -91,7 +100,7 @@ class RunRequests:
             version = self._catalogue.newest(task.envelope.skill) or task.envelope.version
         try:
             check_history(task)
-            envelope_for = partial(self._envelope_for, task, version)
+            envelope_for = partial(self._envelope_for, task, version, task.input)
             told = self._forks.fork(link, wanted, task, envelope_for, now)
         except Refused as error:
             refusal = RunAnswer(wanted.request, error.kind, error.message[:MESSAGE_LIMIT])
@@ -111,24 +120,26 @@ class RunRequests:
             raise Refused(
                 "HistoryChanged", "its history has grown since it was replayed: try again"
             )
-        envelope = self._envelope_for(task, wanted.version)
+        inputs = self._deliveries.input_for(task, wanted.version)
+        envelope = self._envelope_for(task, wanted.version, inputs)
         if wanted.is_dry_run:
             return
         is_queued = task.state == ACCEPTED and not task.is_aside
         if is_queued:
             task.pool.queue.purge((task,))
+        self._deliveries.set_input(task, inputs)
         self._versions.move(task, envelope, now)
         if is_queued:
             task.pool.queue.push(task)
         elif task.state == WAITING and task.steps is not None and task.steps.awaited:
             self._open_steps.go_on(task)  # The new code may have undo steps to announce.
 
-    def _envelope_for(self, task: Task, version: str) -> Envelope:
+    def _envelope_for(self, task: Task, version: str, inputs: msgspec.Raw) -> Envelope:
         """Return a task's envelope for another version, or refuse if no peer can run that."""
         skill = task.envelope.skill
         if not self._catalogue.hosts(skill, version):
             raise Refused("UnknownSkill", f"no live peer hosts {skill}@{version}")
-        envelope = self._versions.envelope_for(task, version)
+        envelope = self._versions.envelope_for(task, version, inputs)
         if not envelope.is_workflow:
             raise Refused("NoWorkflow", f"{skill}@{version} is not a workflow")
         hosts = self._catalogue.hosts(skill, version, envelope.requires)
