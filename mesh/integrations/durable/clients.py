@@ -3,7 +3,7 @@
 Each framework sends the limit on an answer's length in one field, which some endpoints ignore and
 others reject (`mesh.models.lengths`), and the Agents SDK drops the reason why an answer ended. All
 three use the same client, so its method ``request`` is wrapped. It changes only requests that a
-`Meter` makes under a budget.
+`Meter` makes under a budget, and it checks that a framework's streams reach their end.
 
 A graph whose models come from other providers runs without the package, so it is used only once the
 program has imported it.
@@ -11,14 +11,15 @@ program has imported it.
 
 import math
 import sys
-from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
-from contextlib import aclosing, contextmanager
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import cache, lru_cache, wraps
 from typing import Any
 
 from mesh.integrations.durable.failures import causes_of, status_of
+from mesh.integrations.durable.stream_ends import watch_end
 from mesh.integrations.retry_headers import RETRY_AFTER_MOST_S, seconds_to_wait
 from mesh.models.errors import ModelRefused
 from mesh.models.lengths import LENGTHS, Fields, LengthFields, fields_after
@@ -90,8 +91,8 @@ class _Negotiation:
         self._fields: Fields = ()
         self._rejected: list[Fields] = []
         body, limit = options.json_data, self._request.limit
-        is_chat = options.url.endswith("/chat/completions") and isinstance(body, dict)
-        if not (limit and is_chat and limit in map(body.get, LENGTHS)):
+        self._is_chat = options.url.endswith("/chat/completions") and isinstance(body, dict)
+        if not (limit and self._is_chat and limit in map(body.get, LENGTHS)):
             return
         # The framework's `extra_body` may lower the limit, but not raise it.
         extra = map((options.extra_json or {}).get, LENGTHS)
@@ -127,22 +128,14 @@ class _Negotiation:
         """Notes what worked, and returns the client's result."""
         if self._rejected:
             self._request.lengths.accepted = self._fields
-        self._note_end(result)
-        chunks = getattr(result, "_iterator", None)
-        if _SENDING.get() is not None and isinstance(chunks, AsyncGenerator):
-            result._iterator = self._watched(chunks)  # noqa: SLF001
+        for choice in (getattr(result, "choices", None) or ())[:1]:
+            self._note_reason(getattr(choice, "finish_reason", None))
+        if self._is_chat and self._options.json_data.get("stream") and _SENDING.get() is not None:
+            watch_end(result, self._note_reason)
         return result
 
-    async def _watched(self, chunks: AsyncGenerator[Any]) -> AsyncGenerator[Any]:
-        async with aclosing(chunks):
-            async for chunk in chunks:
-                self._note_end(chunk)
-                yield chunk
-
-    def _note_end(self, completion: Any) -> None:
-        for choice in (getattr(completion, "choices", None) or ())[:1]:
-            if reason := getattr(choice, "finish_reason", None):
-                self._request.finish_reason = reason
+    def _note_reason(self, reason: str | None) -> None:
+        self._request.finish_reason = reason or self._request.finish_reason
 
 
 @lru_cache(ENDPOINTS_REMEMBERED)
