@@ -3,15 +3,17 @@
 Messages are stored before the model answers them, so that an interrupted turn keeps them. If the
 model's API then refuses the request, it would refuse every later turn too. The failed turn only
 records the list's length, because a redrive may still succeed. If the list has not grown since, the
-next run replaces the content of the unanswered messages.
+next run replaces the content of the unanswered messages. Tool results are shortened first, and
+removed if that cannot help or has not helped.
 """
 
+import json
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 from mesh.agent import Refused
-from mesh.agent.memory import OPERATIONS_LIMIT, Memory
+from mesh.agent.memory import OPERATIONS_LIMIT, Memory, MemoryBatch
 from mesh.agent.notes import DONE
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
@@ -24,12 +26,21 @@ REFUSALS = (400, 413, 422)
 REMOVED = "[Removed, because the model's API refused the request.]"
 EXCERPT_LIMIT = 500
 """Characters that remain of a tool's result in a refused request."""
+RESULT_REMOVED = f"{REMOVED} The call may have taken effect."
+INTERRUPTED = "This call was interrupted before its result was stored. It may have taken effect."
+NOT_STARTED = "This call was not carried out."
+Shorten = Callable[[Any], Any]
+"""Returns what remains of a tool's result in a refused request."""
 
 
 class Transcript:
-    """A list of JSON messages in the memory of whichever actor is running."""
+    """A list of JSON messages in the memory of whichever actor is running.
 
-    def __init__(self, name: str) -> None:
+    The lists named in `supersedes` are deleted in each step that appends or replaces messages.
+    """
+
+    def __init__(self, name: str, *, supersedes: tuple[str, ...] = ()) -> None:
+        self._supersedes = supersedes
         self._name = name
         self._refused = f"{name}/refused"
 
@@ -49,7 +60,7 @@ class Transcript:
                 # A framework puts the time into its messages, so a replay cannot compare them.
                 await journal.answered(step.place)
             else:
-                await _memory().append(self._name, *messages)
+                await self._batch().append(self._name, *messages).commit()
 
     async def pop(self) -> Any:
         """Removes and returns the last message, or returns None if there is none."""
@@ -59,7 +70,7 @@ class Transcript:
     async def replace(self, messages: list[Any]) -> None:
         """Replaces all messages in one step."""
         with self._lane("replace"):
-            batch = _memory().batch().delete(self._name).delete(self._refused)
+            batch = self._batch().delete(self._name).delete(self._refused)
             await batch.append(self._name, *messages).commit()
 
     async def note_failure(self, error: BaseException) -> None:
@@ -70,7 +81,7 @@ class Transcript:
             with self._lane("refused"):
                 await _memory().set(self._refused, length)
 
-    async def remove_refused(self, without_content: Callable[[Any], Any]) -> None:
+    async def remove_refused(self, without_content: Callable[[Any, Shorten], Any]) -> None:
         """Rewrites the unanswered messages, if the last run ended with their refusal.
 
         Args:
@@ -81,23 +92,31 @@ class Transcript:
             refused, length = await memory.batch().get(self._refused).length(self._name).commit()
             if refused != length:
                 return
+            unanswered: list[Any] = []
             batch = memory.batch().delete(self._refused)
-            replacements: list[Any] = []
             for message in reversed(await memory.tail(self._name, OPERATIONS_LIMIT - 2)):
-                if (replacement := without_content(message)) is None:
+                if without_content(message, _excerpt) is None:
                     break
                 batch.pop(self._name)
-                replacements.insert(0, replacement)
-            await batch.append(self._name, *replacements).commit()
+                unanswered.insert(0, message)
+            rewritten = [without_content(each, _excerpt) for each in unanswered]
+            if rewritten == unanswered or REMOVED in json.dumps(unanswered):
+                rewritten = [without_content(each, lambda _: RESULT_REMOVED) for each in unanswered]
+            await batch.append(self._name, *rewritten).commit()
+
+    def _batch(self) -> MemoryBatch:
+        batch = _memory().batch()
+        for name in self._supersedes:
+            batch.delete(name)
+        return batch
 
     def _lane(self, what: str) -> AbstractContextManager[object]:
         return units.lane(f"memory/{self._name}/{what}") if units.in_run() else nullcontext()
 
 
-def excerpt(result: Any) -> str:
-    """Returns what remains of a tool's result in a refused request."""
+def _excerpt(result: Any) -> Any:
     text = str(result)
-    return text if len(text) <= EXCERPT_LIMIT else f"{text[:EXCERPT_LIMIT]} {REMOVED}"
+    return result if len(text) <= EXCERPT_LIMIT else f"{text[:EXCERPT_LIMIT]} {REMOVED}"
 
 
 async def steering_messages(steer: Steer | None) -> list[Any]:

@@ -14,10 +14,9 @@ from agents import SessionSettings, TResponseInputItem
 from agents.memory.session_settings import coerce_session_settings, resolve_session_limit
 from pydantic_core import to_jsonable_python
 
-from mesh.integrations.durable.conversations import REMOVED, Transcript, excerpt
+from mesh.integrations.durable.conversations import INTERRUPTED, REMOVED, Shorten, Transcript
 
 CALL, RESULT = "function_call", "function_call_output"
-INTERRUPTED = "This call was interrupted before its result was stored. It may have taken effect."
 
 
 class MeshSession:
@@ -99,9 +98,9 @@ def _started_calls(session: MeshSession) -> Transcript:
     return Transcript(f"{session.session_id}/calls")
 
 
-def _without_content(item: dict[str, Any]) -> dict[str, Any] | None:
+def _without_content(item: dict[str, Any], shorten: Shorten) -> dict[str, Any] | None:
     if item.get("role") == "user":
         return {**item, "content": REMOVED}
     if item.get("type") == RESULT:
-        return {**item, "output": excerpt(item["output"])}
+        return {**item, "output": shorten(item["output"])}
     return None

@@ -3,27 +3,38 @@
 Messages are stored as the run goes on, so that a turn which is interrupted keeps what it did. But a
 model's answer is stored only once a retry can no longer replace it: when one of its tools is about
 to run, when a steering message follows it, or when the run has succeeded.
+
+pydantic-ai makes one message of a round's results when the last call ends. Until that is stored, a
+second list says which calls have started and what they returned, so that the next run can close
+the round if this one stops.
 """
 
 import asyncio
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any
+from copy import deepcopy
+from dataclasses import replace
+from typing import Any, cast
 
 from pydantic_ai import (
     AgentRunResult,
+    ApprovalRequired,
     ModelMessage,
     ModelMessagesTypeAdapter,
     ModelRequest,
+    ModelResponse,
     RunContext,
     SystemPromptPart,
     ToolCallPart,
     ToolDefinition,
+    ToolReturnPart,
     UserPromptPart,
     _agent_graph,
 )
-from pydantic_ai.capabilities import AbstractCapability, ValidatedToolArgs
+from pydantic_ai._tool_execution import build_tool_return_part
+from pydantic_ai.capabilities import AbstractCapability, ValidatedToolArgs, WrapToolExecuteHandler
 from pydantic_ai.messages import repair_messages
 from pydantic_ai.models import ModelRequestContext
 from pydantic_core import to_json
@@ -32,10 +43,12 @@ from mesh.agent import Refused
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.conversations import (
+    INTERRUPTED,
+    NOT_STARTED,
     REMOVED,
+    Shorten,
     Steer,
     Transcript,
-    excerpt,
     steering_messages,
 )
 
@@ -62,7 +75,8 @@ class MeshHistory(AbstractCapability[Any]):
     ) -> None:
         if limit is not None and limit < 1:
             raise ValueError(f"limit must be at least 1, or None for all messages, not {limit}")
-        self._transcript = Transcript(name)
+        self._calls = Transcript(calls := f"{name}/calls")
+        self._transcript = Transcript(name, supersedes=(calls,))
         self._limit = limit
         self._steer = steer
 
@@ -87,12 +101,15 @@ class MeshHistory(AbstractCapability[Any]):
 
     async def for_run(self, ctx: RunContext[Any]) -> AbstractCapability[Any]:
         """Returns the capability that loads and stores the messages of one run."""
-        return _RunHistory(self._transcript, self._limit, self._steer)
+        return _RunHistory(self._transcript, self._calls, self._limit, self._steer)
 
 
 class _RunHistory(AbstractCapability[Any]):
-    def __init__(self, transcript: Transcript, limit: int | None, steer: Steer | None) -> None:
+    def __init__(
+        self, transcript: Transcript, calls: Transcript, limit: int | None, steer: Steer | None
+    ) -> None:
         self._transcript = transcript
+        self._calls = calls
         self._limit = limit
         self._steer = steer
         self._stored: Counter[object] = Counter()
@@ -116,7 +133,8 @@ class _RunHistory(AbstractCapability[Any]):
             )
         _FINAL_RESULTS.set(self._final_results)
         await self._transcript.remove_refused(_without_content)
-        # Without a prompt, the run continues the open tool calls instead of closing them.
+        await self._close_stopped_round()
+        # Without a prompt, the run continues deferred tool calls instead of closing them.
         has_prompt = ctx.prompt is not None
         ctx.messages[:] = repair_messages(await self._recent(), repair_last_response=has_prompt)
         self._take_new(ctx, ctx.messages)  # An earlier run may have had the same id.
@@ -137,17 +155,27 @@ class _RunHistory(AbstractCapability[Any]):
             self._is_settled = False
         return request_context
 
-    async def before_tool_execute(
+    async def wrap_tool_execute(
         self,
         ctx: RunContext[Any],
         *,
         call: ToolCallPart,
         tool_def: ToolDefinition,
         args: ValidatedToolArgs,
-    ) -> ValidatedToolArgs:
+        handler: WrapToolExecuteHandler,
+    ) -> Any:
         self._is_settled = True
         await self._store(ctx, ctx.messages)
-        return args
+        await self._note(call, ModelResponse([call]), ModelRequest([_closed(call, INTERRUPTED)]))
+        try:
+            result = await handler(args)
+        except ApprovalRequired:
+            await self._note(call, ModelRequest([_closed(call, NOT_STARTED)]))
+            raise
+        part, *_ = build_tool_return_part(result, call=call, tool_kind=call.tool_kind)
+        with suppress(Refused):  # A result that is too large must not stop the other calls.
+            await self._note(call, ModelRequest([part]))
+        return result
 
     async def after_run(
         self, ctx: RunContext[Any], *, result: AgentRunResult[Any]
@@ -162,6 +190,26 @@ class _RunHistory(AbstractCapability[Any]):
     ) -> AgentRunResult[Any]:
         await self._transcript.note_failure(error)
         raise error
+
+    async def _note(self, call: ToolCallPart, *messages: ModelMessage) -> None:
+        with units.workflow()[1].in_lane(lambda: self._lane):
+            await self._calls.append(_dumped(messages), call.tool_call_id)
+
+    async def _close_stopped_round(self) -> None:
+        """Stores a result for each call of a round that an earlier run did not finish."""
+        noted = [part for each in _loaded(await self._calls.read()) for part in each.parts]
+        if not noted:
+            return
+        closing: list[ModelMessage] = []
+        calls = _open_calls(_loaded(await self._transcript.read(-2)))
+        if not calls:  # `run_stream` runs the tools of its last answer before it adds that answer.
+            calls = {each.tool_call_id: each for each in noted if isinstance(each, ToolCallPart)}
+            closing.append(ModelResponse(list(calls.values())))
+        results = {each.tool_call_id: each for each in noted if isinstance(each, ToolReturnPart)}
+        # Each result has its own message, because together they may be too large for one.
+        for id, call in calls.items():
+            closing.append(ModelRequest([results.get(id) or _closed(call, NOT_STARTED)]))
+        await self._transcript.append(_dumped(closing), "stopped round")
 
     async def _recent(self) -> list[ModelMessage]:
         """Reads the system prompt, and as many whole turns as the limit allows."""
@@ -205,14 +253,31 @@ def _loaded(stored: list[Any]) -> list[ModelMessage]:
     return ModelMessagesTypeAdapter.validate_json(to_json(stored))
 
 
-def _without_content(message: dict[str, Any]) -> dict[str, Any] | None:
+def _open_calls(messages: list[ModelMessage]) -> dict[str, ToolCallPart]:
+    calls: dict[str, ToolCallPart] = {}
+    for part in (part for message in messages for part in message.parts):
+        if isinstance(part, ToolCallPart):
+            calls[part.tool_call_id] = part
+        else:
+            calls.pop(getattr(part, "tool_call_id", ""), None)
+    return calls
+
+
+def _closed(call: ToolCallPart, text: str) -> ToolReturnPart:
+    """Returns pydantic-ai's result for a call that has none, with another text."""
+    part = cast(ToolReturnPart, repair_messages([ModelResponse([call])])[-1].parts[0])
+    return replace(part, content=text)
+
+
+def _without_content(message: dict[str, Any], shorten: Shorten) -> dict[str, Any] | None:
     if message["kind"] != "request":
         return None
+    message = deepcopy(message)
     for part in message["parts"]:
         if part["part_kind"] == "user-prompt":
             part["content"] = REMOVED
         elif part["part_kind"] == "tool-return" and not part.get("tool_kind"):
-            part["content"] = excerpt(part["content"])
+            part["content"] = shorten(part["content"])
     return message
 
 

@@ -13,7 +13,13 @@ from pydantic_ai.capabilities import ProcessHistory
 from pydantic_ai.models.test import TestModel
 
 from mesh.agent import Refused
-from mesh.integrations.durable.conversations import EXCERPT_LIMIT, REMOVED
+from mesh.integrations.durable.conversations import (
+    EXCERPT_LIMIT,
+    INTERRUPTED,
+    NOT_STARTED,
+    REMOVED,
+    RESULT_REMOVED,
+)
 from mesh.integrations.openai_agents import MeshSession, run_agent, run_agent_streamed
 from mesh.integrations.pydantic_ai import MeshDurability, MeshHistory
 from mesh.integrations.pydantic_ai.streaming import GROUP_LIMIT
@@ -148,14 +154,26 @@ def test_a_step_for_a_token_never_outlives_the_answer(bot, chat, model):
 
 
 @each_stream
-def test_a_connection_that_breaks_in_mid_answer_is_retried_by_the_next_attempt(bot, chat, model):
-    model.script = [Reply("one two", breaks_after=1, headers={"Content-Length": "99999"})]
+@pytest.mark.parametrize("headers", [{}, {"Content-Length": "99999"}], ids=["closed", "cut"])
+def test_a_connection_that_breaks_in_mid_answer_is_retried_by_the_next_attempt(
+    bot, chat, model, headers
+):
+    model.script = [Reply("one two", breaks_after=1, headers=headers)]
     turn = chat.turn(bot, "go")
     with pytest.raises(Exception, match=r"(?i)connection"):
         turn.run()
     model.script = ["three four"]
     assert turn.run() == ["three", " four"]
     assert chat.remembered(bot, turn) == ["go", "three four"]
+
+
+@each_framework
+@pytest.mark.parametrize("reason", [None, "stop"])
+def test_a_stream_is_whole_with_either_a_finish_reason_or_done(bot, chat, model, reason):
+    choice = {"index": 0, "delta": {"content": "one"}, "finish_reason": reason}
+    chunk = {"id": "c", "created": 1, "model": "m", "choices": [choice]}
+    model.script = [Reply(raw=[chunk] if reason else [chunk, "data: [DONE]"])]
+    assert chat.turn(bot, "go").run() == ["one"]
 
 
 @each_stream
@@ -191,6 +209,44 @@ def test_a_refused_tool_result_is_shortened(bot, chat, model):
     with pytest.raises(Exception, match="too long"):
         turn.run()
     assert chat.remembered(bot, turn) == ["go", "look()", f"{most} {REMOVED}"]
+
+
+@each_bot
+@pytest.mark.parametrize(
+    ("result", "refusals"), [("bad", 1), ("bad" * EXCERPT_LIMIT, 2)], ids=["short", "long"]
+)
+def test_a_tool_result_that_is_refused_at_any_length_is_removed(bot, chat, model, result, refusals):
+    model.script = [Reply(calls=[("look", {"what": result})]), Reply("not allowed", status=400)]
+    turn = None
+    for _ in range(refusals):
+        turn = chat.turn(bot, "go", turn)
+        with pytest.raises(Exception, match="not allowed"):
+            turn.run()
+    assert chat.remembered(bot, turn)[:3] == ["go", "look()", RESULT_REMOVED]
+
+
+@pytest.mark.parametrize("bot", [pydantic_run, pydantic_stream])
+def test_pydantic_ai_tells_how_far_each_call_of_a_stopped_round_got(bot, chat, model):
+    model.script = [Reply(calls=LOOK.calls + PAY.calls), "done"]
+    turn, before = chat.turn(bot, "go"), ["go", "look()", "pay()", "seen"]
+    assert turn.run() is AWAY
+    later = chat.turn(bot, "stop", turn)
+    assert later.run() == later.run() == ["done"]
+    assert chat.remembered(bot, later) == [*before, NOT_STARTED, "stop", "done"]
+    chat.on_tool = lambda: 1 / 0
+    with pytest.raises(ZeroDivisionError):
+        turn.finish(yes)
+    assert chat.remembered(bot, turn) == [*before, INTERRUPTED]
+    assert chat.turn(bot, None, turn).run() == ["done"]
+    assert chat.ran == ["seen", "paid"]
+
+
+def test_pydantic_ai_remembers_a_call_that_came_with_the_last_text_of_a_stream(chat, model):
+    model.script = [Reply("wait", calls=LOOK.calls)]
+    turn, chat.on_tool = chat.turn(pydantic_stream, "go"), lambda: 1 / 0
+    with pytest.raises(ZeroDivisionError):
+        turn.run()
+    assert chat.remembered(pydantic_stream, turn) == ["go", "look()", INTERRUPTED]
 
 
 @each_bot
