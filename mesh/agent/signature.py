@@ -26,7 +26,7 @@ from mesh.agent.redaction import redactor
 from mesh.local.conversion import Converter, schema_hook, schema_of, with_choices
 from mesh.local.models import lifted
 from mesh.local.repairs import holds_zones, without_zones
-from mesh.local.sensitive import Marks, is_marked
+from mesh.local.sensitive import Marks, is_internal, is_marked
 from mesh.local.shapes import Shape
 from mesh.local.streams import Restart
 
@@ -98,7 +98,8 @@ def compile_signature(function: Callable[..., Any], context: type) -> Signature:
     except (TypeError, ValueError) as error:
         raise TypeError(f"skill {function.__name__}: {error}") from error
     input_schema, output_schema = getattr(function, GIVEN, (input_schema, output_schema))
-    if is_marked(input_schema):
+    # Internal payloads are never printed, and would push users' inputs out of the redactor.
+    if is_marked(input_schema) and not is_internal(msgspec.json.decode(input_schema)):
         read_input = _discreet(read_input, Marks(input_schema))
     return Signature(
         takes_context,

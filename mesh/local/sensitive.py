@@ -7,7 +7,7 @@ are sensitive.
 
 import json
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -17,6 +17,9 @@ USABLE = "usable"
 MASK = "[sensitive]"
 Sensitive = msgspec.Meta(extra_json_schema={KEY: True})
 """Marks a value to be masked wherever it is shown: ``password: Annotated[str, Sensitive]``."""
+INTERNAL = "x-mesh-internal"
+InternalPayload = Annotated[str, msgspec.Meta(extra_json_schema={KEY: True, INTERNAL: True})]
+"""The encoded request or answer of a skill that only the mesh's own code calls. It is masked."""
 SCHEMA_DEPTH = 64
 VISITS_LIMIT = 200_000
 """Places of a value looked at in one question; a schema that needs more marks all of it."""
@@ -28,6 +31,12 @@ Seen = Callable[[str, Any, bool], Any]
 def is_marked(schema: str) -> bool:
     """Whether anything in a schema, as JSON text, is marked."""
     return f'"{KEY}":true' in schema.replace(" ", "")
+
+
+def is_internal(input_schema: Mapping[str, Any]) -> bool:
+    """Whether a skill takes an `InternalPayload`."""
+    inputs = input_schema.get("properties", {}).values()
+    return any(isinstance(each, dict) and each.get(INTERNAL) is True for each in inputs)
 
 
 class _TooMuch(Exception):

@@ -18,6 +18,7 @@ from msgspec.msgpack import decode, encode
 from mesh.agent import Context, Refused
 from mesh.integrations.langgraph.actor_memory import OwnMemory
 from mesh.integrations.langgraph.digests import name_digest
+from mesh.local.sensitive import InternalPayload
 
 WRITES_LIMIT = 500
 """The most items that one atomic write changes."""
@@ -79,7 +80,7 @@ def packed_vector(vector: Sequence[float]) -> bytes:
     return pack(f"<{len(vector)}f", *(each / length for each in vector))
 
 
-async def write(ctx: Context, store: str, encoded_request: str) -> None:
+async def write(ctx: Context, store: str, encoded_request: InternalPayload) -> None:
     """Writes to LangGraph's store, and is not meant to be called directly."""
     items, is_sensitive = decode(b64decode(encoded_request), type=tuple[list[Stored], bool])
     memory, now = OwnMemory(ctx), await ctx.now()
@@ -98,7 +99,7 @@ async def write(ctx: Context, store: str, encoded_request: str) -> None:
     await memory.write({**values, "writes": encode(order)}, is_sensitive=is_sensitive)
 
 
-async def read(ctx: Context, store: str, encoded_request: str) -> str:
+async def read(ctx: Context, store: str, encoded_request: InternalPayload) -> InternalPayload:
     """Reads from LangGraph's store, and is not meant to be called directly."""
     memory = OwnMemory(ctx)
     found: list[Any] = []

@@ -25,6 +25,7 @@ from mesh.integrations.langgraph.actor_memory import OwnMemory, Source
 from mesh.integrations.langgraph.digests import name_digest
 from mesh.integrations.langgraph.thread_writer import Put, PutWrites, ThreadWriter, contents_of
 from mesh.integrations.langgraph.threads import Thread
+from mesh.local.sensitive import InternalPayload
 
 T = TypeVar("T")
 READS_LIMIT = 4
@@ -173,11 +174,11 @@ class ThreadActors:
             return b64encode(encode(found)).decode()
 
         # The program has chosen the name of the input that is the key.
-        types = {"ctx": Context, self._key: str, "encoded_request": str}
+        types = {"ctx": Context, self._key: str, "encoded_request": InternalPayload}
         kind = inspect.Parameter.POSITIONAL_OR_KEYWORD
         parameters = [inspect.Parameter(name, kind, annotation=types[name]) for name in types]
-        vars(handle)["__signature__"] = inspect.Signature(parameters, return_annotation=str)
-        handle.__annotations__ = {**types, "return": str}
+        vars(handle)["__signature__"] = inspect.Signature(parameters)
+        handle.__annotations__ = {**types, "return": InternalPayload}
         declare(name=f"{self.type}.{skill}", retention=QUERY_RETENTION_S)(handle)
 
 

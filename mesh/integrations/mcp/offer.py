@@ -11,6 +11,7 @@ from mcp.types import Tool
 
 from mesh.client import AsyncClient
 from mesh.limits import NotAValue, check_value
+from mesh.local.sensitive import is_internal
 
 BUILT_IN = "mesh."
 """The name prefix of the mesh's built-in skills, which are offered only if named in full."""
@@ -49,7 +50,7 @@ class Offer(NamedTuple):
 
     Attributes:
         skills: Patterns for the names of the skills to offer. If it is empty, all skills that
-            agents host are offered.
+            agents host are offered. An internal skill is offered only if it is named in full.
         long: Patterns for the skills to treat as long-running, whatever they declare.
     """
 
@@ -72,7 +73,7 @@ class Offer(NamedTuple):
                 continue
             told = await client.ask("skill", {"skill": name})
             schema = {} if told["input_schema"] is True else told["input_schema"]
-            if not _is_usable(schema):
+            if not _is_usable(schema) or (is_internal(schema) and name not in self.skills):
                 continue
             is_long = _is_long(schema.pop("x-mesh", None), told) or matches(name, self.long)
             # A peer of an earlier release tells no description.
