@@ -7,7 +7,7 @@ wrapped. Outside handlers, they behave as before.
 
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, aclosing, closing, contextmanager, nullcontext
+from contextlib import AbstractContextManager, aclosing, closing, contextmanager
 from contextvars import ContextVar
 from functools import partial, wraps
 from itertools import chain
@@ -25,9 +25,11 @@ from pydantic_core import to_jsonable_python
 from mesh.agent import Context, Refused, current_context
 from mesh.agent.steps import journal_of
 from mesh.integrations.durable import units
+from mesh.integrations.durable.clients import Sending, sending
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.durable.metering import Meter, is_limited
 from mesh.integrations.langgraph.log import LOG, blocking, is_on_loop
+from mesh.integrations.langgraph.open_calls import with_calls_closed
 from mesh.models.bounds import prompt_bound
 
 LIMITS = (
@@ -100,7 +102,7 @@ class _Request:
 
     def reserved_sync(self) -> AbstractContextManager[None]:
         if not is_limited(self._ctx):
-            return nullcontext()
+            return sending(Sending())
         if is_on_loop():
             raise blocking()
         return self.meter.reserved_sync()
@@ -156,6 +158,7 @@ def _generate(original: Method) -> Method:
     def generate(model: BaseChatModel, /, messages: Prompts, *given: Any, **named: Any) -> Any:
         if (ctx := _payer()) is None:
             return original(model, messages, *given, **named)
+        messages = [*map(with_calls_closed, messages)]
         request = _Request(ctx, model, messages, named)
 
         def send() -> Any:
@@ -178,6 +181,7 @@ def _agenerate(original: Method) -> Method:
     ) -> Any:
         if (ctx := _payer()) is None:
             return await original(model, messages, *given, **named)
+        messages = [*map(with_calls_closed, messages)]
         request = _Request(ctx, model, messages, named)
 
         async def send() -> Any:
@@ -197,7 +201,8 @@ def _stream(original: Method) -> Method:
         if (ctx := _payer()) is None:
             yield from original(model, input, *given, **named)
             return
-        request = _Request(ctx, model, [_messages_of(input)], named)
+        input = with_calls_closed(_messages_of(input))
+        request = _Request(ctx, model, [input], named)
         chunks = original(request.model, input, *given, **named)
         with request.reserved_sync(), closing(chunks):
             with _metered():
@@ -220,7 +225,8 @@ def _astream(original: Method) -> Method:
                 async for chunk in chunks:
                     yield chunk
             return
-        request = _Request(ctx, model, [_messages_of(input)], named)
+        input = with_calls_closed(_messages_of(input))
+        request = _Request(ctx, model, [input], named)
         chunks = original(request.model, input, *given, **named)
         async with request.meter.reserved(), aclosing(chunks):
             with _metered():

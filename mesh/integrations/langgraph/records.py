@@ -58,12 +58,12 @@ class StrictSerializer(JsonPlusSerializer):
         Raises:
             Refused: A value has a type that is not allowed.
         """
-        blocked: list[str] = []
+        blocked: list[tuple[str, str]] = []
         thread = threading.get_ident()
 
         def listen(event: SerdeEvent) -> None:
             if event["kind"].endswith("blocked") and threading.get_ident() == thread:
-                blocked.append(f"{event['module']}.{event['name']}")
+                blocked.append((event["module"], event["name"]))
 
         stop_listening = register_serde_event_listener(listen)
         try:
@@ -71,10 +71,12 @@ class StrictSerializer(JsonPlusSerializer):
         finally:
             stop_listening()
         if blocked:
+            module, name = blocked[0]
             raise Refused(
                 "UnknownType",
-                f"a checkpoint holds a {blocked[0]}, which the graph's schemas do not name: if it "
-                "is yours, allow it by `MeshSaver(types=[…])`",
+                f"a checkpoint holds a {module}.{name}, which the graph's schemas do not name: if "
+                "it is yours, allow it by `MeshSaver(types=[…])`. If you renamed or moved it, keep "
+                f"`{name} = NewName` in the module {module}, and add {blocked[0]} to `types`",
             )
         return values
 

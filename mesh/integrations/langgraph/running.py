@@ -32,6 +32,7 @@ from mesh.integrations.langgraph.left_over import wrap_node_ends
 from mesh.integrations.langgraph.log import LOG, Log
 from mesh.integrations.langgraph.models import wrap_chat_models
 from mesh.integrations.langgraph.nodes import RUN, Nodes, id_of_node
+from mesh.integrations.langgraph.open_calls import wrap_history_check
 from mesh.integrations.langgraph.questions import Refusal, ask
 from mesh.integrations.langgraph.saver import MeshSaver
 from mesh.integrations.langgraph.subgraphs import SUBGRAPHS, Subgraphs, wrap_loops
@@ -42,6 +43,7 @@ from mesh.integrations.langgraph.tools import wrap_tool_node
 Graph = Pregel[Any, Any, Any, Any]
 
 wrap_chat_models()
+wrap_history_check()
 wrap_interrupt()
 wrap_loops()
 wrap_node_ends()
