@@ -221,6 +221,26 @@ def test_a_new_task_under_a_forgotten_key_publishes_its_own_event(kind):
     assert numbers(seen) == [1, 1]
 
 
+def test_an_interrupting_call_waits_for_a_delivery():
+    agent = Agent("a")
+    account = agent.actor("account", key="customer")
+
+    @agent.subscribe("orders", name="billing")
+    @account.handler
+    async def book(ctx: Context, customer: str) -> None:
+        await ctx.sleep(3)
+        await ctx.memory.set("booked", True)
+
+    @account.handler(busy="interrupt")
+    async def chat(ctx: Context, customer: str) -> bool:
+        return await ctx.memory.get("booked", False)
+
+    with LocalMesh(peers=1, agents=agent) as mesh:
+        mesh.client.publish("orders", {"customer": "ada"})
+        mesh.run(1)
+        assert mesh.client.call(chat, customer="ada")
+
+
 @pytest.mark.parametrize("is_actor", [False, True])
 def test_deliveries_follow_their_subscription_to_a_renamed_skill(is_actor):
     old, new, seen = Agent("old"), Agent("new"), []
