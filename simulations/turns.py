@@ -36,7 +36,7 @@ class ActorCall(msgspec.Struct):
     """A turn, or the stand-in of one.
 
     Attributes:
-        may_deadlock: It is a stand-in without a deadline, for which the holder of a key may wait.
+        may_deadlock: It is a stand-in for which the holder of a key may wait.
         readers: The turns that have read it by steering. All but one were lost in failovers.
         ends: The states in which it was stored as ended.
     """
@@ -48,6 +48,7 @@ class ActorCall(msgspec.Struct):
     retention_ms: int
     parent: str = ""
     may_deadlock: bool = False
+    has_deadline: bool = False
     readers: dict[str, None] = {}
     ends: set[str] = set()
     is_delivery: bool = False
@@ -61,7 +62,7 @@ class Turns:
     def __init__(self) -> None:
         self.calls: dict[str, ActorCall] = {}
         self._called: dict[str, list[str]] = {}
-        """By caller, the stand-ins without a deadline for which it may yet be suspended."""
+        """By caller, the stand-ins for which it may yet be suspended."""
         self.undoing: set[str] = set()
         """The workflows whose undo steps have been due."""
         self._versions: set[tuple[str, str]] = set()
@@ -133,7 +134,8 @@ class Turns:
             is_delivery=bounds.event is not None,
         )
         call = self.calls.setdefault(head.accepted.task, new)
-        if call is new and envelope.parent and not envelope.deadline_wall_ns:
+        call.has_deadline = bool(envelope.deadline_wall_ns)
+        if call is new and envelope.parent and (call.key or not call.has_deadline):
             call.may_deadlock = bool(bounds.chain)
             self._called.setdefault(envelope.parent, []).append(head.accepted.task)
         if head.end is not None:

@@ -373,7 +373,7 @@ class Custodian:
                 self.attempts.await_claims(task, now)
             elif what == CLAIM:
                 self.stopping.claimed(task, now)
-            elif not self.actor_calls.expires_with_turn(task):
+            else:
                 why = f"its deadline passed {_meanwhile(task, self._outbox)}"
                 self.attempts.stop(task, EXPIRED, "Expired", why, now)
 

@@ -79,7 +79,8 @@ class TurnsEndByTheRules:
             world.coverage["a wait for a key is taken for a deadlock"] += 1
             error_ns = 2 * SKEW_MOST_NS + sum(peer.clocks.moved_ns for peer in world.peers)
             waited_ns = world.now - call.stored_at + error_ns
-            return any(each.may_deadlock for each in callers) and waited_ns >= mailboxes.DEADLOCK_NS
+            may_deadlock = not call.has_deadline and any(each.may_deadlock for each in callers)
+            return may_deadlock and waited_ns >= mailboxes.DEADLOCK_NS
         if end.state != CANCELLED or task in self._cancelled:
             return True
         if task != end.task:

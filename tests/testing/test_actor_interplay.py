@@ -167,6 +167,23 @@ def test_redriven_undo_steps_do_not_overwrite_later_turns(agent, account, meanwh
         assert mesh.client.call("add", user="ann", amount=0) == balance
 
 
+def test_a_deadlock_ends_although_the_shared_turn_lacks_its_callers_deadline(agent, account):
+    @account.handler
+    async def note(ctx: Context, user: str) -> None: ...
+
+    @account.handler(retries=0)
+    async def stuck(ctx: Context, user: str) -> None:
+        await ctx.ask("Ready?")
+        await (await ctx.options(key="once", deadline=30).submit(note, user=user))
+
+    with local_mesh([agent]) as mesh:
+        run = asking(mesh, stuck)
+        mesh.client.options(key="once").submit(note, user="ann")
+        answer(mesh, "Ready?", True)
+        mesh.run(130)
+        assert "ActorDeadlock" in str(mesh.client.why(run.id)["error"])
+
+
 # Large values.
 
 

@@ -23,7 +23,7 @@ from protocols.tasks.events import Settled
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.following import LOST_TRACK, failure
 from protocols.tasks.lifecycle.addressing import is_turn
-from protocols.tasks.lifecycle.outcomes import must_compensate, told_of
+from protocols.tasks.lifecycle.outcomes import told_of
 from protocols.tasks.lifecycle.submission import key_conflict
 from protocols.tasks.messages import KeyField, TaskId
 from protocols.tasks.options import Envelope, TaskSpec
@@ -200,16 +200,6 @@ class ActorCalls:
         self._post(stand_in.partition, denied)
         self._gate.note_turn(stand_in, wanted=stand_in.turn.granted)
         self._gate.touch(stand_in)
-
-    def expires_with_turn(self, task: Task) -> bool:
-        """Return whether a stand-in leaves its deadline to its turn, which may have succeeded.
-
-        A caller with undo steps has to know that. A shared turn may have another deadline.
-        """
-        caller = self._custodian.store.tasks.get(task.envelope.parent)
-        if caller is None or not task.turn.is_forwarded or task.key:
-            return False
-        return must_compensate(caller) or caller.ending is not None
 
     def look(self, task: Task, now: Now) -> None:
         """Tell the other end of a call if this one has ended, or has long been waiting."""

@@ -201,7 +201,7 @@ class Mailboxes:
     def end_if_stuck(self, task: Task, chain: tuple[Address, ...], now: Now) -> None:
         """End a turn that the holders of `chain` have long waited for, if it is still queued."""
         is_old = now.wall_ns - task.accepted_wall >= DEADLOCK_NS
-        if task.turn.ticket and is_old and task.ending is None:
+        if task.turn.ticket and is_old and task.ending is None and not task.expires_wall:
             self._end_deadlock(task, chain, now)
 
     def _end_deadlock(self, task: Task, chain: tuple[Address, ...], now: Now) -> None:
@@ -440,9 +440,9 @@ def _acquires(task: Task) -> list[KeptStep]:
 def _may_wait_for_ever(child: Task) -> bool:
     """Return whether a child stands for a turn that would wait for its key without any limit.
 
-    A one-way call has no chain, and a turn with an idempotency key has that of its first caller.
+    A one-way call has no chain, and a keyed turn has the chain and deadline of its first caller.
     """
-    has_limit = child.envelope.deadline_wall_ns or (child.bounds.chain and not child.key)
+    has_limit = (child.envelope.deadline_wall_ns or child.bounds.chain) and not child.key
     return child.bounds.turn is not None and not has_limit
 
 

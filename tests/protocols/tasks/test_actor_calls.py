@@ -1,4 +1,4 @@
-"""Calls of actors end well when the messages between partitions are late, lost or invalid."""
+"""Calls of actors end well when the messages between partitions are lost or invalid."""
 
 import json
 
@@ -13,11 +13,7 @@ from protocols.tasks.bounds import Address, Bounds, Turn
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered
 from protocols.tasks.messages import (
-    BEGIN,
     MEMORY,
-    NIL,
-    UNDO,
-    ChannelBatch,
     Step,
     StepsTold,
     StepsWanted,
@@ -43,14 +39,14 @@ def made():
     return made
 
 
-def stand_in(made, *before, **options):
+def stand_in(made):
     """Let a workflow call the actor from the other partition, and return the workflow's child."""
     (turn,) = made.submit("w", spec("debit", INPUT))
     made.result(turn)
     partition = 1 - made.partition_of(turn)
     (caller,) = made.submit("w", spec("flow", key=made.key_in(partition)))
     worker, job = made.running(caller)
-    steps = (*before, call("1", INPUT, "debit", **options))
+    steps = (call("1", INPUT, "debit"),)
     made.leader(partition).receive(worker, StepsWanted(caller, job.attempt, 1, steps))
     made.run(SECOND_NS // 2)
     return last_step(made).task
@@ -70,17 +66,6 @@ def change_first(monkeypatch, kind, change):
         return 0 if message is None else post(channels, source, about, message)
 
     monkeypatch.setattr(Channels, "post", changing)
-
-
-@pytest.mark.parametrize(("has_undo_steps", "state"), [(True, "done"), (False, "expired")])
-def test_a_caller_with_undo_steps_hears_of_a_success_after_the_deadline(
-    made, has_undo_steps, state
-):
-    child = stand_in(made, *[Step(UNDO, BEGIN, "undo", NIL)] * has_undo_steps, deadline_ms=2000)
-    made.drop = lambda sender, to, message: isinstance(message, ChannelBatch)
-    made.run(2 * SECOND_NS)
-    made.drop = lambda sender, to, message: False
-    assert made.result(child)[0] == state
 
 
 @pytest.mark.parametrize(("lost", "state"), [(calls.Start, "failed"), (calls.Ended, "done")])
