@@ -314,6 +314,7 @@ class Custodian:
         self.pools.peer_down(command.peer)
         why = f"its peer is gone: {command.reason}"
         self.attempts.peer_lost(command.peer, why, command.has_ended, now)
+        self.versions.follow_hosts(now)
         self.deliveries.hosts_changed()
         self.touch_spread()
 
