@@ -59,7 +59,7 @@ FROZEN = [
         AccountsRecorded((("t", ACCOUNT),)),
         "92ae7461736b732e6163636f756e74739192a174dc00129192a17394010203049405060708019501940102"
         "030402940506070881039401020304c3c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b0203c20405c0c2a0a0c2"
-        "8000",
+        "de000000",
     ),
     (
         ScheduleState(True, b"\x80", (QueuedRun(1, "t"),), 2, "l", ("r",)),
