@@ -62,8 +62,8 @@ def test_a_replay_goes_on_from_segment_to_segment(tmp_path: Path) -> None:
 
 
 def test_the_last_segments_are_enough(tmp_path: Path) -> None:
-    flight = Flight(tmp_path, SMALL)
-    flight.run(120)
+    flight = Flight(tmp_path, 2 * SMALL)
+    flight.run(260)
     flight.core.close(in_order=True)
     for path in segments(tmp_path)[:-2]:
         path.unlink()
