@@ -216,8 +216,8 @@ class Custodian:
         self.shared = SharedChildren(store, outcomes, self.stopping, following)
         self.claims = KeyClaims(leaders, ids, store, partitions, self.shared, rng, outbox)
         self.forwarded = Forwarded(
-            catalogue, leaders, store, partitions, promotion, self.claims, self.submissions, outbox,
-            may_submit,
+            catalogue, leaders, store, partitions, promotion, self.claims, self.submissions,
+            self.followers, outbox, may_submit,
         )  # fmt: skip
         self.step_requests = StepRequests(
             parameters,

@@ -134,6 +134,14 @@ class Following:
         if self._poll_at == NEVER:
             self._poll_at = now + self._parameters.resend_most_ns
 
+    def expect(self, tasks: list[str], peer: bytes, now: int) -> None:
+        """Await clients' tasks whose leader will report their ends, and ask only if it is slow."""
+        self.add(CLIENTS, tasks, peer, now, is_known=True)
+        if not self._unanswered:
+            self._retry_at = now + self._parameters.resend_first_ns
+        self._retry_at = min(self._retry_at, now + self._parameters.resend_first_ns)
+        self._unanswered |= dict.fromkeys(tasks)
+
     def keep_spec(self, task: str, spec: TaskSpec, submitted_at: int) -> None:
         """Have a task that is awaited submitted again if its leader is lost with it."""
         followed = self._tasks[task]

@@ -12,6 +12,7 @@ from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.ids import LOCAL, is_unkeyed_id, keyed_id
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.addressing import disagreement
+from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.lifecycle.submission import InputRefused, Submissions
 from protocols.tasks.messages import (
     NOT_HERE,
@@ -45,6 +46,7 @@ class Forwarded:
         promotion: Promotion,
         claims: KeyClaims,
         submissions: Submissions,
+        followers: Followers,
         outbox: CustodianOutbox,
         may_submit: Callable[[str], bool],
     ) -> None:
@@ -55,6 +57,7 @@ class Forwarded:
         self._promotion = promotion
         self._claims = claims
         self._submissions = submissions
+        self._followers = followers
         self._outbox = outbox
         self._may_submit = may_submit
 
@@ -160,6 +163,8 @@ class Forwarded:
         ids = self._submissions.accept(
             replace(command, is_awaited=is_fast), groups, partition, link, now
         )
+        for task in ids if message.is_followed else ():
+            self._followers.add(link, task)
         held = {self._store.tasks[task].partition for task in ids if task in self._store.tasks}
         if partition != LOCAL:
             # A call that was on the fast path moves into its partition when this step ends.

@@ -1022,6 +1022,8 @@ class SubmitBatch(Message, frozen=True, array_like=True, tag="tasks.submit"):
     is_awaited: bool = False
     """They may stay on the fast path: the sender submits them again if they are lost."""
     is_dry_run: bool = False
+    is_followed: bool = False
+    """The sender wants to be told of their ends, as after `FollowTasks`."""
 
 
 class SubmitAnswer(Message, frozen=True, array_like=True, tag="tasks.submitted"):

@@ -109,7 +109,7 @@ FROZEN = [
         messages.SubmitBatch(
             request=1, partition=2, specs=SEVEN, is_awaited=True, is_dry_run=False
         ),
-        "96ac7461736b732e7375626d6974010207c3c2",
+        "97ac7461736b732e7375626d6974010207c3c2c2",
     ),
     (
         messages.SubmitAnswer(

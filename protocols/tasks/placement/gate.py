@@ -96,7 +96,9 @@ class Gate:
 
     def may_run(self, task: Task, now: Now) -> bool:
         """Return whether a task may take a slot now. If its turn has expired, it waits again."""
-        if task.envelope.bounds is not None:
+        bounds = task.envelope.bounds
+        # The start of an actor's turn concerns the gatekeeper only if it is metered.
+        if bounds is not None and (bounds.turn is None or bounds.budgets or bounds.skill.rate):
             self.touched[task] = None
             if self.turn_ends.get(task, NEVER) < now.monotonic_ns:
                 self._exclusion.leave(task)

@@ -116,6 +116,11 @@ class _Order:
         return self.may_exist or any(is_real for _, is_real in self.sent.values())
 
     @property
+    def is_followed(self) -> bool:
+        """Whether the submission itself asks for the result, which saves a call a round trip."""
+        return self.command.is_awaited and self.has_callers_keys and len(self.ids) == 1
+
+    @property
     def unanswered(self) -> set[int]:
         """The indexes of the tasks in real messages that have no answer."""
         return {index for part, is_real in self.sent.values() if is_real for index in part.indexes}
@@ -357,7 +362,7 @@ class ClientSubmissions:
                 leader,
                 SubmitBatch(
                     number, part.partition, msgspec.Raw(encode(specs)), is_fast,
-                    order.is_dry_run,
+                    order.is_dry_run, order.is_followed,
                 ),
             )  # fmt: skip
         dues = [part.due for part in order.parts if not part.copies]
@@ -444,6 +449,9 @@ class ClientSubmissions:
             self._outbox.emit(
                 ChildrenAccepted(order.command.request, tuple(order.ids), b"", copies)
             )
+        if order.is_followed:
+            self._following.expect(order.ids, order.parts[0].leader, now)
+            return
         for part in () if order.command.is_detached else order.parts:
             self._following.add(CLIENTS, [order.ids[i] for i in part.indexes], part.leader, now)
             for index in part.indexes if order.is_fast and part.copies == 1 else ():
