@@ -493,6 +493,7 @@ class Custodian:
             self.open_steps.deadline(), self.stopping.deadline(), self.step_requests.deadline(),
             self.promotion.deadline(), self.register_rows.due, self.channels.due,
             self.mailboxes.deadline(), self.cleaning.deadline(),
+            self._outbox.due,
             self.deliveries.deadline(), self.retention.due,
             0 if self.gate.touched or self.settlements.ready else self.gatekeeper.due,
         )  # fmt: skip

@@ -165,6 +165,7 @@ class Forwarded:
         )
         for task in ids if message.is_followed else ():
             self._followers.add(link, task)
+            self._outbox.may_postpone = True
         held = {self._store.tasks[task].partition for task in ids if task in self._store.tasks}
         if partition != LOCAL:
             # A call that was on the fast path moves into its partition when this step ends.

@@ -517,9 +517,10 @@ class Attempts:
         if task.weight_us:
             slots.pace.observe_weight(task.weight_us, outcome.elapsed_us)
         recording = slots.pool.recording
-        if attempt.requests or recording.requests:
+        requests = attempt.requests + bool(outcome.workflow and outcome.workflow.deferred)
+        if requests or recording.requests:
             recording_us = 0 if outcome.workflow is None else outcome.workflow.recording_us
-            recording.observe(attempt.requests, outcome.elapsed_us, recording_us)
+            recording.observe(requests, outcome.elapsed_us, recording_us)
 
     def _learn(self, slots: Slots, count: int, elapsed_us: int, now: Now) -> None:
         pace = slots.pace

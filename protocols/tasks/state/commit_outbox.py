@@ -12,6 +12,10 @@ to be on a single disk.
 An assignment states the time that remains until each job's deadline, so the time for which it was
 held is subtracted when it leaves.
 
+A commit that only queues an awaited call is not urgent, because its client waits for the result
+anyway. It is postponed until another step has something to commit or to say, so that both share one
+round of Raft. That halves the syncs of a busy actor.
+
 Invariants:
     nothing-early: held effects leave in order, and only after the commits that they wait for.
 """
@@ -40,11 +44,14 @@ from protocols.signals import (
 from protocols.tasks import events, messages
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parameters import NEVER
 from protocols.tasks.state.task import Task
 
 HELD_LIMIT = 65_536
 HELD_BYTES = 64 * 1024 * 1024
 """Above this many held effects, or bytes of uncommitted rows, nothing more is accepted."""
+POSTPONED_NS = 10 * MILLISECOND_NS
+"""The longest time for which a commit is postponed."""
 
 SIGNALS = frozenset(
     (
@@ -71,11 +78,14 @@ class CustodianOutbox(TaskOutbox):
     Attributes:
         changed: The replicated tasks whose rows this step has to write, with their partitions.
         stepped: The same for tasks of which only the steps have changed.
+        may_postpone: Nobody is in a hurry for the acknowledgement that this step makes.
+        due: When a step has to end, because commits are postponed.
     """
 
     __slots__ = (
         "_commits", "_committed", "_copies", "_held", "_held_bytes", "_held_count", "_leaving",
-        "_local", "_numbers", "_released", "_size", "changed", "stepped",
+        "_local", "_numbers", "_postponed", "_released", "_size", "changed", "due", "may_postpone",
+        "stepped",
     )  # fmt: skip
 
     def __init__(self, boot: int, forsaken: dict[bytes, None]) -> None:
@@ -99,6 +109,8 @@ class CustodianOutbox(TaskOutbox):
         self._released = 0
         """How many held steps have been released."""
         self._leaving: list[Effect] = []
+        self._postponed: list[RowsChanged] = []
+        self.may_postpone, self.due = False, NEVER
 
     # A step.
 
@@ -125,7 +137,7 @@ class CustodianOutbox(TaskOutbox):
         """Change rows atomically. Without changes, confirm that this peer still leads."""
         number = self._commits[partition] = self._numbers[partition] = self.last(partition) + 1
         self._size += sum([len(key) + len(value or b"") for key, value in changes])
-        self._leaving.append(Emit(RowsChanged(partition, number, changes)))
+        self._postponed.append(RowsChanged(partition, number, changes))
 
     def ticket(self) -> int:
         """Return the ticket that identifies this step to `is_held`. The step must make a commit."""
@@ -152,7 +164,10 @@ class CustodianOutbox(TaskOutbox):
 
     def end_step(self, now: int) -> tuple[Effect, ...]:
         """Close the step, and return what may leave now."""
-        if not (self._held or self._leaving):
+        if self._postponed:
+            self._propose_unless_postponed(now)
+        self.may_postpone = False
+        if not (self._held or self._leaving or self._commits):
             self._local.clear()
             return self.take()
         leaving, self._leaving = self._leaving, []
@@ -173,6 +188,16 @@ class CustodianOutbox(TaskOutbox):
         self._effects.clear()
         self._local.clear()
         return tuple(leaving)
+
+    def _propose_unless_postponed(self, now: int) -> None:
+        if self.may_postpone:
+            is_urgent = not all(map(_acknowledges, filter(_waits, self._effects)))
+        else:
+            is_urgent = bool(self._commits) or any(map(_waits, self._effects))
+        self.due = min(self.due, now + POSTPONED_NS)
+        if is_urgent or self.due <= now:
+            self._leaving += map(Emit, self._postponed)
+            self._postponed, self.due = [], NEVER
 
     # The outcome of commits.
 
@@ -215,6 +240,8 @@ class CustodianOutbox(TaskOutbox):
         Returns:
             The tasks whose end reports were dropped.
         """
+        self._postponed = [each for each in self._postponed if each.partition != partition]
+        self.due = self.due if self._postponed else NEVER
         untold: list[str] = []
         is_affected = False
         for step in self._held:
@@ -257,6 +284,11 @@ def _waits(effect: Effect) -> bool:
         case Emit(event):
             return type(event) not in SIGNALS
     return False
+
+
+def _acknowledges(effect: Effect) -> bool:
+    is_answer = type(effect) is Send and type(effect.message) is messages.SubmitAnswer
+    return is_answer or (type(effect) is Emit and type(effect.event) is events.TasksAccepted)
 
 
 def _starts_attempts(effect: Effect) -> bool:
