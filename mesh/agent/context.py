@@ -585,10 +585,11 @@ class Context(Publishing):
 
     def begin_stream(self) -> Yielded:
         """Returns the stream to which a generator handler's parts are added. Internal."""
-        self._parts = Yielded(self._send_part)
+        self._parts = Yielded(self.send_part)
         return self._parts
 
-    def _send_part(self, number: int, value: msgspec.Raw) -> None:
+    def send_part(self, number: int, value: msgspec.Raw) -> None:
+        """Sends a value that a generator handler yielded to its stream's readers. Internal."""
         is_replay = self._journal is not None
         self._port.send(
             Part(task=self.task, attempt=self.attempt, number=number, value=value, replay=is_replay)

@@ -236,7 +236,7 @@ def _ends(skill: Skill, history: RunHistory, end: JobEnd | None) -> str:
     elif history.is_raised and history.error_kind != WorkflowChanged.__name__:
         recorded = f"raised {_error(history.error_kind, history.error_message)}"
     elif has_raised and history.state not in ("cancelled", "expired"):  # That may have come first.
-        recorded = "had not raised anything"
+        recorded = f"had not raised anything, and was {history.state}"
     else:
         return ""
     if end is None:
