@@ -1,0 +1,78 @@
+"""What the holder of an access token may do; see docs/protocols/tokens.md."""
+
+from typing import Any
+
+import msgspec
+
+from mesh.local.amounts import by_unit
+
+ANY = "*"
+
+
+class Grant(msgspec.Struct, frozen=True, kw_only=True):
+    """The permissions of one token. A pattern is an exact name, or a prefix followed by ``*``.
+
+    Attributes:
+        id: Identifies the token in listings and logs. It is not secret.
+        name: What the token is for. Many tokens can share a name.
+        principal: The owner of the token's runs, which is also charged for them. The default is
+            `name`.
+        person: Who the history says has acted. The default is `name`.
+        skills: The patterns of the skills that it may call.
+        topics: The patterns of the topics to which it may publish.
+        actors: The actors that it may address, as ``TYPE:KEY``, where both halves are patterns.
+            If there are none, it may address the key `principal`, and the keys that start with
+            ``PRINCIPAL/``.
+        roles: The roles whose questions it may answer.
+        budget: The principal's spending limits, as `mesh.local.amounts.budget_of` returns them.
+        budget_asks: Whether people are asked when the budget runs out.
+        rate: The limit on its requests, such as ``60/min``, or None.
+        expiry: When it stops working, in seconds since 1970.
+        read_only: Whether it may only read.
+        all_runs: Whether it sees and steers the runs of every principal.
+    """
+
+    id: str = ""
+    name: str
+    principal: str = ""
+    person: str = ""
+    skills: tuple[str, ...] = (ANY,)
+    topics: tuple[str, ...] = ()
+    actors: tuple[str, ...] = ()
+    roles: tuple[str, ...] = ()
+    budget: tuple[int, ...] | None = None
+    budget_asks: bool = False
+    rate: str | None = None
+    expiry: int = 0
+    read_only: bool = False
+    all_runs: bool = False
+
+    def __post_init__(self) -> None:
+        """Fill in the principal and the person from the name."""
+        for field in ("principal", "person"):
+            if not getattr(self, field):
+                msgspec.structs.force_setattr(self, field, self.name)
+
+    def may_call(self, skill: str) -> bool:
+        """Return whether the skill is one of the token's. Check `read_only` separately."""
+        return any(_matches(pattern, skill) for pattern in self.skills)
+
+    def may_publish(self, topic: str) -> bool:
+        """Return whether the topic is one of the token's. Check `read_only` separately."""
+        return any(_matches(pattern, topic) for pattern in self.topics)
+
+    def may_address(self, actor_type: str, key: str) -> bool:
+        """Return whether the actor is one of the token's. Check `read_only` separately."""
+        if not self.actors:
+            return key == self.principal or key.startswith(f"{self.principal}/")
+        halves = (pattern.partition(":") for pattern in self.actors)
+        return any(_matches(types, actor_type) and _matches(keys, key) for types, _, keys in halves)
+
+    def described(self) -> dict[str, Any]:
+        """Return the grant as JSON values, with the budget in the units that people write."""
+        budget = None if self.budget is None else by_unit(self.budget)
+        return {**msgspec.json.decode(msgspec.json.encode(self)), "budget": budget}
+
+
+def _matches(pattern: str, name: str) -> bool:
+    return name.startswith(pattern[:-1]) if pattern.endswith(ANY) else name == pattern
