@@ -33,10 +33,13 @@ if TYPE_CHECKING:
     from mesh.local.board_requests import Edits as Edits
     from mesh.local.errors import BatchRefused as BatchRefused
     from mesh.local.errors import BudgetExceeded as BudgetExceeded
+    from mesh.local.errors import Forbidden as Forbidden
     from mesh.local.errors import MeshError as MeshError
     from mesh.local.errors import NoPeer as NoPeer
+    from mesh.local.errors import RateLimited as RateLimited
     from mesh.local.errors import Refused as Refused
     from mesh.local.errors import TaskFailed as TaskFailed
+    from mesh.local.errors import Unauthorized as Unauthorized
     from mesh.local.escalating import Escalate as Escalate
     from mesh.local.options import Backoff as Backoff
     from mesh.local.resumed_streams import Rewind as Rewind
@@ -61,6 +64,7 @@ _HOMES = {
     "Context": "mesh.agent",
     "Edits": "mesh.local.board_requests",
     "Escalate": "mesh.local.escalating",
+    "Forbidden": "mesh.local.errors",
     "MeshError": "mesh.local.errors",
     "Missing": "mesh.agent",
     "Model": "mesh.models",
@@ -69,6 +73,7 @@ _HOMES = {
     "Offer": "mesh.agent",
     "OutcomeUnknown": "mesh.agent",
     "Partial": "mesh.agent",
+    "RateLimited": "mesh.local.errors",
     "Refused": "mesh.local.errors",
     "BudgetExceeded": "mesh.local.errors",
     "Restart": "mesh.local.streams",
@@ -80,6 +85,7 @@ _HOMES = {
     "StreamPart": "mesh.local.resumed_streams",
     "TaskFailed": "mesh.local.errors",
     "Unanswered": "mesh.agent",
+    "Unauthorized": "mesh.local.errors",
     "WorkflowChanged": "mesh.agent",
 }
 """The module that defines each public name."""

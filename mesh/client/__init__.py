@@ -7,7 +7,17 @@ from mesh.client.client import Client
 from mesh.client.outcome import Outcome
 from mesh.local.actors import ActorPage
 from mesh.local.deciding import Decision, Vote
-from mesh.local.errors import BatchRefused, ConnectionLost, MeshError, NoPeer, Refused, TaskFailed
+from mesh.local.errors import (
+    BatchRefused,
+    ConnectionLost,
+    Forbidden,
+    MeshError,
+    NoPeer,
+    RateLimited,
+    Refused,
+    TaskFailed,
+    Unauthorized,
+)
 from mesh.local.searching import TaskPage
 
 if TYPE_CHECKING:
@@ -32,12 +42,15 @@ __all__ = [
     "Client",
     "ConnectionLost",
     "Decision",
+    "Forbidden",
     "Handle",
     "MeshError",
     "NoPeer",
     "Outcome",
+    "RateLimited",
     "Refused",
     "TaskFailed",
     "TaskPage",
+    "Unauthorized",
     "Vote",
 ]

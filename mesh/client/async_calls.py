@@ -37,6 +37,7 @@ from mesh.local.errors import (
     NoPeer,
     Refused,
     TaskFailed,
+    Unauthorized,
     may_have_arrived,
     with_unknown_outcome,
 )
@@ -48,6 +49,7 @@ from mesh.local.escalating import (
     settled,
     task_of,
 )
+from mesh.local.grants import Grant
 from mesh.local.messages import Ask, Cancel, LocalMessage, Ping, SettledTask
 from mesh.local.options import Backoff, Options, SkillLike, skill_named, typed
 from mesh.local.replication import unheard
@@ -205,6 +207,18 @@ class AsyncCalls(AsyncTopicCalls):
         """The name of the peer that this client is connected to now."""
         welcome = self._transport.welcome
         return "" if welcome is None else welcome.name
+
+    @property
+    def grant(self) -> Grant | None:
+        """What this client's token allows, as its peer has confirmed; None without a token.
+
+        Raises:
+            Unauthorized: The peer has reported that the token has expired or was revoked.
+        """
+        if self._core.denial:
+            raise Unauthorized(self._core.denial)
+        welcome = self._transport.welcome
+        return None if welcome is None else welcome.grant
 
     @property
     def key_prefix(self) -> str:
@@ -1486,6 +1500,7 @@ class AsyncCalls(AsyncTopicCalls):
         awaited: bool = False,
     ) -> ClientTask:
         order = core.order(skill, self._options, collect=False, awaited=awaited)
+        order.is_single = True
         return core.entry(order, 0, encode_inputs(inputs), self._options.key)
 
     @property

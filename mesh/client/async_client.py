@@ -23,6 +23,7 @@ class AsyncClient(AsyncCalls):
     Args:
         dir: The mesh folder, as for `Client`.
         address: Local sockets to use instead of a folder, as for `Client`.
+        token: An access token. The peer then allows only what the token grants.
     """
 
     _patience = None  # coroutines have timeouts of their own
@@ -31,8 +32,10 @@ class AsyncClient(AsyncCalls):
         self,
         dir: PathLike | None = None,
         address: PathLike | Sequence[PathLike] | None = None,
+        *,
+        token: str | None = None,
     ) -> None:
-        self._core = ClientCore(os.urandom(8).hex())
+        self._core = ClientCore(os.urandom(8).hex(), token=token)
         self._transport = AsyncTransport(self._core, addresses_of(dir, address))
         self._options = Options()
 

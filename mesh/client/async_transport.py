@@ -25,7 +25,7 @@ from mesh.client.core import Awaited, ClientCore
 from mesh.client.homes import Addresses, Homes, Introduction, pause_of, summary, tries
 from mesh.local.codec import RECEIVE_BYTES, ProtocolError
 from mesh.local.connecting import AGAIN_S, is_connected, open_socket
-from mesh.local.errors import ConnectionLost, NoPeer, Refused
+from mesh.local.errors import ConnectionLost, NoPeer, Refused, Unauthorized
 from mesh.local.messages import Welcome
 
 PAUSE_MOST_S = 1.0
@@ -84,7 +84,7 @@ class AsyncTransport:
     def elsewhere(self) -> "AsyncTransport":
         """Another connection, for tasks that this one's home has no room for."""
         if self._elsewhere is None:
-            core = ClientCore(os.urandom(8).hex())
+            core = ClientCore(os.urandom(8).hex(), token=self._core.token)
             known = self._homes.beyond(self._home)
             self._elsewhere = AsyncTransport(core, self._addresses, known)
             self._elsewhere.begin()
@@ -313,8 +313,13 @@ class AsyncTransport:
                 await self._outgoing.wait()  # whoever wants something has it looked for at once
 
     async def _look(self) -> str | None:
+        if self._core.denial:
+            await anyio.sleep_forever()  # No peer would take the token.
         try:
             return await self._try_all()
+        except Unauthorized as error:
+            self._core.deny(error.message)
+            return str(error)
         except Refused as error:
             return str(error)  # perhaps the next look finds another peer there
 
@@ -341,7 +346,7 @@ class AsyncTransport:
         try:
             while not is_connected(sock, address, until):  # noqa: ASYNC110 - nobody rings for it
                 await anyio.sleep(AGAIN_S)
-            introduction = Introduction(sock)
+            introduction = Introduction(sock, self._core.token)
             while not introduction.is_over:
                 introduction.take(await _received(sock))
             self._homes.meet(address, introduction.welcome)

@@ -23,6 +23,7 @@ class Client(Calls):
             only running mesh.
         address: The local socket of a peer, or several sockets in order of preference. Use it
             instead of `dir`.
+        token: An access token. The peer then allows only what the token grants.
 
     Raises:
         NoPeer: No peer can be reached, or no mesh was found.
@@ -34,8 +35,10 @@ class Client(Calls):
         self,
         dir: PathLike | None = None,
         address: PathLike | Sequence[PathLike] | None = None,
+        *,
+        token: str | None = None,
     ) -> None:
-        self._core = ClientCore(os.urandom(8).hex())
+        self._core = ClientCore(os.urandom(8).hex(), token=token)
         self._transport = Transport(self._core, addresses_of(dir, address))
         self._options = Options()
         with while_waiting():

@@ -33,7 +33,7 @@ import msgspec
 from mesh.client.outcome import PresumedExpired
 from mesh.limits import DRAWN_MARK, NUMBER_MARK
 from mesh.local.codec import ProtocolError, encode_value, pack, withdrawal
-from mesh.local.errors import Refused
+from mesh.local.errors import RateLimited, Refused, Unauthorized, refusal_of
 from mesh.local.messages import (
     NIL,
     Accepted,
@@ -122,11 +122,12 @@ class Submission:
         is_awaited: whoever submits them awaits their ends: they need no second disk.
         may_detach: their caller gets handles, and may never wait for them.
         is_bulk: they are those of `submit_many`, which stops at the first refusal.
+        is_single: it is one call, which is refused instead of waiting for its token's rate.
     """
 
     __slots__ = (
         "bell", "busy", "busy_since", "collect", "deadline", "done", "is_awaited", "is_bulk",
-        "may_detach", "options", "read", "sent_at", "skill", "version",
+        "is_single", "may_detach", "options", "read", "sent_at", "skill", "version",
     )  # fmt: skip
 
     def __init__(
@@ -142,7 +143,7 @@ class Submission:
         self.is_awaited = is_awaited if options.awaited is None else options.awaited
         if options.budget or options.delay or options.at:
             self.is_awaited = False  # submitted anew it would spend, or wait, once more
-        self.may_detach = self.is_bulk = False
+        self.may_detach = self.is_bulk = self.is_single = False
         self.done: deque[ClientTask] = deque()
         self.bell: Bell | None = None
         self.busy: Refused | None = None
@@ -289,10 +290,16 @@ def ring(changed: Submission | ClientTask | Question) -> None:
 class ClientCore:
     """The state of one client."""
 
-    def __init__(self, run: str, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, run: str, clock: Callable[[], float] = time.monotonic, token: str | None = None
+    ) -> None:
         """Takes a random name for this run, which its idempotency keys begin with, and a clock."""
         self._run = run
         self.clock = clock
+        self.token = token
+        """The access token that each of its connections presents."""
+        self.denial = ""
+        """Why the token is no longer valid. Every request is then refused."""
         self._requests = itertools.count(1)
         self._numbers = itertools.count()
         self._live: dict[int, ClientTask] = {}
@@ -423,6 +430,7 @@ class ClientCore:
                 live[entry.number] = entry
             elif entry.order.collect:
                 entry.order.done.append(entry)
+        self._refuse_denied()
         self._submit_chunks([entry for entry in entries if entry.outcome is None])
 
     def adopt(self, entry: ClientTask) -> None:
@@ -455,6 +463,7 @@ class ClientCore:
         for entry in lost:
             self._live[entry.number] = entry
             entry.is_elsewhere = bool(entry.key)  # the parent process may have submitted it
+        self._refuse_denied()
         self._submit_alike(lost)
 
     def attach(self, entry: ClientTask) -> None:
@@ -466,6 +475,7 @@ class ClientCore:
                 self._live[each.number] = each
                 self._to_attach.append(each)
         neighbours.clear()
+        self._refuse_denied()
         self._send_attaches()
 
     def abandon(self, entries: Iterable[ClientTask], error: Refused) -> None:
@@ -482,11 +492,26 @@ class ClientCore:
             Refused: TooLarge.
         """
         self._send_question(question)
+        self._refuse_denied()
 
     def drop(self, question: Question) -> None:
         """Nobody waits for its answer any more: its peer is told, and it is not asked again."""
         if self._asked.pop(question.request, None) is not None and self._is_connected:
             self._send(withdrawal(next(self._requests), question.request))
+
+    def deny(self, reason: str) -> None:
+        """Ends every wait with `Unauthorized`. Tasks that were accepted keep running."""
+        self.denial = reason
+        for entry in list(self._live.values()):
+            may_exist = bool(entry.id) or entry.is_sent or entry.is_elsewhere
+            self._end(entry, Unauthorized(reason, outcome_unknown=may_exist))
+        asked, self._asked = self._asked, {}
+        for question in asked.values():
+            question.take(Unauthorized(reason, outcome_unknown=question.is_sent))
+
+    def _refuse_denied(self) -> None:
+        if self.denial:
+            self.deny(self.denial)
 
     def ping(self) -> None:
         """Asks whether the peer is alive; any message is an answer."""
@@ -558,7 +583,7 @@ class ClientCore:
                 busy = Refused(UNAVAILABLE, text, busy.index, busy.retry_after)
             why = "no peer had room for it" if busy.kind == BUSY else "no peer took it"
             text = f"{busy.message}; {why} in time"
-            self._fail(entry, Refused(busy.kind, text, busy.index, busy.retry_after))
+            self._fail(entry, refusal_of(busy.kind, text, busy.index, busy.retry_after))
         else:
             kind: type[SettledTask] = PresumedExpired
             if entry.id:
@@ -743,7 +768,7 @@ class ClientCore:
     def _refused(self, message: RefusedMessage) -> None:
         retry_ms = message.retry_after_ms
         retry_after = retry_ms / 1000 if retry_ms >= 0 else None
-        error = Refused(message.kind, message.message, message.index, retry_after)
+        error = refusal_of(message.kind, message.message, message.index, retry_after)
         entries = self._submitted.pop(message.request, None)
         if entries is not None:
             self._refused_entries(entries, message, error)
@@ -761,7 +786,9 @@ class ClientCore:
                 self._end(entry, error)
         elif message.request == CONNECTION:
             self.rejection = error
-            if message.kind == MALFORMED:
+            if isinstance(error, Unauthorized):
+                self.deny(error.message)
+            elif message.kind == MALFORMED:
                 self._hung_up += 1
                 if self._hung_up >= HUNG_UP_MOST:
                     self._give_up(error)
@@ -789,6 +816,8 @@ class ClientCore:
             self._turned_away = ([*before, *entries], error)
         elif message.kind == UNAVAILABLE and message.local_hint and _is_unbound(entries[0]):
             self._draw_anew(entries, message)
+        elif isinstance(error, RateLimited) and _is_first_try_of_call(entries[0]):
+            self._refuse_for_good(entries, error)
         elif error.retry_after is not None:
             self._delay(entries, error, error.retry_after)
         elif 0 <= message.index < len(entries) and entries[0].order.is_bulk:
@@ -1004,6 +1033,10 @@ class ClientCore:
 
     def _send(self, message: LocalMessage) -> None:
         self._outgoing.append(pack(message))
+
+
+def _is_first_try_of_call(entry: ClientTask) -> bool:
+    return entry.order.is_single and not entry.is_elsewhere
 
 
 def _is_unbound(entry: ClientTask) -> bool:

@@ -13,7 +13,7 @@ from pathlib import Path, PurePath
 from mesh.client.core import BUSY, DRAINING, ClientCore
 from mesh.local.codec import for_local, pack
 from mesh.local.discovery import find_folder, member_sockets
-from mesh.local.errors import PeerFull, PeerLeft, Refused, nobody_answers, why_not
+from mesh.local.errors import PeerFull, PeerLeft, Refused, nobody_answers, refusal_of, why_not
 from mesh.local.messages import Hello, LocalMessage, Ping, Pong, Welcome
 from mesh.local.messages import Refused as RefusedMessage
 
@@ -173,11 +173,12 @@ class Introduction:
         unpacker: what reads the connection, also afterwards.
     """
 
-    def __init__(self, sock: socket.socket) -> None:
+    def __init__(self, sock: socket.socket, token: str | None = None) -> None:
         """Says hello, and asks for a sign of life."""
         self.unpacker = for_local()
         self._heard: list[LocalMessage] = []
-        hello = Hello(role="client", name="python", pid=os.getpid())
+        self._has_token = token is not None
+        hello = Hello(role="client", name="python", pid=os.getpid(), token=token)
         with contextlib.suppress(ConnectionError):  # a full peer has said so, and gone
             sock.send(pack(hello) + pack(Ping(request=0)))
 
@@ -211,11 +212,17 @@ class Introduction:
             ProtocolError: it is no peer.
         """
         self._heard += self.unpacker.feed(data)
+        if self._has_token and (welcome := self.welcome) and welcome.grant is None:
+            raise Refused(
+                "OlderPeer",
+                f"{welcome.name} runs an older release that would ignore the token: restart it "
+                "with the current release",
+            )
         if data:
             return
         for message in self._heard:
             if isinstance(message, RefusedMessage):
                 if message.retry_after_ms >= 0:
                     raise PeerFull(message.message, message.retry_after_ms / 1000)
-                raise Refused(message.kind, message.message)
+                raise refusal_of(message.kind, message.message)
         raise ConnectionResetError("it closed the connection")

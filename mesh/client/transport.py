@@ -34,7 +34,7 @@ from mesh.client.homes import (
 )
 from mesh.local.codec import RECEIVE_BYTES, ProtocolError, Unpacker, for_local
 from mesh.local.connecting import connected
-from mesh.local.errors import ConnectionLost, MeshError, NoPeer
+from mesh.local.errors import ConnectionLost, MeshError, NoPeer, Unauthorized
 from mesh.local.messages import FromPeer, Welcome
 
 PING_S = 1.0
@@ -109,7 +109,9 @@ class Transport:
         if not self.is_entered:
             return self
         if self._beside is None:
-            beside = Transport(ClientCore(os.urandom(8).hex()), self._addresses)
+            beside = Transport(
+                ClientCore(os.urandom(8).hex(), token=self._core.token), self._addresses
+            )
             beside._homes.kept = self.home
             beside.connect()
             self._beside = beside
@@ -119,7 +121,7 @@ class Transport:
         """Another connection, for tasks that this one's home has no room for."""
         with self._lock:
             if self._elsewhere is None:
-                core = ClientCore(os.urandom(8).hex())
+                core = ClientCore(os.urandom(8).hex(), token=self._core.token)
                 self._elsewhere = Transport(core, self._addresses, self._homes.beyond(self.home))
             return self._elsewhere
 
@@ -356,7 +358,12 @@ class Transport:
     # Finding a home.
 
     def _look_for_home(self, begun: float, until: float | None) -> None:
-        problems = self._try_all(until)
+        try:
+            problems = self._try_all(until)
+        except Unauthorized as error:
+            with self._lock:
+                self._core.deny(error.message)
+            return
         if problems is None:
             return
         now = time.monotonic()
@@ -387,7 +394,7 @@ class Transport:
     def _try(self, address: str, until: float) -> None:
         sock = connected(address, until)
         try:
-            introduction = Introduction(sock)
+            introduction = Introduction(sock, self._core.token)
             while not introduction.is_over:
                 if not _is_ready(sock, select.POLLIN, until - time.monotonic()):
                     raise TimeoutError

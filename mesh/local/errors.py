@@ -109,6 +109,45 @@ class Refused(MeshError):
         self.outcome_unknown = outcome_unknown or kind in OUTCOME_UNKNOWN
 
 
+class _AccessRefused(Refused):
+    """A refusal because of the caller's token. Its kind is the name of its class."""
+
+    def __init__(
+        self,
+        message: str,
+        index: int = -1,
+        retry_after: float | None = None,
+        *,
+        outcome_unknown: bool = False,
+    ) -> None:
+        kind = type(self).__name__
+        super().__init__(kind, message, index, retry_after, outcome_unknown=outcome_unknown)
+
+
+class Unauthorized(_AccessRefused):
+    """The token is not valid, has expired or was revoked. Connect again with another one."""
+
+
+class Forbidden(_AccessRefused):
+    """The token is valid, but does not allow this request."""
+
+
+class RateLimited(_AccessRefused):
+    """The token's rate is used up. Try again after `retry_after` seconds."""
+
+
+_ACCESS_ERRORS = {each.__name__: each for each in (Unauthorized, Forbidden, RateLimited)}
+
+
+def refusal_of(
+    kind: str, message: str, index: int = -1, retry_after: float | None = None
+) -> Refused:
+    """Returns the error for a peer's refusal, in the class of its kind if that has one."""
+    if kind in _ACCESS_ERRORS:
+        return _ACCESS_ERRORS[kind](message, index, retry_after)
+    return Refused(kind, message, index, retry_after)
+
+
 class BatchRefused(Refused):
     """`Client.submit_many` has stopped, because an input was not accepted.
 
@@ -167,7 +206,9 @@ def may_have_arrived(refused: Refused, *, was_unconfirmed: bool) -> bool:
 def with_unknown_outcome(refused: Refused, message: str = "") -> Refused:
     """The same refusal, marked as one after which the request may have had its effect."""
     text = message or refused.message
-    return Refused(refused.kind, text, refused.index, refused.retry_after, outcome_unknown=True)
+    marked = refusal_of(refused.kind, text, refused.index, refused.retry_after)
+    marked.outcome_unknown = True
+    return marked
 
 
 class BudgetExceeded(Refused):

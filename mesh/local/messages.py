@@ -14,6 +14,7 @@ from typing import Annotated
 import msgspec
 
 from mesh.limits import AMOUNT_LIMIT, VALUE_LIMIT
+from mesh.local.grants import Grant
 from mesh.topic_format import TopicEvent
 
 PROTOCOL = 1
@@ -44,6 +45,8 @@ class Hello(LocalMessage, frozen=True, tag="hello"):
     protocol: int = PROTOCOL
     name: str = ""
     pid: int = 0
+    token: str | None = None
+    """An access token. The peer then restricts the connection to what the token grants."""
 
 
 class Welcome(LocalMessage, frozen=True, tag="welcome"):
@@ -63,6 +66,8 @@ class Welcome(LocalMessage, frozen=True, tag="welcome"):
     """It holds tasks to their `Terms`; a peer of an older release would not notice them."""
     hint: str = ""
     """What a client ends the keys that it draws with, after `DRAWN_MARK`; see `Submit`."""
+    grant: Grant | None = None
+    """What the token in `Hello` grants. An older peer ignores the token, and leaves this out."""
 
 
 class Refused(LocalMessage, frozen=True, tag="refused"):
