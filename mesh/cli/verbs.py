@@ -225,10 +225,11 @@ MESH = Group(
             "schedule": _SCHEDULE,
             "history": _HISTORY,
         },
-        "Human input and MCP": {
+        "Human input, MCP and HTTP": {
             "questions": Verb("questions:questions"),
             "answer": Verb("questions:answer", takes_numbers=True),
             "mcp": Verb("mcp:mcp"),
+            "gateway": Verb("gateway:gateway"),
         },
         "Decisions": {
             "decide": Verb("decisions:decide"),

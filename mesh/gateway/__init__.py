@@ -1,0 +1,1 @@
+"""The HTTP gateway (an extra). It keeps no state, and leaves all permissions to the peers."""

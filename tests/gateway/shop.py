@@ -1,0 +1,67 @@
+"""The agent behind the gateway's tests."""
+
+import secrets
+from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
+
+from mesh import Agent, Context
+
+agent = Agent("shop")
+cart = agent.actor("cart", key="customer")
+
+
+@dataclass
+class Price:
+    cents: int
+
+
+@dataclass
+class Item:
+    name: str
+    price: Price
+    extras: list["Item"] = field(default_factory=list)
+
+
+@agent.skill
+async def add(a: int, b: int) -> int:
+    """Adds two numbers."""
+    return a + b
+
+
+@agent.skill
+async def total(item: Item) -> Price:
+    return Price(item.price.cents + sum(extra.price.cents for extra in item.extras))
+
+
+@agent.skill
+async def charge(cents: int = 1) -> str:
+    """Returns a receipt that is different each time that it runs."""
+    return secrets.token_hex(8)
+
+
+@agent.workflow(retries=0)
+async def decline(ctx: Context, why: str = "no funds") -> None:
+    raise ValueError(why)
+
+
+@agent.workflow
+async def hold(ctx: Context) -> str:
+    return await ctx.receive("go", type=str)
+
+
+@agent.workflow
+async def approve(ctx: Context) -> str:
+    return await ctx.ask("Refund?", options=["yes", "no"])
+
+
+@agent.workflow
+async def recite(ctx: Context, words: list[str]) -> AsyncIterator[str]:
+    """Yields the words. In place of a question mark, it waits for a message and yields that."""
+    for word in words:
+        yield await ctx.receive("go", type=str) if word == "?" else word
+
+
+@cart.handler
+async def put_in(ctx: Context, customer: str, name: str) -> list[str]:
+    await ctx.memory.append("items", name)
+    return await ctx.memory.tail("items", 100)
