@@ -300,6 +300,8 @@ class StepView(msgspec.Struct, frozen=True):
     """Who answered a question: see `records.KeptStep`."""
     is_withdrawn: bool = False
     """The workflow stopped waiting for it, and does not see how it ended."""
+    question: str = ""
+    """The id of its question, while that is open."""
 
 
 class ScheduleView(msgspec.Struct, frozen=True):

@@ -21,9 +21,11 @@ from protocols.tasks.events import (
 from protocols.tasks.lifecycle.lists import Lists
 from protocols.tasks.lifecycle.redrive_plan import has_undo_left
 from protocols.tasks.messages import (
+    ASK,
     CALL,
     INPUT_LIMIT,
     NIL,
+    OPEN,
     UNDO,
     TasksTold,
     TasksWanted,
@@ -38,6 +40,7 @@ from protocols.tasks.placement.breakers import CLOSED, FAULTS_LEAST, OPEN, Break
 from protocols.tasks.placement.exclusive import waits_for
 from protocols.tasks.replication.index import PagedOut
 from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.state.questions import question_id
 from protocols.tasks.state.schedule import current_schedule, is_schedule, state_of
 from protocols.tasks.state.selection import actor_of
 from protocols.tasks.state.steps import size_of
@@ -263,6 +266,7 @@ def _steps_of(task: Task) -> tuple[StepView, ...]:
             step.place, step.kind, step.label, step.state, step.begun_wall_ns, step.ended_wall_ns,
             step.due_wall_ns, size_of(step), step.child, step.attempts, step.error_kind, step.by,
             step.is_withdrawn,
+            question_id(task, step) if (step.kind, step.state) == (ASK, OPEN) else "",
         )
         for step in reversed(newest)
     )  # fmt: skip
