@@ -3,14 +3,17 @@
 import os
 from collections.abc import Sequence
 from types import TracebackType
-from typing import Self
+from typing import TYPE_CHECKING, Self
 
 from mesh.client.async_calls import AsyncCalls
 from mesh.client.async_calls import AsyncHandle as AsyncHandle
 from mesh.client.async_transport import AsyncTransport
 from mesh.client.core import ClientCore
-from mesh.client.homes import PathLike, addresses_of
-from mesh.local.options import Options
+from mesh.client.homes import PathLike
+from mesh.client.routes import route_of
+
+if TYPE_CHECKING:
+    from ssl import SSLContext
 
 
 class AsyncClient(AsyncCalls):
@@ -24,6 +27,8 @@ class AsyncClient(AsyncCalls):
         dir: The mesh folder, as for `Client`.
         address: Local sockets to use instead of a folder, as for `Client`.
         token: An access token. The peer then allows only what the token grants.
+        url: Gateways to use instead of a folder, as for `Client`.
+        tls: The certificates to trust, as for `Client`.
     """
 
     _patience = None  # coroutines have timeouts of their own
@@ -34,10 +39,12 @@ class AsyncClient(AsyncCalls):
         address: PathLike | Sequence[PathLike] | None = None,
         *,
         token: str | None = None,
+        url: str | Sequence[str] | None = None,
+        tls: "PathLike | SSLContext | None" = None,
     ) -> None:
+        addresses, homes, self._options = route_of(dir, address, url, token, tls)
         self._core = ClientCore(os.urandom(8).hex(), token=token)
-        self._transport = AsyncTransport(self._core, addresses_of(dir, address))
-        self._options = Options()
+        self._transport = AsyncTransport(self._core, addresses, homes)
 
     async def __aenter__(self) -> Self:
         return await self.connect()

@@ -22,7 +22,7 @@ import anyio.lowlevel
 from mesh.client import forks, homes
 from mesh.client import transport as limits
 from mesh.client.core import Awaited, ClientCore
-from mesh.client.homes import Addresses, Homes, Introduction, pause_of, summary, tries
+from mesh.client.homes import Addresses, Homes, Introduction, pause_of
 from mesh.local.codec import RECEIVE_BYTES, ProtocolError
 from mesh.local.connecting import AGAIN_S, is_connected, open_socket
 from mesh.local.errors import ConnectionLost, NoPeer, Refused, Unauthorized
@@ -102,7 +102,7 @@ class AsyncTransport:
             raise RuntimeError(OPEN_ALREADY if is_here else ELSEWHERE)
         self._loop = _running_loop()
         try:
-            until = time.monotonic() + limits.FAIL_OVER_S
+            until = time.monotonic() + limits.FAIL_OVER_S * self._homes.slowness
             while (problems := await self._try_all()) is not None:
                 if not self._full_s or time.monotonic() >= until:
                     raise NoPeer(problems)
@@ -187,7 +187,7 @@ class AsyncTransport:
             if latest is not None and now >= latest:
                 return False
             if self._sock is None:
-                hopeless = max(begun, self._lost_at) + limits.FAIL_OVER_S
+                hopeless = max(begun, self._lost_at) + limits.FAIL_OVER_S * self._homes.slowness
                 if now >= hopeless:
                     raise NoPeer(self._problems)
                 latest = hopeless if latest is None else min(latest, hopeless)
@@ -284,7 +284,7 @@ class AsyncTransport:
                 continue
             now = time.monotonic()
             self._core.resubmit(now)
-            if self._pinged and now - self._pinged >= homes.SILENCE_S:
+            if self._pinged and now - self._pinged >= homes.SILENCE_S * self._homes.slowness:
                 return
             if not self._pinged and now - self._heard >= limits.PING_S:
                 self._core.ping()
@@ -307,7 +307,7 @@ class AsyncTransport:
             if time.monotonic() - self._lost_at >= limits.FAIL_OVER_S:
                 pause = min(2 * pause, PAUSE_MOST_S)
             self._homes.left = ""
-            await anyio.sleep(max(limits.PAUSE_S, self._full_s))
+            await anyio.sleep(max(limits.PAUSE_S * self._homes.slowness, self._full_s))
             self._outgoing = anyio.Event()
             with anyio.move_on_after(pause - limits.PAUSE_S):
                 await self._outgoing.wait()  # whoever wants something has it looked for at once
@@ -327,10 +327,10 @@ class AsyncTransport:
         """Connects to the first address that answers; otherwise says what is wrong with each."""
         problems: dict[str, Exception] = {}
         try:
-            addresses = self._homes.in_order(self._addresses())
+            addresses = self._addresses()
         except NoPeer as error:
             return str(error)
-        for address, patience in tries(addresses, problems):
+        for address, patience in self._homes.tries(addresses, problems):
             try:
                 with anyio.fail_after(patience):
                     await self._try(address, time.monotonic() + 0.9 * patience)
@@ -339,14 +339,15 @@ class AsyncTransport:
             else:
                 return None
         self._full_s = pause_of(problems)
-        return summary(problems)
+        return self._homes.summary(problems)
 
     async def _try(self, address: str, until: float) -> None:
-        sock = open_socket()
+        is_remote = self._homes.is_remote
+        sock = self._homes.tunnel(address) or open_socket()
         try:
-            while not is_connected(sock, address, until):  # noqa: ASYNC110 - nobody rings for it
+            while not (is_remote or is_connected(sock, address, until)):  # noqa: ASYNC110 - nobody rings for it
                 await anyio.sleep(AGAIN_S)
-            introduction = Introduction(sock, self._core.token)
+            introduction = Introduction(sock, self._core.token, is_remote=is_remote)
             while not introduction.is_over:
                 introduction.take(await _received(sock))
             self._homes.meet(address, introduction.welcome)

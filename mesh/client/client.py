@@ -3,14 +3,17 @@
 import os
 from collections.abc import Sequence
 from types import TracebackType
-from typing import Self
+from typing import TYPE_CHECKING, Self
 
 from mesh.client.calls import Calls
 from mesh.client.core import ClientCore
-from mesh.client.homes import PathLike, addresses_of
+from mesh.client.homes import PathLike
+from mesh.client.routes import route_of
 from mesh.client.transport import Transport
-from mesh.local.options import Options
 from mesh.local.slots import while_waiting
+
+if TYPE_CHECKING:
+    from ssl import SSLContext
 
 
 class Client(Calls):
@@ -24,9 +27,13 @@ class Client(Calls):
         address: The local socket of a peer, or several sockets in order of preference. Use it
             instead of `dir`.
         token: An access token. The peer then allows only what the token grants.
+        url: The URL of a gateway, or several to fail over between. Use it instead of `dir` on a
+            host that runs no peer. It needs a `token`, and the extra ``remote``.
+        tls: A file of CA certificates to trust instead of the system's, or an `ssl.SSLContext`.
 
     Raises:
         NoPeer: No peer can be reached, or no mesh was found.
+        ValueError: `url` or `tls` is not valid.
     """
 
     _patience = 30.0
@@ -37,10 +44,12 @@ class Client(Calls):
         address: PathLike | Sequence[PathLike] | None = None,
         *,
         token: str | None = None,
+        url: str | Sequence[str] | None = None,
+        tls: "PathLike | SSLContext | None" = None,
     ) -> None:
+        addresses, homes, self._options = route_of(dir, address, url, token, tls)
         self._core = ClientCore(os.urandom(8).hex(), token=token)
-        self._transport = Transport(self._core, addresses_of(dir, address))
-        self._options = Options()
+        self._transport = Transport(self._core, addresses, homes)
         with while_waiting():
             self._transport.connect()
 

@@ -52,6 +52,10 @@ class Homes:
         kept: the one whose connection was given up for another reason; it is tried first.
     """
 
+    is_remote = False
+    slowness = 1
+    """The factor by which pauses and timeouts are longer than on a local socket."""
+
     def __init__(self, number: int = 1, full: str = "") -> None:
         """Those of the so many-th connection of a client, for what a `full` peer did not take."""
         self.left = ""
@@ -67,6 +71,12 @@ class Homes:
         """Whether their client may have no further connection."""
         return self._number >= CONNECTIONS_LIMIT
 
+    def beside(self, home: str) -> "Homes":
+        """Returns those of another connection to the same peer."""
+        other = Homes()
+        other.kept = home
+        return other
+
     def beyond(self, full: str) -> "Homes":
         """Those of another connection, for what a full peer does not take."""
         return Homes(self._number + 1, full)
@@ -79,6 +89,20 @@ class Homes:
             return address in self._gone, is_unfit, address == self.left, address != self.kept
 
         return sorted(addresses, key=rank)
+
+    def tries(
+        self, addresses: Sequence[str], problems: Mapping[str, Exception]
+    ) -> Iterator[tuple[str, float]]:
+        """Yields each address to try with its timeout, while the caller adds to `problems`."""
+        return tries(self.in_order(addresses), problems)
+
+    def tunnel(self, address: str) -> socket.socket | None:
+        """Starts to connect to a gateway. Returns None if the address is a local socket."""
+        return None
+
+    def summary(self, problems: Mapping[str, Exception]) -> str:
+        """Returns why none of the addresses could be used."""
+        return summary(problems)
 
     def meet(self, home: str, welcome: Welcome | None) -> None:
         """A peer has shown to be alive.
@@ -173,11 +197,15 @@ class Introduction:
         unpacker: what reads the connection, also afterwards.
     """
 
-    def __init__(self, sock: socket.socket, token: str | None = None) -> None:
-        """Says hello, and asks for a sign of life."""
+    def __init__(
+        self, sock: socket.socket, token: str | None = None, *, is_remote: bool = False
+    ) -> None:
+        """Says hello, and asks for a sign of life, unless a gateway does both for the client."""
         self.unpacker = for_local()
         self._heard: list[LocalMessage] = []
         self._has_token = token is not None
+        if is_remote:
+            return
         hello = Hello(role="client", name="python", pid=os.getpid(), token=token)
         with contextlib.suppress(ConnectionError):  # a full peer has said so, and gone
             sock.send(pack(hello) + pack(Ping(request=0)))

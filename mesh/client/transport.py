@@ -21,17 +21,11 @@ import time
 from collections import deque
 from collections.abc import Callable
 from functools import partial
+from typing import NamedTuple
 
 from mesh.client import forks, homes
 from mesh.client.core import ClientCore
-from mesh.client.homes import (
-    Addresses,
-    Homes,
-    Introduction,
-    pause_of,
-    summary,
-    tries,
-)
+from mesh.client.homes import Addresses, Homes, Introduction, pause_of
 from mesh.local.codec import RECEIVE_BYTES, ProtocolError, Unpacker, for_local
 from mesh.local.connecting import connected
 from mesh.local.errors import ConnectionLost, MeshError, NoPeer, Unauthorized
@@ -42,6 +36,14 @@ FAIL_OVER_S = 10.0
 """How long all peers may be unreachable before a wait gives up."""
 PAUSE_S = 0.1
 SHORTEST_WAIT_S = 0.001
+
+
+class _Attempt(NamedTuple):
+    """A connection whose peer has until the monotonic time `latest` to show that it is alive."""
+
+    sock: socket.socket
+    introduction: Introduction
+    latest: float
 
 
 class Transport:
@@ -57,6 +59,8 @@ class Transport:
         core.is_alone = self._homes.are_last
         self._begin()
         self._closed = False
+        self._unfinished: _Attempt | None = None
+        """An attempt that the next wait resumes. Short waits would otherwise never connect."""
         self._full_s = 0.0
         """When a full peer wants to be asked again, seconds; 0 where none is."""
         self.home = ""
@@ -81,6 +85,7 @@ class Transport:
         """This process is a child: the connection is its parent's."""
         sock = self._sock
         self._begin()
+        self._abandon_attempt()
         if sock is not None:
             sock.close()  # this copy alone: a shutdown would be the parent's, too
         self._core.forked(os.urandom(8).hex())
@@ -109,10 +114,8 @@ class Transport:
         if not self.is_entered:
             return self
         if self._beside is None:
-            beside = Transport(
-                ClientCore(os.urandom(8).hex(), token=self._core.token), self._addresses
-            )
-            beside._homes.kept = self.home
+            core = ClientCore(os.urandom(8).hex(), token=self._core.token)
+            beside = Transport(core, self._addresses, self._homes.beside(self.home))
             beside.connect()
             self._beside = beside
         return self._beside.usable()
@@ -132,8 +135,9 @@ class Transport:
             NoPeer: none answers.
             Refused: a peer does not want this client.
         """
-        until, full = time.monotonic() + FAIL_OVER_S, ""
+        until, full = time.monotonic() + FAIL_OVER_S * self._homes.slowness, ""
         while (problems := self._try_all(until)) is not None:
+            self._abandon_attempt()
             full = problems if self._full_s else full
             if time.monotonic() >= until:  # The last try may have had no time for an answer.
                 raise NoPeer(full or problems)
@@ -153,6 +157,7 @@ class Transport:
             return
         with self._lock:
             self._drop()
+            self._abandon_attempt()
 
     # An interruption must never leave a mark behind that stops everything else. Python looks
     # for signals at calls and jumps only, so a plain assignment and the `try` that undoes it
@@ -254,12 +259,13 @@ class Transport:
 
     def _serve(self, until: float | None) -> None:
         """Says what is to be said, and hears what comes next."""
+        silence_s = homes.SILENCE_S * self._homes.slowness
         with self._lock:
             sock = self._sock
             self._change(self._speak)
             if sock is None or sock is not self._sock:
                 return
-            silent_at = self._pinged + homes.SILENCE_S if self._pinged else self._heard + PING_S
+            silent_at = self._pinged + silence_s if self._pinged else self._heard + PING_S
             wake = min(t for t in (until, self._core.due(), silent_at) if t is not None)
             events = select.POLLIN | (select.POLLOUT if self._unsent else 0)
         is_ready = _is_ready(sock, events, wake - time.monotonic())
@@ -268,7 +274,7 @@ class Transport:
                 return  # another thread has lost or closed it meanwhile
             if is_ready:
                 self._change(self._listen)
-            elif self._pinged and time.monotonic() - self._pinged >= homes.SILENCE_S:
+            elif self._pinged and time.monotonic() - self._pinged >= silence_s:
                 self._lose()
 
     # The lock is held.
@@ -367,36 +373,52 @@ class Transport:
         if problems is None:
             return
         now = time.monotonic()
-        if now - max(begun, self._lost_at) >= FAIL_OVER_S:
+        if now - max(begun, self._lost_at) >= FAIL_OVER_S * self._homes.slowness:
             raise NoPeer(problems)
         self._homes.left = ""
-        pause = max(PAUSE_S, self._full_s)
+        pause = max(PAUSE_S * self._homes.slowness, self._full_s)
         time.sleep(pause if until is None else max(0.0, min(pause, until - now)))
 
     def _try_all(self, until: float | None) -> str | None:
         """Connects to the first address that answers; otherwise says what is wrong with each."""
         problems: dict[str, Exception] = {}
         try:
-            addresses = self._homes.in_order(self._addresses())
+            addresses = self._addresses()
         except NoPeer as error:
             return str(error)
-        for address, patience in tries(addresses, problems):
+        for address, patience in self._homes.tries(addresses, problems):
             latest = time.monotonic() + patience
             try:
-                self._try(address, latest if until is None else min(latest, until))
+                self._try(address, latest, latest if until is None else until)
             except (OSError, ProtocolError) as error:
                 problems[address] = error
+                if self._unfinished is not None:
+                    break
             else:
                 return None
         self._full_s = pause_of(problems)
-        return summary(problems)
+        return self._homes.summary(problems)
 
-    def _try(self, address: str, until: float) -> None:
-        sock = connected(address, until)
+    def _abandon_attempt(self) -> None:
+        attempt, self._unfinished = self._unfinished, None
+        if attempt is not None:
+            attempt.sock.close()
+
+    def _try(self, address: str, latest: float, until: float) -> None:
+        """Connects. The peer has time until `latest`, and the caller until `until`."""
+        attempt, self._unfinished = self._unfinished, None
+        is_remote = self._homes.is_remote
+        if attempt is None:
+            sock = self._homes.tunnel(address) or connected(address, min(latest, until))
+        else:
+            sock, introduction, latest = attempt
         try:
-            introduction = Introduction(sock, self._core.token)
+            if attempt is None:
+                introduction = Introduction(sock, self._core.token, is_remote=is_remote)
             while not introduction.is_over:
-                if not _is_ready(sock, select.POLLIN, until - time.monotonic()):
+                if not _is_ready(sock, select.POLLIN, min(latest, until) - time.monotonic()):
+                    if is_remote and until < latest and not self._closed:
+                        self._unfinished = _Attempt(sock, introduction, latest)
                     raise TimeoutError
                 introduction.take(sock.recv(RECEIVE_BYTES))
             with self._lock:
@@ -409,7 +431,7 @@ class Transport:
                 self._change(partial(self._core.connected, introduction.peer, introduction.hint))
                 self._change(self._send)
         except BaseException:
-            if self._sock is not sock:
+            if self._sock is not sock and self._unfinished is None:
                 sock.close()
             raise
 
