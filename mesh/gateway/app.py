@@ -13,6 +13,7 @@ from starlette.types import ASGIApp
 from mesh.gateway.health import Health
 from mesh.gateway.problems import json_response, problem
 from mesh.gateway.state import Gateway
+from mesh.gateway.tunnel import tunnel_routes
 
 EXPOSED_HEADERS = ("Location", "Preference-Applied", "Retry-After", "WWW-Authenticate")
 
@@ -21,6 +22,7 @@ def application(gateway: Gateway) -> ASGIApp:
     """Returns the application that serves all routes of a gateway."""
     routes: list[BaseRoute] = [
         Route("/health", Health().answer),
+        *tunnel_routes(),
     ]
     app = Starlette(routes=routes, exception_handlers={HTTPException: _no_route, 500: _crashed})
     app.router.redirect_slashes = False

@@ -12,6 +12,8 @@ import uvicorn
 from mesh.gateway import limits
 from mesh.gateway.app import application
 from mesh.gateway.state import Gateway
+from mesh.gateway.websocket_guard import GuardedWebSocket
+from mesh.local.tunnel import PIECE_LIMIT
 
 
 class Server(uvicorn.Server):
@@ -38,8 +40,8 @@ class Server(uvicorn.Server):
             application(gateway),
             http="httptools",
             loop="uvloop",
-            ws="websockets-sansio",
-            ws_max_size=64 * 1024,
+            ws=GuardedWebSocket,
+            ws_max_size=PIECE_LIMIT,
             ws_per_message_deflate=False,
             lifespan="off",
             log_config=None,
