@@ -215,6 +215,11 @@ class World:
         keyring = self._keyrings(self.entropy(32), self.root)
         return SimulatedPeer(self, name, keyring, self.admit(keyring.peer, roles), host)
 
+    @property
+    def issuer(self) -> Keyring:
+        """The key that signs credentials and access tokens, which here is the root's own."""
+        return self._root
+
     def admit(self, peer: bytes, roles: tuple[str, ...] = (), lasts_s: int = YEAR_S) -> bytes:
         """The root signs a credential that is good from the beginning on."""
         begin = (EPOCH_WALL_NS - 2 * SKEW_MOST_NS) // SECOND_NS

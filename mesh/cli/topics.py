@@ -51,7 +51,10 @@ def publish(
 ) -> None:
     """Append an event to a topic, and print its id once it is stored."""
     data = parse_inputs(fields or [])
-    with _client(folder) as client, say_if_slow("waiting for the leader of the topic's partition"):
+    with (
+        client_of(folder) as client,
+        say_if_slow("waiting for the leader of the topic's partition"),
+    ):
         told = client.options(patience=patience or 20).publish(topic, data, key=key, id=event_id)
     _print(told, told["id"], as_json)
 
@@ -65,7 +68,7 @@ def ls(
 
     If a partition did not answer, the exit status is 4.
     """
-    with _client(folder) as client:
+    with client_of(folder) as client:
         rows = client.topics(topic)
     if topic and not rows and not rows.unanswered:
         fail_refused("UnknownTopic", f"there is no topic {topic!r}; `mesh topics` lists them")
@@ -112,7 +115,7 @@ def retain(
     from mesh.cli import stories
     from mesh.web.wording import exact_duration
 
-    with _client(folder) as client:
+    with client_of(folder) as client:
         told = client.set_retention(topic, age=age, size=size)
     duration = exact_duration(round(told["retention_seconds"] * 1000))
     kept = f"{duration}, up to {stories.size(told['retention_bytes'])}"
@@ -126,7 +129,7 @@ def rm(
     as_json: JsonOption = False,
 ) -> None:
     """Remove a subscription that no running agent declares, and forget how far it had got."""
-    with _client(folder) as client:
+    with client_of(folder) as client:
         told = client.unsubscribe(topic, name)
     _print(told, f"removed {name} from {topic}; its lag was {told['lag']}", as_json)
 
@@ -147,7 +150,8 @@ def await_subscriptions(peer: "PeerEntry") -> bool:
 
 
 @contextmanager
-def _client(folder: Path | None) -> Iterator["Client"]:
+def client_of(folder: Path | None) -> Iterator["Client"]:
+    """Connect to the mesh, and report a `ValueError` as a mistake in the command line."""
     from mesh.client import Client
 
     with Client(dir=folder) as client:

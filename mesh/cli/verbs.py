@@ -80,6 +80,15 @@ _TOPICS = _group(
     {"ls": Verb("topics:ls"), "retain": Verb("topics:retain"), "rm": Verb("topics:rm")},
     default="ls",
 )
+_TOKEN = _group(
+    "Manage the access tokens with which callers use a gateway, the web UI or MCP.",
+    {
+        "create": Verb("tokens:create"),
+        "ls": Verb("tokens:ls"),
+        "revoke": Verb("tokens:revoke"),
+        "resume": Verb("tokens:resume"),
+    },
+)
 _HISTORY = _group(
     "Archive ended runs as Parquet files, and query live and archived runs in SQL.",
     {
@@ -200,6 +209,7 @@ MESH = Group(
             "renew": Verb("credentials:renew"),
             "issuer": _ISSUER,
             "root": _ROOT,
+            "token": _TOKEN,
         },
         "Work": {
             "call": Verb("work:call"),

@@ -1513,6 +1513,11 @@ class AsyncCalls(AsyncTopicCalls):
         """The content-addressed store for values of up to 64 MiB, which any peer can read."""
         return local.AsyncBlobs(self._ask_board)
 
+    @property
+    def tokens(self) -> "local.AsyncTokens":
+        """The access tokens, with which others may use a part of the mesh."""
+        return local.AsyncTokens(self._ask_board)
+
     async def _ask_board(self, asked: "BoardAsked") -> Any:
         ask = Ask(request=0, verb=asked.verb, arguments=encode_arguments(asked.arguments))
         answer = await self._request_patiently(ask, BUSY_S, is_repeatable=asked.is_repeatable)

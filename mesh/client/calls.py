@@ -1499,6 +1499,11 @@ class Calls(TopicCalls):
         """The content-addressed store for values of up to 64 MiB, which any peer can read."""
         return local.Blobs(self._ask_board)
 
+    @property
+    def tokens(self) -> "local.Tokens":
+        """The access tokens, with which others may use a part of the mesh."""
+        return local.Tokens(self._ask_board)
+
     def _ask_board(self, asked: "BoardAsked") -> Any:
         ask = Ask(request=0, verb=asked.verb, arguments=encode_arguments(asked.arguments))
         answer = self._request_patiently(ask, BUSY_S, is_repeatable=asked.is_repeatable)

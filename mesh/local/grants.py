@@ -1,15 +1,29 @@
 """What the holder of an access token may do; see docs/protocols/tokens.md."""
 
+import re
 from typing import Any
 
 import msgspec
 
-from mesh.local.amounts import by_unit
+from mesh.limits import AMOUNT_LIMIT, UNITS
+from mesh.local.amounts import REQUESTS, by_unit, rate_of
 
 ANY = "*"
+TOKEN_PREFIX = "mesh_token_"  # noqa: S105
+TOKEN_LIMIT = 4096
+"""The characters of a token, which has to fit into an HTTP header."""
+NAME_LIMIT, PATTERN_LIMIT = 128, 512
+DEFAULT_LIFETIME, LIFETIME_LIMIT_S = "30d", 3650 * 86_400
+_PATTERN = (r"[^*]*\*?", "a name, or a prefix followed by *")
+_FORMS = {
+    "skills": _PATTERN,
+    "topics": _PATTERN,
+    "actors": (r"(?!:)[^*:]*\*?:(?=.)[^*]*\*?", "TYPE:KEY, where each half may end in *"),
+    "roles": (r"[a-z0-9][a-z0-9._-]{0,63}", "up to 64 lower-case letters, digits, ., _ or -"),
+}
 
 
-class Grant(msgspec.Struct, frozen=True, kw_only=True):
+class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The permissions of one token. A pattern is an exact name, or a prefix followed by ``*``.
 
     Attributes:
@@ -53,6 +67,25 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True):
             if not getattr(self, field):
                 msgspec.structs.force_setattr(self, field, self.name)
 
+    def check(self) -> None:
+        """Raise `ValueError` unless a token can have this grant."""
+        for field in ("name", "principal", "person"):
+            _check_text(field, getattr(self, field), NAME_LIMIT)
+        if "/" in self.principal or ANY in self.principal:
+            raise ValueError(
+                "a token's principal, which is its name by default, must not contain / or *"
+            )
+        for field, (form, advice) in _FORMS.items():
+            for pattern in getattr(self, field):
+                _check_text(field, pattern, PATTERN_LIMIT)
+                if not re.fullmatch(form, pattern):
+                    raise ValueError(f"{pattern!r} is not valid in a token's {field}: use {advice}")
+        if self.rate is not None and rate_of(self.rate).unit != REQUESTS:
+            raise ValueError("a token's rate counts requests; use a budget to limit model tokens")
+        limits = (0,) * len(UNITS) if self.budget is None else self.budget
+        if len(limits) != len(UNITS) or not all(0 <= each <= AMOUNT_LIMIT for each in limits):
+            raise ValueError(f"a token's budget needs an amount for each of {', '.join(UNITS)}")
+
     def may_call(self, skill: str) -> bool:
         """Return whether the skill is one of the token's. Check `read_only` separately."""
         return any(_matches(pattern, skill) for pattern in self.skills)
@@ -72,6 +105,22 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True):
         """Return the grant as JSON values, with the budget in the units that people write."""
         budget = None if self.budget is None else by_unit(self.budget)
         return {**msgspec.json.decode(msgspec.json.encode(self)), "budget": budget}
+
+
+class NewToken(msgspec.Struct, frozen=True):
+    """A token that has just been created: its secret text, and what it permits."""
+
+    token: str
+    grant: Grant
+
+    def __repr__(self) -> str:
+        """Leave out the secret, so that it does not end up in a log."""
+        return f"NewToken(token=<hidden>, grant={self.grant!r})"
+
+
+def _check_text(field: str, text: object, limit: int) -> None:
+    if not (isinstance(text, str) and text.isprintable() and 0 < len(text) <= limit):
+        raise ValueError(f"a token's {field} must be text of 1 to {limit} printable characters")
 
 
 def _matches(pattern: str, name: str) -> bool:

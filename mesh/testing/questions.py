@@ -4,7 +4,7 @@ This covers the blackboard, its strongly consistent part, ballots, blobs, SQL an
 Each reply is sent once what it waits for has happened in virtual time.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextvars import copy_context
 from functools import partial
 from typing import Any
@@ -13,6 +13,7 @@ import msgspec
 
 from mesh.local.codec import WITHDRAW, encode_value
 from mesh.local.messages import Answer, LocalMessage, Refused
+from mesh.runtime.access.tokens import TokenHost, TokenService
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.actors import ActorService
 from mesh.runtime.local_server.ballots import BallotService
@@ -25,11 +26,13 @@ from mesh.runtime.local_server.registers import RegisterService
 from mesh.runtime.local_server.runs import RunService
 from mesh.runtime.local_server.topics import TopicService
 from mesh.runtime.local_server.views import Views
+from mesh.runtime.membership.token_admin import TokenAdmin
 from mesh.testing.blobs import VirtualBlobs
 from mesh.testing.coroutines import ENDED, DrivenCoroutine
 from mesh.testing.queries import EventFiles, VirtualQueries
 from mesh.testing.virtual_replays import VirtualReplays
 from mesh.testing.waits import After, VirtualWaits
+from protocols.credentials import decode_chain
 from protocols.errors import Refused as RefusedCommand
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.messages import OPEN
@@ -65,10 +68,18 @@ class VirtualQuestions:
         self._after = after
         waits = VirtualWaits(world, after)
         leaders = LeaderClient(core, driver, waits)
+        self.tokens = TokenService(
+            TokenHost(
+                core.trust, peer.keyring, leaders, peer.clock, world.entropy, waits.sleep,
+                lambda work: after(0, lambda: self.run(work(), _raise_error)),
+            )
+        )  # fmt: skip
+        signer = (world.issuer, decode_chain(peer.credential)[0].issuer)
         self._people = QuestionService(driver, views, lambda: peer.credential, waits)
         self._verbs: dict[str, Callable[[Any], Any]] = {
             **{verb: partial(_by_tester, answer) for verb, answer in self._people.verbs().items()},
             **TopicService(core, leaders).verbs(),
+            **TokenAdmin(self.tokens, lambda: signer).verbs(),
             **ActorService(leaders).verbs(),
             WITHDRAW: lambda _: {"withdrawn": False},
         }
@@ -141,19 +152,29 @@ class VirtualQuestions:
             answer = self._verbs[verb](arguments)
             return await answer if hasattr(answer, "__await__") else answer
 
+        self.run(ask(), lambda ended: link.send(_reply(request, ended)))
+
+    def run(self, work: Coroutine[Any, Any, Any], then: Callable[[DrivenCoroutine], None]) -> None:
+        """Runs a service's coroutine in virtual time, and calls `then` when it has ended."""
+
         def step(coroutine: DrivenCoroutine) -> None:
             trap = coroutine.step()
             if trap is ENDED:
-                link.send(_reply(request, coroutine))
+                then(coroutine)
             else:
                 coroutine.waits_for = trap
                 trap.join(coroutine)
 
         step(
             DrivenCoroutine(
-                ask(), copy_context(), lambda coroutine: self._after(0, lambda: step(coroutine))
+                work, copy_context(), lambda coroutine: self._after(0, lambda: step(coroutine))
             )
         )
+
+
+def _raise_error(ended: DrivenCoroutine) -> None:
+    if ended.error is not None:
+        raise ended.error
 
 
 def _by_tester(answer: Callable[[Any, str], Any], arguments: Any) -> Any:

@@ -88,6 +88,7 @@ from protocols.tasks.state.task import (
 )
 from protocols.tasks.state.timers import CLAIM, RETRY, Timers
 from protocols.tasks.state.waiting import awaits
+from protocols.tasks.tokens.expiry import TokenExpiry
 from protocols.tasks.topics.deliveries import Deliveries
 from protocols.tasks.topics.led_topics import LedTopics
 from protocols.tasks.topics.retention import Retention
@@ -128,6 +129,7 @@ class Custodian:
     ) -> None:
         """`may_submit` says whether tasks are accepted from a handler, or from a client ("")."""
         self.peer = me = keyring.peer
+        self.keyring, self.trust = keyring, trust
         self._parameters = parameters
         self._catalogue = catalogue
         self.outbox = self._outbox = outbox
@@ -201,6 +203,7 @@ class Custodian:
         self.topics = LedTopics(catalogue, leaders, partitions)
         self.deliveries = Deliveries(catalogue, leaders, self)
         self.retention = Retention(self)
+        self.token_expiry = TokenExpiry(partitions, self.outbox)
         self.budgets = Budgets(
             store, gate, registers, self.settlements, self.attempts, self.submissions,
             self.actor_calls,
@@ -361,6 +364,7 @@ class Custodian:
         self.cleaning.wake(now)
         self.deliveries.wake(mono)
         self.retention.wake(now)
+        self.token_expiry.wake(now)
 
     def _run_task_timers(self, now: Now) -> None:
         mono = now.monotonic_ns
@@ -494,7 +498,7 @@ class Custodian:
             self.promotion.deadline(), self.register_rows.due, self.channels.due,
             self.mailboxes.deadline(), self.cleaning.deadline(),
             self._outbox.due,
-            self.deliveries.deadline(), self.retention.due,
+            self.deliveries.deadline(), self.retention.due, self.token_expiry.due,
             0 if self.gate.touched or self.settlements.ready else self.gatekeeper.due,
         )  # fmt: skip
         return min(least, self._direct.deadline(), self.pager.deadline(), self.indexer.deadline())

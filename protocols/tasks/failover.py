@@ -175,6 +175,7 @@ class Failover:
         custodian.cleaning.leadership_started(partition.actors, now)
         custodian.topics.load(partition)
         custodian.retention.review(number, now)
+        custodian.token_expiry.watch(number, now)
         custodian.deliveries.hosts_changed()
         custodian.register_rows.leadership_started(number, now.monotonic_ns)
 

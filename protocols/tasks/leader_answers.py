@@ -24,6 +24,7 @@ from protocols.tasks.messages import NOT_HERE, PENDING, LeaderAnswer, LeaderRequ
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.tables import UNREADABLE
 from protocols.tasks.requests.leader_requests import BODY_BYTES
+from protocols.tasks.tokens import requests as tokens
 from protocols.tasks.topics import requests as topics
 from protocols.wire import TEXT_LIMIT, encode
 
@@ -32,6 +33,11 @@ HANDLERS: dict[type[msgspec.Struct], Handler] = {
     administration.ListActors: administration.list_actors,
     administration.ShowActor: administration.show_actor,
     administration.DeleteActor: administration.delete_actor,
+    tokens.RegisterToken: tokens.register,
+    tokens.RevokeTokens: tokens.change,
+    tokens.ResumeTokens: tokens.change,
+    tokens.CheckTokens: tokens.check,
+    tokens.ListTokens: tokens.list_tokens,
     topics.Publish: topics.publish,
     topics.ListTopics: topics.list_topics,
     topics.SetRetention: topics.set_retention,

@@ -21,6 +21,7 @@ SOURCES = (
     "mesh/local/async_board.py",
     "mesh/local/async_exports.py",
     "mesh/local/async_strong.py",
+    "mesh/local/async_tokens.py",
 )
 RULES = [
     (re.compile(pattern), by)

@@ -1,0 +1,1 @@
+"""Access tokens, and what a peer lets their holders do."""

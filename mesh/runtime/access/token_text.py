@@ -1,0 +1,65 @@
+"""The text of an access token: its proof and its secret. No error quotes it."""
+
+import base64
+import hashlib
+import hmac
+from typing import NamedTuple
+
+import msgspec
+
+from mesh.local.grants import TOKEN_LIMIT, TOKEN_PREFIX, Grant
+from protocols.identity import Keyring
+from protocols.tasks.replication.tables import UNREADABLE
+from protocols.tasks.tokens.proofs import INVALID, Token, unauthorized, verify_proof
+from protocols.trust import Trust
+
+SECRET_BYTES = 32
+
+
+class Bearer(NamedTuple):
+    """What remains of a verified text once its secret has been checked."""
+
+    token: Token
+    grant: Grant
+    proof: bytes
+
+
+def hash_of(secret: bytes) -> bytes:
+    """Return what a token's description holds in place of its secret."""
+    return hashlib.sha256(secret).digest()
+
+
+def text_of(proof: bytes, secret: bytes) -> str:
+    """Return the text of a token."""
+    return TOKEN_PREFIX + base64.urlsafe_b64encode(proof + secret).decode().rstrip("=")
+
+
+def grant_of(token: Token) -> Grant | None:
+    """Return a token's grant, or None if it has anything that this release cannot enforce."""
+    try:
+        grant = msgspec.msgpack.decode(token.description.grant, type=Grant)
+        grant.check()
+    except (*UNREADABLE, ValueError):
+        return None
+    return msgspec.structs.replace(grant, id=token.id)
+
+
+def verify_text(text: str, trust: Trust, keyring: Keyring) -> Bearer:
+    """Verify that a text is a token of this mesh, which may have ended.
+
+    Raises:
+        Refused: Unauthorized.
+    """
+    if len(text) > TOKEN_LIMIT:
+        raise unauthorized(INVALID)
+    try:
+        data = base64.urlsafe_b64decode(text.removeprefix(TOKEN_PREFIX) + "==")
+    except ValueError:
+        raise unauthorized(INVALID) from None
+    proof, secret = data[:-SECRET_BYTES], data[-SECRET_BYTES:]
+    token = verify_proof(proof, trust, keyring)
+    has_secret = hmac.compare_digest(hash_of(secret), token.description.secret_hash)
+    # A token has one spelling, because a gateway counts connections and streams by the text.
+    if not has_secret or text_of(proof, secret) != text or (grant := grant_of(token)) is None:
+        raise unauthorized(INVALID)
+    return Bearer(token, grant, proof)

@@ -1,0 +1,1 @@
+"""The registry of access tokens; see docs/protocols/tokens.md."""

@@ -1,0 +1,183 @@
+"""The requests about access tokens that a partition's leader answers.
+
+    unknown --RegisterToken--> active <--ResumeTokens-- suspended
+                               active --a recovery----> suspended
+                  active or suspended --RevokeTokens--> revoked
+
+Each write names its tokens by id, and nothing leads out of ``revoked``. So a request that arrives
+late or twice can neither bring a token back nor end a newer one of the same name.
+"""
+
+from typing import TYPE_CHECKING, Annotated
+
+import msgspec
+
+from protocols.credentials import CLOCK_TOLERANCE_S
+from protocols.errors import Refused
+from protocols.identity import SIGNATURE_BYTES
+from protocols.machine import SECOND_NS, Now
+from protocols.tasks.replication.partition import Partition
+from protocols.tasks.replication.tables import end_of
+from protocols.tasks.tokens.proofs import ProofField, unauthorized, verify_proof
+from protocols.tasks.tokens.rows import (
+    DESCRIPTIONS,
+    STATUSES,
+    UNKNOWN,
+    Status,
+    TokenId,
+    partition_of_token,
+    status_of,
+)
+from protocols.wire import NameField, encode
+
+if TYPE_CHECKING:
+    from protocols.tasks.custodian import Custodian
+
+BATCH_TOKENS = 200
+"""The most tokens in one request or answer. So many descriptions fit one page of rows."""
+REPORTS_REMEMBERED, REPORT_ID_BYTES = 16, 8
+TIME_LIMIT_NS = 2**63 - 1
+
+Nanoseconds = Annotated[int, msgspec.Meta(ge=0, le=TIME_LIMIT_NS)]
+TokenIds = Annotated[tuple[TokenId, ...], msgspec.Meta(max_length=BATCH_TOKENS)]
+
+
+class RegisterToken(msgspec.Struct, frozen=True, array_like=True, tag="tokens.register"):
+    """Record a new token, which is answered with `Standings`."""
+
+    proof: ProofField
+
+
+class RevokeTokens(msgspec.Struct, frozen=True, array_like=True, tag="tokens.revoke"):
+    """End tokens for good, which is answered with `Standings`."""
+
+    tokens: TokenIds
+
+
+class ResumeTokens(msgspec.Struct, frozen=True, array_like=True, tag="tokens.resume"):
+    """Accept tokens again that a recovery has suspended, which is answered with `Standings`."""
+
+    tokens: TokenIds
+
+
+class Usage(msgspec.Struct, frozen=True, array_like=True):
+    """Some requests that one peer has accepted from a token with a rate.
+
+    Attributes:
+        since_ns: The wall-clock time of the first of them.
+        cost_ns: How long the rate takes to allow so many.
+    """
+
+    report: Annotated[bytes, msgspec.Meta(max_length=REPORT_ID_BYTES)]
+    since_ns: Nanoseconds
+    cost_ns: Nanoseconds
+
+
+class CheckTokens(msgspec.Struct, frozen=True, array_like=True, tag="tokens.check"):
+    """Ask about tokens and report their usage, which is answered with `Standings`."""
+
+    tokens: Annotated[dict[TokenId, Usage | None], msgspec.Meta(max_length=BATCH_TOKENS)]
+
+
+class ListTokens(msgspec.Struct, frozen=True, array_like=True, tag="tokens.list"):
+    """Ask for a `TokenPage` of the ids that start with `prefix`, and come after `after`."""
+
+    prefix: NameField = ""
+    after: NameField = ""
+
+
+class Standing(msgspec.Struct, frozen=True, array_like=True):
+    """The state of a token, and how long it takes until its whole allowance is available."""
+
+    state: NameField
+    refill_ns: Nanoseconds = 0
+
+
+class Standings(msgspec.Struct, frozen=True, array_like=True):
+    """How each token of a request stands after it."""
+
+    tokens: dict[str, Standing]
+
+
+class TokenPage(msgspec.Struct, frozen=True, array_like=True):
+    """The id, state and description of some tokens. If there are `BATCH_TOKENS`, more may exist."""
+
+    tokens: list[tuple[TokenId, NameField, bytes]]
+
+
+def register(
+    custodian: "Custodian", partition: Partition, request: RegisterToken, now: Now
+) -> Standings:
+    """Record a token that an issuer has signed, unless it is known or has ended."""
+    token = verify_proof(request.proof, custodian.trust, custodian.keyring)
+    if partition_of_token(token.id, custodian.leaders.count) != partition.number:
+        raise Refused("InvalidInput", "the token belongs to another partition")
+    if reason := token.why_ended(custodian.trust, now.wall_ns - CLOCK_TOLERANCE_S * SECOND_NS):
+        raise unauthorized(reason)
+    if status_of(partition.rows, token.id) is None:
+        custodian.leaders.require_space((partition.number,))
+        _save(partition, token.id, Status(partition.generation))
+        partition.rows.changes[DESCRIPTIONS + token.id.encode()] = request.proof[:-SIGNATURE_BYTES]
+        custodian.token_expiry.add(partition.number, token.id, token.claims.expiry, now)
+    return Standings({token.id: Standing(_state_of(partition, token.id))})
+
+
+def change(
+    custodian: "Custodian", partition: Partition, request: RevokeTokens | ResumeTokens, now: Now
+) -> Standings:
+    """Revoke or resume those of the tokens that are known and not revoked."""
+    for token in request.tokens:
+        status = status_of(partition.rows, token)
+        if status is not None and not status.is_revoked:
+            status.is_revoked = isinstance(request, RevokeTokens)
+            status.generation = partition.generation
+            _save(partition, token, status)
+    return Standings({token: Standing(_state_of(partition, token)) for token in request.tokens})
+
+
+def check(
+    custodian: "Custodian", partition: Partition, request: CheckTokens, now: Now
+) -> Standings:
+    """Add up the usage of tokens, and say how they stand."""
+    standings = dict.fromkeys(request.tokens, Standing(UNKNOWN))
+    for token, usage in request.tokens.items():
+        if (status := status_of(partition.rows, token)) is not None:
+            if _charge(status, usage, now.wall_ns):
+                _save(partition, token, status)
+            refill_ns = max(0, status.refilled_ns - now.wall_ns)
+            standings[token] = Standing(status.state_in(partition.generation), refill_ns)
+    return Standings(standings)
+
+
+def list_tokens(
+    custodian: "Custodian", partition: Partition, request: ListTokens, now: Now
+) -> TokenPage:
+    """Return a page of tokens, in the order of their ids."""
+    prefix = DESCRIPTIONS + request.prefix.encode()
+    start = max(prefix, DESCRIPTIONS + request.after.encode() + b"\0")
+    rows = partition.rows.scan(start, end_of(prefix), BATCH_TOKENS)
+    found = {key.removeprefix(DESCRIPTIONS).decode(): value for key, value in rows}
+    return TokenPage([(token, _state_of(partition, token), found[token]) for token in found])
+
+
+def _charge(status: Status, usage: Usage | None, wall_ns: int) -> bool:
+    """Count usage by the generic cell rate algorithm, and return whether the status has changed."""
+    # A clock that is set back, or a new leader's that is behind, must not lock the token out.
+    set_back_ns = max(0, status.charged_ns - wall_ns)
+    status.refilled_ns -= set_back_ns
+    status.charged_ns = wall_ns
+    if usage is None or usage.report in status.reports:
+        return set_back_ns > 0
+    start_ns = max(status.refilled_ns, min(usage.since_ns, wall_ns))
+    status.refilled_ns = min(start_ns + usage.cost_ns, TIME_LIMIT_NS)
+    status.reports = (*status.reports, usage.report)[-REPORTS_REMEMBERED:]
+    return True
+
+
+def _state_of(partition: Partition, token: str) -> str:
+    status = status_of(partition.rows, token)
+    return UNKNOWN if status is None else status.state_in(partition.generation)
+
+
+def _save(partition: Partition, token: str, status: Status) -> None:
+    partition.rows.changes[STATUSES + token.encode()] = encode(status)
