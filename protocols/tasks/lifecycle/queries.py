@@ -25,7 +25,6 @@ from protocols.tasks.messages import (
     CALL,
     INPUT_LIMIT,
     NIL,
-    OPEN,
     UNDO,
     TasksTold,
     TasksWanted,
@@ -266,7 +265,7 @@ def _steps_of(task: Task) -> tuple[StepView, ...]:
             step.place, step.kind, step.label, step.state, step.begun_wall_ns, step.ended_wall_ns,
             step.due_wall_ns, size_of(step), step.child, step.attempts, step.error_kind, step.by,
             step.is_withdrawn,
-            question_id(task, step) if (step.kind, step.state) == (ASK, OPEN) else "",
+            question_id(task, step) if step.kind == ASK and step.place in task.steps.open else "",
         )
         for step in reversed(newest)
     )  # fmt: skip
