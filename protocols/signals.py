@@ -43,6 +43,8 @@ class MemberUp(msgspec.Struct, frozen=True, tag="gossip.member-up"):
     boot: int
     skills: tuple[SkillAdvert, ...]
     labels: tuple[str, ...] = ()
+    hosting_limit: tuple[str, ...] = ()
+    """What its credential lets it host, if that is limited. `skills` has no other names."""
 
 
 def host_of(door: str) -> str:

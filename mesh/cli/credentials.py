@@ -7,6 +7,13 @@ from typing import Annotated, Any
 import typer
 
 from mesh.cli.electors import name_anew, take_off
+from mesh.cli.hosting import (
+    ActorTypesOption,
+    SkillsOption,
+    SubscriptionsOption,
+    limit_words,
+    requested_limit,
+)
 from mesh.cli.local_peers import (
     ASK_S,
     ID_SHOWN,
@@ -167,6 +174,9 @@ def renew(
     ] = None,
     roles: RoleOption = None,
     no_replicas: NoReplicasOption = False,
+    skills: SkillsOption = None,
+    actor_types: ActorTypesOption = None,
+    subscriptions: SubscriptionsOption = None,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -174,21 +184,26 @@ def renew(
 
     With --role, the peers also get that role, signed with the issuer's key in this folder. With
     --no-replicas, which needs that key too, their replicas are first moved to other peers.
+    --skills does the same, and sets or replaces their hosting limit.
     """
     from protocols.credentials import ROLE_NO_REPLICAS
 
-    roles = roles_to_grant(roles, no_replicas)
+    limit = requested_limit(skills, actor_types, subscriptions)
+    roles = roles_to_grant(roles, no_replicas or bool(limit))
+    wanted = {"roles": roles} | ({"hosting_limit": limit} if limit else {})
     if ROLE_NO_REPLICAS in roles and not peers:
         raise typer.BadParameter("name each PEER that is to lose the right to hold replicas")
     folder = open_folder(at)
     entries = [folder.peer(name) for name in peers] if peers else running_peers(folder)
     for entry in entries:
-        told = ask_peer(entry, "renew", {"roles": roles} if roles else None, RENEW_S)
+        told = ask_peer(entry, "renew", wanted if roles else None, RENEW_S)
         row = {"name": entry.name, **told}
         if as_json:
             print_json(row)
         else:
             has = ", ".join(told["roles"])
+            if told.get("hosting_limit"):
+                has += f"; {limit_words(told['hosting_limit'])}"
             print(f"{entry.name}: until {day(told['ends'])}, by {told['by'][:ID_SHOWN]}…, {has}")
 
 
@@ -210,6 +225,13 @@ def add_issuer(
     folder = open_folder(at)
     entry, _ = some_peer(folder)
     found = id_of(entry, peer)
+    status = ask_peer(entry, "status", None)
+    if any(row["id"] == found and row.get("hosting_limit") for row in (status, *status["members"])):
+        fail(
+            f"{peer} has a hosting limit, and as an issuer it could sign itself a credential "
+            "without one: appoint another peer",
+            FAILED,
+        )
     statement, ends = authorities.root(folder, root_key).naming(peer_of_text(found))
     ask_peer(entry, "proclaim", {"statement": statement})
     if as_json:

@@ -10,6 +10,13 @@ from typing import Annotated, Any
 
 import typer
 
+from mesh.cli.hosting import (
+    ActorTypesOption,
+    SkillsOption,
+    SubscriptionsOption,
+    limit_words,
+    requested_limit,
+)
 from mesh.cli.inputs import STDIN, text_from_stdin
 from mesh.cli.local_peers import ask_peer, open_folder, some_peer
 from mesh.cli.options import (
@@ -107,6 +114,9 @@ def invite(
     ] = None,
     roles: RoleOption = None,
     no_replicas: NoReplicasOption = False,
+    skills: SkillsOption = None,
+    actor_types: ActorTypesOption = None,
+    subscriptions: SubscriptionsOption = None,
     peer: Annotated[
         str | None,
         typer.Option("--peer", metavar="NAME", help="The local peer that issues the invitation."),
@@ -132,8 +142,11 @@ def invite(
     mesh = peer_of_text(folder.read().mesh)
     secret = os.urandom(SECRET_BYTES)  # drawn here: the peer learns the public half only
     key = invitation_keyring(secret, mesh).peer.hex()
-    roles = roles_to_grant(roles, no_replicas)
-    wanted = {"key": key, "valid_s": valid_s, "roles": roles}
+    limit = requested_limit(skills, actor_types, subscriptions)
+    roles = roles_to_grant(roles, no_replicas or bool(limit))
+    wanted = {"key": key, "valid_s": valid_s, "roles": roles} | (
+        {"hosting_limit": limit} if limit else {}
+    )
     told = _ask_to_invite(folder, entry, wanted)
     addresses = _addresses([*(doors or []), *told["doors"]], "--door")
     if len(addresses) > DOORS_LIMIT:
@@ -156,10 +169,13 @@ def invite(
                 "not_after": told["not_after"],
                 "peer": entry.name,
                 "may_hold_replicas": ROLE_NO_REPLICAS not in roles,
+                "hosting_limit": limit or None,
             }
         )
         return
     newcomer = "one newcomer" + (" that may not hold replicas" if ROLE_NO_REPLICAS in roles else "")
+    if limit:
+        newcomer += f" and {limit_words(limit)}"
     say(f"valid for {valid}, for {newcomer}; on its host:  mesh join TOKEN")
     print(text)
 
@@ -206,7 +222,7 @@ def join(
     settling = Settling(path, read.mesh, peer)
 
     async def ask() -> Joined:
-        return await ask_to_join(read, settling.keys, peer)
+        return await ask_to_join(read, settling.keys, peer, hosting_limit=settling.hosting_limit)
 
     try:
         joined = trio.run(ask)
@@ -243,6 +259,8 @@ def _tell_joined(folder: Any, path: Path, peer: str, is_readmitted: bool, as_jso
     done = "readmitted to" if is_readmitted else "joined"
     print(f"{done} the mesh {mesh.name!r}, {mesh.mesh}" if mesh.name else f"{done} {mesh.mesh}")
     print(f"in {folder.path}, as the peer {peer!r}")
+    if limit := folder.peer_folder(peer).hosting_limit():
+        print(f"it {limit_words(limit)}")
     if not runs:
         print(f"next:  mesh serve{dir_words(path)}")
 
@@ -357,8 +375,8 @@ def _inviting_peer(folder: Any, name: str | None) -> Any:
     if name is not None:
         return folder.peer(name)
     runs = running(folder)
-    for entry in folder.peers():
-        if entry.name in runs:
+    for entry in sorted(folder.peers(), key=lambda it: folder.peer_folder(it.name).hosting_limit()):
+        if entry.name in runs:  # Peers with a hosting limit come last, because they refuse.
             return entry
     place = shlex.quote(str(folder.path))
     fail(

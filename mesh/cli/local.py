@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
+from mesh.cli.hosting import forbidden_lines, limit_words
 from mesh.cli.local_peers import open_folder
 from mesh.cli.metrics import serve_beside
 from mesh.cli.options import (
@@ -213,6 +214,9 @@ def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> N
     for name in statuses if convergence.converged else ():
         if not await_subscriptions(folder.peer(name)):
             break
+    for status in statuses.values():
+        for line in forbidden_lines(status):
+            say(line)
     summary = converging.summary(folder, convergence, seconds)
     if as_json:
         print_json(summary)
@@ -408,6 +412,8 @@ def _row(folder: Any, entry: Any, pid: int | None) -> dict[str, Any]:
         "standing": None,
         "credential_ends": None,
         "may_hold_replicas": folder.peer_folder(entry.name).may_hold_replicas(),
+        "hosting_limit": folder.peer_folder(entry.name).hosting_limit() or None,
+        "forbidden_skills": {},
     }
 
 
@@ -422,6 +428,10 @@ def _print_peers(rows: list[dict[str, Any]]) -> None:
             print(f"{row['name']}: labels {' '.join(row['labels'])}")
         if row["may_hold_replicas"] is False:
             print(f"{row['name']}: may not hold replicas")
+        if row["hosting_limit"]:
+            print(f"{row['name']}: {limit_words(row['hosting_limit'])}")
+        for line in forbidden_lines(row):
+            print(line)
         if row["standing"] and row["standing"]["state"] in STANDINGS:
             print(f"{row['name']}: {STANDINGS[row['standing']['state']]}")
         ends = row["credential_ends"]

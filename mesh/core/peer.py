@@ -50,6 +50,7 @@ from mesh.core.routing import (
     RECORD_KINDS,
     ROUTED,
     TASKS,
+    VOTING,
     Routed,
     route,
 )
@@ -65,6 +66,7 @@ from protocols.machine import NEVER, Instant, Now
 from protocols.partitions.store import Store
 from protocols.signals import CredentialRenewed, MemberDown, MemberForgotten, MemberUp, SkillAdvert
 from protocols.tasks.commands import HostSkills, StopStartingJobs
+from protocols.voting.disclosure import WITH_INPUT, may_disclose
 from protocols.wire import decode_frame, tag_of
 
 STEP_LIMIT = 100_000
@@ -462,6 +464,8 @@ class PeerCore:
                 if effect.to == self.peer:
                     message = effect.message
                     self._queue.append((MACHINE_OF[type(message)], True, message))
+                elif name == VOTING and self._is_withheld(effect):
+                    continue
                 elif effect.ahead:
                     self._gate.add_ahead(name, effect)
                 else:
@@ -478,6 +482,10 @@ class PeerCore:
                 self._gate.persist(name, effect)
             else:
                 add(name, effect, type(effect) is Broadcast and effect.prompt)
+
+    def _is_withheld(self, send: Send) -> bool:
+        limit, message = self.gossip.hosting_limit(send.to), send.message
+        return isinstance(message, WITH_INPUT) and not may_disclose(message, send.to, limit)
 
     def _enqueue(self, routed: Iterable[Routed]) -> None:
         for name, command in routed:

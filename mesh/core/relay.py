@@ -204,14 +204,18 @@ class Relay:
         probe = PathProbe(self._stamp(now))
         self._send(peer, encode(probe))
         first = detour.relay or detour.candidate
-        relays = [first] if first else []
+        relays = [first] if self._may_relay(first) else []
         if detour.needs_relay(now):
             unfit = {peer, *relays, *filter(self.relay_for, self._detours)}
-            others = [each for each in self._gossip.alive() if each not in unfit]
+            others = [p for p in self._gossip.alive() if p not in unfit and self._may_relay(p)]
             relays += self._rng.sample(others, min(CANDIDATES - len(relays), len(others)))
         envelope = envelope_for(self._keyring, peer, probe)
         for relay in relays:
             self._send(relay, envelope)
+
+    def _may_relay(self, peer: bytes) -> bool:
+        """A relay reads what it carries, so it must be known to have no hosting limit."""
+        return self._gossip.hosting_limit(peer) == ()
 
     def _answered_directly(self, peer: bytes, answer: PathAnswer, now: Instant) -> None:
         detour = self._detours.get(peer)

@@ -22,7 +22,8 @@ MODULES: tuple[ModuleType, ...] = (
 )  # fmt: skip
 OWN = (
     "agent.bid-failed", "agent.bid-refused", "agent.bid-restored", "agent.kept", "agent.log",
-    "agent.replaced", "agent.sick", "agent.well", "core.blamed", "credential.not-renewed",
+    "agent.replaced", "agent.sick", "agent.skill-forbidden",
+    "agent.well", "core.blamed", "credential.not-renewed",
     "credential.renewed", "journal.set-aside", "log.gap", "log.lost", "question.not-told",
     "recording.resumed", "recording.stopped",
 )  # fmt: skip

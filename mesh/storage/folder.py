@@ -56,6 +56,7 @@ from mesh.storage.files import (
 from mesh.storage.lock import PID_FILE
 from protocols.credentials import ROLE_NO_REPLICAS, decode_chain
 from protocols.errors import ConfigurationError, Malformed
+from protocols.hosting import HostingLimit, limit_of
 
 ACTIVITY_FILE = "activity.jsonl"
 PEERS = "peers"
@@ -95,6 +96,13 @@ class PeerFolder:
             return ROLE_NO_REPLICAS not in decode_chain(self.credential.read_bytes())[2].roles
         except (OSError, Malformed):
             return True  # The peer says what is wrong with it when it starts.
+
+    def hosting_limit(self) -> HostingLimit:
+        """Return the hosting limit of the peer's credential. An unreadable one has none."""
+        try:
+            return limit_of(self.credential.read_bytes())
+        except OSError:
+            return ()
 
     def running_pid(self) -> int | None:
         """The process that runs the peer, paused or not; 0 where it has not said yet."""

@@ -26,6 +26,7 @@ class Settling:
     Attributes:
         keys: its keys, made where they will live.
         is_readmitted: the folder has this peer, and it only lacks a good credential.
+        hosting_limit: that of the credential that it had, if any.
     """
 
     def __init__(self, path: Path, mesh: bytes, peer_name: str) -> None:
@@ -47,6 +48,7 @@ class Settling:
         place = self._folder.peer_folder(peer_name)
         self.is_readmitted = False
         self._refuse_strangers()
+        self.hosting_limit = place.hosting_limit() if self.is_readmitted else ()
         self._had_keys = place.key.exists()
         make_private_folder(self._folder.path)
         make_private_folder(self._folder.path / PEERS)

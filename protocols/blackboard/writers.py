@@ -30,6 +30,7 @@ from protocols.credentials import (
     decode_chain,
 )
 from protocols.errors import Malformed
+from protocols.hosting import plain_roles
 from protocols.identity import Keyring
 from protocols.machine import SECOND_NS
 from protocols.outbox import Outbox
@@ -145,9 +146,9 @@ class Writers:
         roles = self.roles_of(writer)
         if writer in self.known:
             is_longer = _ends_s(encoded) > self._ends_s[writer]
-            if not is_longer and set(peer.roles) <= set(roles):
+            if not is_longer and set(plain_roles(peer.roles)) <= set(roles):
                 return
-            if len(_joined(roles, peer.roles)) > ROLES_LIMIT:
+            if len(_joined(roles, plain_roles(peer.roles))) > ROLES_LIMIT:
                 return
         elif len(self.known) >= WRITERS_LIMIT:
             return
@@ -197,7 +198,7 @@ class Writers:
         told: tuple[str, ...] = ()
         for each in sorted((*self.known.get(writer, ()), encoded), key=_extent, reverse=True):
             _, _, said = decode_chain(each)
-            if not kept or not set(said.roles) <= set(told):
+            if not kept or not set(plain_roles(said.roles)) <= set(told):
                 kept.append(each)
                 told = _joined(told, said.roles)
         self.known[writer] = tuple(kept)
@@ -207,7 +208,7 @@ class Writers:
     def _count(self, encoded: bytes) -> None:
         _, _, peer = decode_chain(encoded)
         writer = peer.subject
-        self._roles[writer] = _joined(self.roles_of(writer), peer.roles)
+        self._roles[writer] = _joined(self.roles_of(writer), plain_roles(peer.roles))
         self._ends_s[writer] = max(_ends_s(encoded), self._ends_s.get(writer, 0))
 
     def _verify(

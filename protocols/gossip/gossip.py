@@ -90,6 +90,7 @@ from protocols.gossip.records import (
     StatementKept,
 )
 from protocols.gossip.statements import Statements
+from protocols.hosting import HostingLimit, limit_of
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, NEVER, Instant, Now
 from protocols.outbox import Outbox
@@ -172,6 +173,13 @@ class Gossip:
         if member is not None:
             return may_hold_replicas(member.record.credential)
         return may_hold_replicas(self._own.credential) if peer == self._me else None
+
+    def hosting_limit(self, peer: bytes) -> HostingLimit | None:
+        """Return the hosting limit of a peer's newest credential, or None if none is known."""
+        if peer == self._me:
+            return limit_of(self._own.credential)
+        record = self.record_of(peer)
+        return None if record is None else limit_of(record.credential)
 
     def contact(self, peer: bytes) -> KnownDoor | None:
         """Where a peer can be met: a member, an acquaintance of before, or a contact."""

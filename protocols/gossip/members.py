@@ -23,6 +23,7 @@ from protocols.gossip.parameters import (
     VIEW_BYTES,
     GossipParameters,
 )
+from protocols.hosting import allows_skill, limit_of
 from protocols.machine import Instant
 from protocols.outbox import Outbox
 from protocols.signals import (
@@ -198,12 +199,19 @@ def view_of(
         state=state.name.lower(),
         incarnation=record.incarnation,
         boot=record.boot,
-        skills=record.skills,
+        skills=allowed_skills(record),
         load=load,
         credential=record.credential,
         labels=record.labels,
         clock_ms=clock_ms,
     )
+
+
+def allowed_skills(record: MemberRecord) -> tuple[SkillAdvert, ...]:
+    """Return the skills of a record whose names its credential allows."""
+    if not (limit := limit_of(record.credential)):
+        return record.skills
+    return tuple(skill for skill in record.skills if allows_skill(limit, skill.name))
 
 
 def mark_of(record: MemberRecord) -> int:
@@ -433,8 +441,9 @@ class Roster:
                 record.door,
                 record.incarnation,
                 record.boot,
-                record.skills,
+                allowed_skills(record),
                 record.labels,
+                limit_of(record.credential),
             )
         )
 
@@ -456,4 +465,5 @@ class Roster:
 
 
 def _described(record: MemberRecord) -> tuple[object, ...]:
-    return (record.name, record.door, record.boot, record.skills, record.labels)
+    limit = limit_of(record.credential)
+    return (record.name, record.door, record.boot, record.skills, record.labels, limit)

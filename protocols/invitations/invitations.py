@@ -19,10 +19,11 @@ import msgspec
 from protocols.credentials import CLOCK_TOLERANCE_S, ROLES_LIMIT
 from protocols.effects import Effect, Emit, Persist
 from protocols.errors import Malformed, Refused
+from protocols.hosting import limit_in, with_limit
 from protocols.identity import Keyring
 from protocols.invitations.commands import OpenInvitation, Redeem
 from protocols.invitations.events import InvitationOpened, InvitationRedeemed
-from protocols.invitations.messages import JoinBody, decode_body, is_proven
+from protocols.invitations.messages import LimitedJoinBody, decode_body, is_proven
 from protocols.invitations.records import InvitationKept, InvitationSpent
 from protocols.machine import SECOND_NS, Instant, Now
 
@@ -141,9 +142,10 @@ class Invitations:
 
     def _redeem(self, command: Redeem, now: Now) -> tuple[Effect, ...]:
         body, known = self._judge(command, now)
+        roles = with_limit(known.roles, () if limit_in(known.roles) else body.hosting_limit)
         told = Emit(
             InvitationRedeemed(
-                command.request, body.invitation, body.peer, body.curve, body.name, known.roles
+                command.request, body.invitation, body.peer, body.curve, body.name, roles
             )
         )
         if known.peer:
@@ -153,7 +155,7 @@ class Invitations:
         # A power cut must not undo this: the credential would be out, and the token good again.
         return (Persist(InvitationSpent(body.invitation, body.peer, body.curve), sync=True), told)
 
-    def _judge(self, command: Redeem, now: Now) -> tuple[JoinBody, _Invitation]:
+    def _judge(self, command: Redeem, now: Now) -> tuple[LimitedJoinBody, _Invitation]:
         """Who wants to join, and by which invitation, when nothing is wrong with either."""
         try:
             body = decode_body(command.join)

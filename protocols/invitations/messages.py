@@ -8,11 +8,12 @@ from typing import Annotated
 import msgspec
 
 from protocols.credentials import CHAIN_LIMIT, CurveField
+from protocols.hosting import LimitField
 from protocols.identity import Keyring
 from protocols.invitations.token import DoorField
 from protocols.wire import NameField, PeerIdField, SignatureField, decode_as, encode, tag_of
 
-BODY_LIMIT = 512
+BODY_LIMIT = 1024
 SEEDS_LIMIT = 4
 
 
@@ -27,6 +28,12 @@ class JoinBody(msgspec.Struct, frozen=True, array_like=True):
     name: NameField
     wall_s: Annotated[int, msgspec.Meta(ge=0, le=2**40)]
     """What the newcomer's clock says, in seconds since 1970."""
+
+
+class LimitedJoinBody(JoinBody, frozen=True):
+    """The same from a peer whose expired credential has a hosting limit, which it is to keep."""
+
+    hosting_limit: LimitField = ()
 
 
 class Join(msgspec.Struct, frozen=True, array_like=True, tag="door.join"):
@@ -54,7 +61,7 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag="door.welcome"):
 
 
 DOMAIN = tag_of(Join)
-_body_decoder = msgspec.msgpack.Decoder(JoinBody)
+_body_decoder = msgspec.msgpack.Decoder(LimitedJoinBody)
 
 
 def make_join(body: JoinBody, invitation: Keyring, newcomer: Keyring) -> Join:
@@ -64,7 +71,7 @@ def make_join(body: JoinBody, invitation: Keyring, newcomer: Keyring) -> Join:
     return Join(encoded, proof, newcomer.sign(DOMAIN, encoded))
 
 
-def decode_body(join: Join) -> JoinBody:
+def decode_body(join: Join) -> LimitedJoinBody:
     """What a join says; nothing of it is verified.
 
     Raises:

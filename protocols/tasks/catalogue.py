@@ -4,15 +4,19 @@ Members advertise `name@version` with the digest of its spec. Each spec is fetch
 disk (as are this peer's own), and compiled when it is first needed. A leader can therefore validate
 the inputs and outputs of skills that it does not host, even just after a restart, when it knows of
 no host yet.
+
+Gossip has already removed the names that a member's hosting limit excludes. What only a spec shows,
+such as an actor type or a subscription, is checked here before the spec is stored or used.
 """
 
 import difflib
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from protocols.hosting import HostingLimit, allows_skill
 from protocols.identity import text_id
-from protocols.signals import LoadChanged, MemberUp
+from protocols.signals import LoadChanged, MemberUp, SkillAdvert
 from protocols.tasks.bounds import ActorTerms, SubscriptionTerms
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.messages import DescribeSkill, SkillDescribed
@@ -28,6 +32,7 @@ from protocols.tasks.skills import (
     KnownSkill,
     Order,
     SkillSpec,
+    forbidden_part,
     version_order,
 )
 from protocols.trust import Trust
@@ -44,6 +49,11 @@ class _Wanted:
     def __init__(self) -> None:
         self.again_at = 0
         self.asked = 0
+
+
+def _is_allowed(member: MemberUp, advert: SkillAdvert, spec: SkillSpec) -> bool:
+    is_as_advertised = advert.key == (spec.name, spec.version)
+    return is_as_advertised and not forbidden_part(member.hosting_limit, spec)
 
 
 class Catalogue:
@@ -63,6 +73,8 @@ class Catalogue:
         self._compile = compile_schema
         self._outbox = outbox
         self.members: dict[bytes, MemberUp] = {}
+        self.limits: dict[bytes, HostingLimit] = {}
+        """The hosting limits of the members that have one."""
         self._loads: dict[bytes, int] = {}
         """The load that each member last advertised, in milliseconds."""
         self._names: dict[bytes, str] = {}
@@ -101,6 +113,8 @@ class Catalogue:
         self.down(member.peer)
         self._loads[member.peer] = load_ms
         self.members[member.peer] = member
+        if member.hosting_limit:
+            self.limits[member.peer] = member.hosting_limit
         self._names[member.peer] = member.name
         self._departed.discard(member.peer)
         if len(self._names) > MEMBERS_LIMIT:
@@ -112,10 +126,34 @@ class Catalogue:
             self._hosts.setdefault(skill.key, {})[member.peer] = skill.digest
             self.want(skill.digest, now)
         self._ail(member.peer, tuple(skill.key for skill in member.skills if skill.sick))
+        if member.hosting_limit:
+            self._screen(member.peer, self._specs)
+
+    def _screen(self, peer: bytes, specs: Mapping[bytes, SkillSpec]) -> None:
+        """Withdraw the skills of a limited member that these specs show to be outside its limit."""
+        member = self.members[peer]
+        barred = tuple(
+            skill.key
+            for skill in member.skills
+            if skill.digest in specs and not _is_allowed(member, skill, specs[skill.digest])
+        )
+        if barred:
+            self._unhost(peer, barred)
+            left = tuple(skill for skill in member.skills if skill.key not in barred)
+            self.members[peer] = msgspec.structs.replace(member, skills=left)
+
+    def _screen_all(self, digest: bytes, spec: SkillSpec) -> None:
+        for peer in self.limits:
+            self._screen(peer, {digest: spec})
+
+    def may_host(self, peer: bytes, skill: str) -> bool:
+        """Return whether a peer is live, and its credential allows skills of this name."""
+        return self.is_here(peer) and allows_skill(self.limits.get(peer, ()), skill)
 
     def down(self, peer: bytes) -> None:
         """Remove a member."""
         self._loads.pop(peer, None)
+        self.limits.pop(peer, None)
         member = self.members.pop(peer, None)
         if member is not None:
             self._unhost(peer, tuple(skill.key for skill in member.skills))
@@ -154,6 +192,7 @@ class Catalogue:
             digest = spec.digest()
             self._wanted.pop(digest, None)
             if digest not in self._kept:
+                self._screen_all(digest, spec)
                 self.keep(spec)
                 self._outbox.persist(SpecRecorded(spec))
             self._hosts.setdefault(key, {})[self._me] = digest
@@ -373,12 +412,15 @@ class Catalogue:
         self._wanted[digest] = _Wanted()
         self._ask(digest, now)
 
-    def _ask(self, digest: bytes, now: int) -> None:
-        peers = [
+    def _advertisers(self, digest: bytes) -> list[bytes]:
+        return [
             member.peer
             for member in self.members.values()
             if any(skill.digest == digest for skill in member.skills)
         ]
+
+    def _ask(self, digest: bytes, now: int) -> None:
+        peers = self._advertisers(digest)
         if not peers:
             del self._wanted[digest]
             return
@@ -409,8 +451,11 @@ class Catalogue:
             self._outbox.blame(link, "a skill's spec that is not what was asked for")
             return False
         del self._wanted[message.digest]
-        self.keep(spec)
-        self._outbox.persist(SpecRecorded(spec))
+        self._screen_all(message.digest, spec)
+        # A stored spec stands in for absent hosts, so a member that may host it must vouch for it.
+        if self._advertisers(message.digest):
+            self.keep(spec)
+            self._outbox.persist(SpecRecorded(spec))
         return True
 
     def keep(self, spec: SkillSpec) -> None:

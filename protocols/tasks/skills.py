@@ -17,6 +17,7 @@ import msgspec
 
 from mesh.limits import DURATION_LIMIT_MS, NotAValue, TooMuchWork, check_value
 from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
+from protocols.hosting import HostingLimit, allows_actor, allows_skill, allows_subscription
 from protocols.tasks.bounds import NO_SKILL_TERMS, ActorTerms, SkillTerms, SubscriptionTerms
 from protocols.wire import encode
 
@@ -160,6 +161,25 @@ def _kind_of(schema: bytes) -> tuple[bool, tuple[int, ...], SkillTerms]:
     except msgspec.ValidationError as error:
         raise ValueError(f"x-mesh: {error}") from None
     return said.get("workflow") is True, tuple(backoff), terms
+
+
+def forbidden_part(limit: HostingLimit, spec: SkillSpec) -> str:
+    """Return the part of a spec that a hosting limit does not allow, in words, or ""."""
+    if not allows_skill(limit, spec.name):
+        return f"the skill {spec.name}"
+    if not limit or KIND not in spec.input_schema:
+        return ""
+    try:
+        parsed = json.loads(spec.input_schema)
+        actor, subscriptions = _actor_of(parsed), _subscriptions_of(parsed)
+    except (ValueError, RecursionError):
+        return "a skill whose options cannot be read"
+    if actor is not None and not allows_actor(limit, actor.type):
+        return f"the actor type {actor.type}"
+    for each in subscriptions:
+        if not allows_subscription(limit, each.topic, each.name):
+            return f"the subscription {each.topic}:{each.name}"
+    return ""
 
 
 def _actor_of(schema: object) -> ActorTerms | None:

@@ -124,7 +124,7 @@ class Signer:
     def __init__(self, made: bytes | None) -> None:
         self.made = made
 
-    def may_issue(self) -> bool:
+    def may_sign_own(self) -> bool:
         return self.made is not None
 
     def sign(self, peer: bytes, curve: bytes, roles: Sequence[str]) -> bytes:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from mesh.cli.doctor.finding import MIB, Finding, size
+from mesh.cli.hosting import limit_words
 from mesh.local.discovery import RECORDING_MB
 
 DAY_S = 86_400
@@ -104,6 +105,8 @@ def _credential(folder: Any, name: str) -> Finding:
     credential = verify_founded(material.credential, material.root, time.time_ns(), keyring)
     left_s = credential.not_after_s - time.time()
     found = f"{left_s / DAY_S:.0f} days left"
+    if limit := folder.peer_folder(name).hosting_limit():
+        found += f"; {limit_words(limit)}"
     if left_s >= LIFE_LITTLE_S:
         return Finding("credential", name, "ok", found)
     if renewal_due(material) and folder.issuer_key.exists():

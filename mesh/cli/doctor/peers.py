@@ -10,6 +10,7 @@ import msgspec
 
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.folder import door
+from mesh.cli.hosting import FORBIDDEN_REMEDY
 from mesh.cli.suspects import suspects
 from mesh.local.discovery import DAMAGED_FILE, REVOKED_FILE, read_note
 from mesh.local.errors import counted
@@ -169,6 +170,9 @@ def _state(peer: Seen, others_run: bool) -> Finding:
 
 
 def _agents(peer: Seen) -> Iterator[Finding]:
+    for skill, reason in peer.status.get("forbidden_skills", {}).items():
+        why = "the skill is not offered here"
+        yield Finding("agent", f"{peer.name} {skill}", "problem", reason, why, FORBIDDEN_REMEDY)
     for agent in peer.status.get("agents", ()):
         if agent["state"] == "failed":
             yield Finding(

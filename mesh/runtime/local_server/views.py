@@ -138,6 +138,7 @@ class Views:
             "boot": self._core.boot,
             "credential_ends": ends_of(myself.credential) if myself else None,
             "may_hold_replicas": self._core.gossip.may_hold_replicas(self._core.peer),
+            "hosting_limit": self._core.gossip.hosting_limit(self._core.peer) or None,
             "breakers": self.breakers(),
             "members": members,
             "work": self._work(),
@@ -296,6 +297,7 @@ class Views:
                 "clock_ms": member.clock_ms,
                 "credential_ends": ends_of(member.credential),
                 "may_hold_replicas": self._core.gossip.may_hold_replicas(member.peer),
+                "hosting_limit": self._core.gossip.hosting_limit(member.peer) or None,
             }
             for member in self._core.gossip.members()
         ]

@@ -14,10 +14,11 @@ import trio
 
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
-from mesh.runtime.membership.issuer import Issuer
+from mesh.runtime.membership.issuer import ISSUERS_HAVE_NO_LIMIT, Issuer
 from mesh.runtime.transport.handshake import TurnedAway
 from protocols.credentials import ROLE_PEER, ROLES_LIMIT, RoleField
 from protocols.errors import ConfigurationError, Malformed, Refused
+from protocols.hosting import LimitField, limit_in, with_limit
 from protocols.invitations.commands import OpenInvitation, Redeem
 from protocols.invitations.events import InvitationOpened, InvitationRedeemed
 from protocols.invitations.messages import Join, Welcome, decode_body
@@ -29,8 +30,8 @@ JOINS_WINDOW_NS = 10 * SECOND_NS
 UNVERIFIED = ("malformed", "other-mesh", "wrong-curve-key", "unknown-invitation")
 """Refusals for which no signature is looked at; they cost no newcomer its turn."""
 NO_ISSUER = (
-    "this peer cannot sign credentials: its folder has no issuer.key; ask a peer of the folder "
-    "where the mesh was founded (`mesh invite --dir` there)"
+    "this peer cannot sign credentials: its folder has no issuer.key, or it has a hosting limit; "
+    "ask a peer of the folder where the mesh was founded (`mesh invite --dir` there)"
 )
 OUTCAST = TurnedAway(
     "revoked", "this peer's key was revoked: remove its folder and join again with a new key"
@@ -45,6 +46,7 @@ class _Wanted(msgspec.Struct, forbid_unknown_fields=True):
     key: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
     valid_s: Annotated[int, msgspec.Meta(ge=0, le=2**31)]
     roles: Annotated[tuple[RoleField, ...], msgspec.Meta(max_length=ROLES_LIMIT)] = ()
+    hosting_limit: LimitField = ()
 
 
 class InvitationService:
@@ -73,12 +75,13 @@ class InvitationService:
             raise Refused("NotAnIssuer", NO_ISSUER)
         if len({ROLE_PEER, *wanted.roles}) > ROLES_LIMIT:
             raise Refused("InvalidInput", f"a credential may have at most {ROLES_LIMIT} roles")
+        roles = with_limit(wanted.roles, wanted.hosting_limit)
         request = self._next()
         opened, told = trio.Event(), list[InvitationOpened]()
         self._inviting[request] = opened, told
         try:
             key, valid_ns = bytes.fromhex(wanted.key), wanted.valid_s * SECOND_NS
-            self._driver.submit(OpenInvitation(request, key, valid_ns, wanted.roles))
+            self._driver.submit(OpenInvitation(request, key, valid_ns, roles))
             await opened.wait()
         finally:
             del self._inviting[request]
@@ -144,6 +147,8 @@ class InvitationService:
     def _welcome(self, event: InvitationRedeemed) -> Welcome | TurnedAway:
         if self._issuer.is_outcast(event.peer):  # since it was asked
             return OUTCAST
+        if limit_in(event.roles) and self._issuer.is_appointed(event.peer):
+            return TurnedAway("is-issuer", ISSUERS_HAVE_NO_LIMIT)
         try:
             roles = dict.fromkeys((ROLE_PEER, *event.roles))
             credential = self._issuer.sign(event.peer, event.curve, tuple(roles))

@@ -21,6 +21,10 @@ from protocols.invitations.messages import SEEDS_LIMIT, Seed
 from protocols.succession import founded
 
 LIVE = ("alive", "suspect")
+ISSUERS_HAVE_NO_LIMIT = (
+    "this peer is an issuer, so it could sign itself a credential without the hosting limit: "
+    "join its host as a new peer, with a token from `mesh invite --skills`"
+)
 
 
 class Issuer:
@@ -40,7 +44,16 @@ class Issuer:
         self._me = me
 
     def may_issue(self) -> bool:
-        """Whether an issuer's key is here."""
+        """Whether this peer acts as an issuer for others. One with a hosting limit never does."""
+        return self.may_sign_own() and not self._core.gossip.hosting_limit(self._core.peer)
+
+    def is_appointed(self, peer: bytes) -> bool:
+        """Whether a root has made a peer's own key an issuer, and has not revoked that."""
+        named = self._core.trust.issuers.get(peer)
+        return named is not None and not self._core.trust.is_issuer_revoked(named.credential)
+
+    def may_sign_own(self) -> bool:
+        """Whether an issuer's key is here, with which this peer can renew its own credential."""
         return self._has_key() or self._named() is not None
 
     def _has_key(self) -> bool:
@@ -52,10 +65,8 @@ class Issuer:
 
     def _named(self) -> SignedCredential | None:
         """What a root said of this very peer, where it named it an issuer."""
-        named = self._core.trust.issuers.get(self._core.peer)
-        if named is None or self._core.trust.is_issuer_revoked(named.credential):
-            return None
-        return named.signed
+        me = self._core.peer
+        return self._core.trust.issuers[me].signed if self.is_appointed(me) else None
 
     def sign(self, peer: bytes, curve: bytes, roles: Sequence[str] = (ROLE_PEER,)) -> bytes:
         """A credential chain for a peer, with these roles.

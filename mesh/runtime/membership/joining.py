@@ -24,8 +24,9 @@ from mesh.runtime.transport.sockets import CurveKeys, Sockets
 from mesh.storage.keys import PeerKeys
 from protocols.credentials import Credential, CredentialRefused
 from protocols.errors import MeshError
+from protocols.hosting import HostingLimit
 from protocols.identity import Ed25519Keyring
-from protocols.invitations.messages import Join, JoinBody, Seed, Welcome, make_join
+from protocols.invitations.messages import Join, JoinBody, LimitedJoinBody, Seed, Welcome, make_join
 from protocols.invitations.token import Token, invitation_keyring
 from protocols.machine import SECOND_NS
 from protocols.succession import verify_founded
@@ -65,7 +66,11 @@ class Joined(msgspec.Struct, frozen=True):
 
 
 async def join(
-    token: Token, keys: PeerKeys, name: str, wall_ns: Callable[[], int] = time.time_ns
+    token: Token,
+    keys: PeerKeys,
+    name: str,
+    wall_ns: Callable[[], int] = time.time_ns,
+    hosting_limit: HostingLimit = (),
 ) -> Joined:
     """Asks the token's door for a credential.
 
@@ -74,6 +79,7 @@ async def join(
         keys: the newcomer's, made where they will live.
         name: what the newcomer is to be called.
         wall_ns: this host's clock.
+        hosting_limit: that of its expired credential. It stays unless the invitation has one.
 
     Raises:
         JoinFailed: with why, and what to try.
@@ -88,6 +94,8 @@ async def join(
         name,
         wall_ns() // SECOND_NS,
     )
+    if hosting_limit:
+        body = LimitedJoinBody(**msgspec.structs.asdict(body), hosting_limit=hosting_limit)
     sockets = Sockets(CurveKeys(keys.curve_public, keys.curve_secret))
     try:
         answer, address = await _first_answer(

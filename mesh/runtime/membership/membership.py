@@ -29,6 +29,7 @@ from protocols.credentials import (
 from protocols.errors import ConfigurationError, Refused
 from protocols.gossip.commands import Proclaim, ShowCredential
 from protocols.gossip.events import PeerRevoked, RootRotated
+from protocols.hosting import HostingLimit, limit_of
 from protocols.identity import Keyring, text_id
 from protocols.machine import SECOND_NS, Now
 from protocols.signals import CredentialRenewed, MemberForgotten
@@ -72,6 +73,7 @@ class Membership:
         self._keyring = keyring
         self._issuer = issuer
         self._now = now
+        self._apply_limit: Callable[[HostingLimit], None] | None = None
         self._steps: CommandSink | None = None
         self._transport: Transport | None = None
         self._retired: dict[bytes, None] = {}
@@ -134,7 +136,7 @@ class Membership:
         """Whether an issuer's key is here that is good still, and has signed for this peer."""
         _, _, mine = decode_chain(self.credential)
         try:
-            if not self._issuer.may_issue():
+            if not self._issuer.may_sign_own():
                 return False
             self.take(self._issuer.sign(mine.subject, mine.curve, mine.roles))
         except (ConfigurationError, CredentialRefused):
@@ -152,6 +154,11 @@ class Membership:
                     self._transport.reconsider()
 
     # This peer's own credential.
+
+    def watch_hosting_limit(self, apply: Callable[[HostingLimit], None]) -> None:
+        """Call `apply` with the credential's hosting limit, now and after every renewal."""
+        self._apply_limit = apply
+        apply(limit_of(self.credential))
 
     def due_at_s(self) -> int:
         """When two thirds of its life are over, in wall seconds."""
@@ -204,6 +211,8 @@ class Membership:
         if self._steps is not None:
             self._steps.submit(ShowCredential(encoded))
             self._steps.submit(CredentialRenewed(newer.subject, encoded))
+        if self._apply_limit is not None:
+            self._apply_limit(limit_of(encoded))
         return newer
 
     # The local protocol.

@@ -18,7 +18,7 @@ import trio
 from mesh.core.peer import PeerCore
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.log import get_logger
-from mesh.runtime.membership.issuer import Issuer
+from mesh.runtime.membership.issuer import ISSUERS_HAVE_NO_LIMIT, Issuer
 from mesh.runtime.membership.membership import Membership
 from mesh.runtime.transport.dialling import DialFailed
 from mesh.runtime.transport.handshake import NO_ISSUER, Answer, Renewed, TurnedAway, encode_renew
@@ -32,6 +32,7 @@ from protocols.credentials import (
 )
 from protocols.errors import ConfigurationError, Refused
 from protocols.gossip.commands import Contact
+from protocols.hosting import HostingLimit, LimitField, limit_in, plain_roles, with_limit
 from protocols.identity import text_id
 
 LOOK_EVERY_S = 60.0
@@ -54,6 +55,7 @@ class _Wanted(msgspec.Struct, forbid_unknown_fields=True):
     """The arguments of the verb ``renew``: roles that are to be given beside those there are."""
 
     roles: Annotated[tuple[RoleField, ...], msgspec.Meta(max_length=ROLES_LIMIT)] = ()
+    hosting_limit: LimitField = ()
 
 
 class Renewal:
@@ -116,29 +118,32 @@ class Renewal:
         Raises:
             Refused: nobody gave one; says what each that was asked said.
         """
-        wanted = checked(arguments, _Wanted).roles
+        wanted = checked(arguments, _Wanted)
         async with self._one_at_a_time:  # A slower renewal would undo the roles of a faster one.
-            newer, by = await self._newer(wanted)
+            newer, by = await self._newer(wanted.roles, wanted.hosting_limit)
         told = {
             "serial": newer.serial,
             "ends": newer.not_after_s,
             "by": text_id(by),
-            "roles": list(newer.roles),
+            "roles": list(plain_roles(newer.roles)),
+            "hosting_limit": list(limit_in(newer.roles)) or None,
         }
         self._show({"event": "credential.renewed", **told})
         return told
 
-    async def _newer(self, more: tuple[str, ...] = ()) -> tuple[Credential, bytes]:
+    async def _newer(self, more: tuple[str, ...], limit: HostingLimit) -> tuple[Credential, bytes]:
         _, _, mine = decode_chain(self._membership.credential)
         said: list[str] = []
-        kept = None if more else self._kept(said)
+        kept = None if more or limit else self._kept(said)
         if kept is not None:
             return kept
-        roles = tuple(dict.fromkeys((*mine.roles, *more)))
+        if limit and self._issuer.is_appointed(mine.subject):
+            raise Refused("InvalidInput", ISSUERS_HAVE_NO_LIMIT)
+        roles = with_limit(tuple(dict.fromkeys((*mine.roles, *more))), limit)
         if len(roles) > ROLES_LIMIT:
             raise Refused("InvalidInput", f"a credential may have at most {ROLES_LIMIT} roles")
-        if self._issuer.may_issue():
-            if ROLE_NO_REPLICAS in more and ROLE_NO_REPLICAS not in mine.roles:
+        if self._issuer.may_sign_own():
+            if ROLE_NO_REPLICAS in roles and ROLE_NO_REPLICAS not in mine.roles:
                 # Afterwards its replicas are ignored, and a partition may depend on them.
                 await self._give_up_replicas()
             try:
@@ -150,8 +155,8 @@ class Renewal:
                 "NotAnIssuer",
                 "; ".join(said)
                 or "this peer cannot sign credentials, and a renewal by another peer cannot add "
-                "roles: run `mesh invite` with --role or --no-replicas on an issuer's host, and "
-                "join as a new peer",
+                "roles or change a hosting limit: run `mesh invite` with the same options on an "
+                "issuer's host, and join as a new peer",
             )
         with trio.move_on_after(MEET_S):
             while not self._doors():  # noqa: ASYNC110 - gossip has no event to wait for

@@ -361,6 +361,7 @@ class PeerProcess:
             name=self._name,
             secrets=self._entry.secrets,
         )
+        self._membership.watch_hosting_limit(self._workers.limit_to)
         self._add_agents()
         self._ballots = BallotService(self._core, self._driver, self._views)
         self._board = BoardService(self._core.board, self._driver, self._clock.now, self._views)
@@ -627,6 +628,7 @@ class PeerProcess:
         ]
         ready = all(agent["state"] in SETTLED_AGENT_STATES for agent in agents)
         own = {"ready": ready, "agents": agents, "ailing": self._workers.ailing}
+        own["forbidden_skills"] = self._workers.forbidden
         own |= self._store.space.status(self._core, self._views.name_of)
         return self._draining.shown(self._views.status()) | own
 

@@ -44,6 +44,7 @@ from mesh.runtime.workers.hosted_skills import HostedSkills, SkillConflict
 from mesh.runtime.workers.inline import InlineHost, InlinePort, SendInside, inline_skills
 from mesh.runtime.workers.replacing import Replacements
 from mesh.runtime.workers.worker_process import WorkerProcess
+from protocols.hosting import HostingLimit
 from protocols.tasks.events import ResumeJobs, ReturnJobs, RunJobs, StopJobs
 from protocols.tasks.messages import RETURNED
 
@@ -88,6 +89,10 @@ class WorkerHost:
         self._memory = memory
         self._python = python
         self._skills: HostedSkills[WorkerLink] = HostedSkills(labels)
+        self.forbidden: dict[str, str] = {}
+        """Why each skill of the user's agents that the hosting limit excludes is not offered."""
+        self._built_in: set[str] = set()
+        self._show = show
         self._processes: list[WorkerProcess] = []
         self._links: dict[LocalConnection, WorkerLink] = {}
         self._waiting: list[LocalJob] = []
@@ -114,6 +119,7 @@ class WorkerHost:
 
         Its inline skills run here; a worker for the others starts at their first use.
         """
+        self._built_in |= {f"{skill.name}@{skill.version}" for skill in agent.skills.values()}
         for skill in self._inline.add(agent):
             self._skills.try_inline([skill.declaration()])
         others = [skill for skill in agent.skills.values() if not skill.inline]
@@ -172,6 +178,8 @@ class WorkerHost:
 
     def hosts(self, skill: str, version: str) -> list[LocalConnection]:
         """The connections of the workers that are given the jobs of a skill."""
+        if f"{skill}@{version}" in self.forbidden:
+            return []
         return [link.connection for link in self._skills.links(skill, version)]
 
     # What a replacement needs.
@@ -233,7 +241,21 @@ class WorkerHost:
             self._declare()
             self._place_waiting()
 
+    def limit_to(self, limit: HostingLimit) -> None:
+        """Offer only the skills that this hosting limit allows."""
+        self._skills.limit = limit
+        self._declare()
+
+    def _report_forbidden(self) -> None:
+        reported, found = self.forbidden, self._skills.forbidden()
+        self.forbidden = {skill: found[skill] for skill in sorted(found.keys() - self._built_in)}
+        for skill, reason in self.forbidden.items():
+            if skill not in reported:
+                self._log.error("skill-forbidden", skill=skill, error=reason)
+                self._show({"event": "agent.skill-forbidden", "skill": skill, "reason": reason})
+
     def _declare(self) -> None:
+        self._report_forbidden()
         skills = self._skills.changed()
         if skills is not None and self._nursery is not None:
             self._driver.submit(skills)

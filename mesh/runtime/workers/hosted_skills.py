@@ -17,8 +17,9 @@ from mesh.limits import TooMuchWork
 from mesh.local.messages import SkillDeclaration
 from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols.gossip.messages import LABEL_LIMIT, LABELS_PER_PEER_LIMIT
+from protocols.hosting import HostingLimit
 from protocols.tasks.commands import HostSkills
-from protocols.tasks.skills import REQUIRES_LIMIT, SKILL_SPEC_LIMIT, SkillSpec
+from protocols.tasks.skills import REQUIRES_LIMIT, SKILL_SPEC_LIMIT, SkillSpec, forbidden_part
 from protocols.wire import encode
 
 CRASHES_LIMIT = 3
@@ -40,6 +41,8 @@ class HostedSkills(Generic[L]):
     def __init__(self, labels: tuple[str, ...] = ()) -> None:
         """Takes the labels that the peer has without any agent."""
         self._labels = labels
+        self.limit: HostingLimit = ()
+        """The limit of this peer's credential. Skills outside it are not offered."""
         self._labels_of: dict[tuple[L | WorkerProcess, str], tuple[str, ...]] = {}
         self._inline: dict[Key, SkillDeclaration] = {}
         self._links: dict[Key, list[L]] = {}
@@ -183,7 +186,10 @@ class HostedSkills(Generic[L]):
         specs: dict[Key, SkillSpec] = {}
         for owner, skills in self._sources():
             for key, skill in skills.items():
-                specs.setdefault(key, skill_spec(skill))
+                spec = skill_spec(skill)
+                if forbidden_part(self.limit, spec):
+                    continue
+                specs.setdefault(key, spec)
                 slots = well if self._is_well(owner, key) else sick
                 slots[key] = slots.get(key, 0) + skill.slots
         return HostSkills(
@@ -191,6 +197,15 @@ class HostedSkills(Generic[L]):
             tuple(key for key in sorted(specs) if key not in well),
             tuple(sorted({*self._labels, *chain(*self._labels_of.values())})),
         )
+
+    def forbidden(self) -> dict[str, str]:
+        """Return why each declared skill outside the limit is not offered, by ``name@version``."""
+        return {
+            f"{skill.name}@{skill.version}": f"this peer's credential does not allow {part}"
+            for _, skills in (self._sources() if self.limit else ())
+            for skill in skills.values()
+            if (part := forbidden_part(self.limit, skill_spec(skill)))
+        }
 
     def label(self, link: L, process: WorkerProcess | None, agent: str, labels: list[str]) -> None:
         """What this peer is fit for as long as it has this agent."""

@@ -134,6 +134,8 @@ class Attempts:
 
     def fill(self, pool: Pool, now: Now) -> None:
         """Binds waiting tasks to slots that have room."""
+        if self._catalogue.limits:
+            self._pools.drop_forbidden(pool)
         for slots, tasks in pool.fill(now.monotonic_ns):
             ready = [task for task in tasks if self._gate.may_run(task, now)]
             if ready:

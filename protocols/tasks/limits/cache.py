@@ -1,9 +1,9 @@
 """The result cache: equal calls of a skill share one execution across the mesh, even while it runs.
 
-A peer without a result asks all members. A member that has the result sends it, and one that is
-computing it tells the peer to wait. If two peers ask at the same time, the one with the higher id
-yields (after Ricart and Agrawala, 1981). A silent member is not waited for long, so the cache never
-blocks work.
+A peer without a result asks all members whose credentials allow the skill. A member that has the
+result sends it, and one that is computing it tells the peer to wait. If two peers ask at the same
+time, the one with the higher id yields (after Ricart and Agrawala, 1981). A silent member is not
+waited for long, so the cache never blocks work.
 
 A key is in one of three states: asking, waiting (for another peer), or leading (a task here
 computes it). Leading a key has nothing to do with leading a partition.
@@ -151,6 +151,8 @@ class Cache:
         if flight is None or flight.round != message.round or flight.state == LEADING:
             return
         task = next(iter(flight.tasks))
+        if not self._catalogue.may_host(link, task.pool.skill):
+            return
         if message.left_ms and self._fits(task, message.value):
             left_ns = min(message.left_ms, task.bounds.skill.cache_ms) * MILLISECOND_NS
             cached = Cached(message.value.copy(), message.confidence, now + left_ns)
@@ -179,7 +181,9 @@ class Cache:
     def _ask(self, key: bytes, flight: _Flight, now: int) -> None:
         self._rounds += 1
         flight.state, flight.round, flight.tries = ASKING, self._rounds, 0
-        flight.unanswered = {peer: None for peer in self._catalogue.members if peer != self._me}
+        skill = next(iter(flight.tasks)).pool.skill
+        others = [peer for peer in self._catalogue.members if peer != self._me]
+        flight.unanswered = {peer: None for peer in others if self._catalogue.may_host(peer, skill)}
         self._send(key, flight, now)
 
     def _send(self, key: bytes, flight: _Flight, now: int) -> None:

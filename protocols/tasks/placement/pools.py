@@ -214,6 +214,13 @@ class Pools:
         if slots is not None and not pool.has_no_lots:
             self._give_back(pool, slots, slots.count)
 
+    def drop_forbidden(self, pool: Pool) -> None:
+        """Give up the slots at peers whose hosting limits have come to exclude a pool's skill."""
+        limits = self._catalogue.limits
+        for slots in [each for each in pool.slots.values() if each.peer in limits]:
+            if not self._catalogue.may_host(slots.peer, pool.skill):
+                self.give_up(pool, slots.lot, slots.peer)
+
     def peer_down(self, peer: bytes) -> None:
         """Drop all slots at a peer."""
         for pool in self._pools.values():
@@ -529,7 +536,7 @@ class BoardPool(Pool):
         for peer, claim in self._claims.items():
             fresh = claim.places - self._settled.get(peer, 0)
             self._settled[peer] = claim.places
-            if fresh > 0:
+            if fresh > 0 and self._catalogue.may_host(peer, self.skill):
                 claims.append(Claim(peer, min(fresh, self._allowed(peer)), claim.load_ms))
         won = winners(lot, claims, min(self._waiting, OFFER_UNITS_LIMIT))
         for peer, places in won.items():
