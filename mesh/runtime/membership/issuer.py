@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from mesh.core.peer import PeerCore
 from mesh.storage.authority import issuer_credential, sign_by, sign_peer
 from mesh.storage.folder import MeshFolder
+from mesh.storage.keys import load_key
 from protocols.credentials import (
     ROLE_PEER,
     Credential,
@@ -16,7 +17,7 @@ from protocols.credentials import (
     decode_credential,
 )
 from protocols.errors import ConfigurationError
-from protocols.identity import Keyring
+from protocols.identity import Ed25519Keyring, Keyring
 from protocols.invitations.messages import SEEDS_LIMIT, Seed
 from protocols.succession import founded
 
@@ -80,6 +81,16 @@ class Issuer:
         trust = self._core.trust
         signed = sign_by(self._keyring, named, trust.mesh, peer, curve, roles)
         return founded(signed, trust.successions)
+
+    def signer(self) -> tuple[Keyring, SignedCredential] | None:
+        """Return the issuer's key and its credential, or None if this peer is not an issuer."""
+        if not self.may_issue():
+            return None
+        if self._has_key():
+            seed = load_key(self._folder.issuer_key, "issuer-key")
+            return Ed25519Keyring(seed, self._core.trust.mesh), issuer_credential(self._folder)
+        named = self._named()
+        return None if named is None else (self._keyring, named)
 
     def renew(self, credential: Credential) -> bytes:
         """A newer credential chain for the bearer of a good one: the same keys and roles.

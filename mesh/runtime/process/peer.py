@@ -47,6 +47,7 @@ from mesh.local.discovery import DAMAGED_FILE, RECORDING_MB, PeerEntry, SeedEntr
 from mesh.local.messages import Welcome
 from mesh.migration.automatic import migrate_if_needed
 from mesh.runtime import probe, replication
+from mesh.runtime.access.tokens import TokenHost, TokenService
 from mesh.runtime.activity_log import ActivityLog
 from mesh.runtime.checkpoints import Checkpoints
 from mesh.runtime.driver import Core, Driver, SystemClock, end_hung_process
@@ -75,6 +76,7 @@ from mesh.runtime.membership.issuer import Issuer
 from mesh.runtime.membership.membership import Membership
 from mesh.runtime.membership.recovering import Recovering
 from mesh.runtime.membership.renewal import Renewal
+from mesh.runtime.membership.token_admin import TokenAdmin
 from mesh.runtime.memory import return_free_memory
 from mesh.runtime.partitions import Leaderships, PeerStore
 from mesh.runtime.process.launcher import LOOPBACK, PROBE, prepare_stores
@@ -375,6 +377,12 @@ class PeerProcess:
         self._reports = PartitionService(self._core, self._driver, self._views)
         self._ended_runs = EndedRunService(self._core, self._driver, self._views)
         self._leaders = LeaderClient(self._core, self._driver)
+        self._tokens = TokenService(
+            TokenHost(
+                self._core.trust, self._keyring, self._leaders, self._clock.now, os.urandom,
+                trio.sleep, lambda work: self._nursery.start_soon(work),
+            )
+        )  # fmt: skip
         self._questions = QuestionService(
             self._driver, self._views, lambda: self._membership.credential
         )
@@ -412,6 +420,7 @@ class PeerProcess:
     async def _run(self, door: str, socket: Path) -> None:
         with _asked_to_stop() as signals:
             async with trio.open_nursery() as nursery:
+                self._nursery: trio.Nursery = nursery
                 nursery.start_soon(self._transport.run)
                 nursery.start_soon(self._blobs.run)
                 nursery.start_soon(self._store.run, self._driver)
@@ -593,6 +602,7 @@ class PeerProcess:
                 **self._reports.verbs(),
                 **self._ended_runs.verbs(),
                 **TopicService(self._core, self._leaders).verbs(),
+                **TokenAdmin(self._tokens, self._issuer.signer).verbs(),
                 **ActorService(self._leaders).verbs(),
                 "renew": lambda arguments: self._renewal.renew(arguments),
                 replication.VERB: lambda _: replication.describe_replication(
