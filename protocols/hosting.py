@@ -79,7 +79,7 @@ def with_limit(roles: tuple[str, ...], limit: HostingLimit) -> tuple[str, ...]:
             packed.append(ROLE_PREFIX + entry)
     limited = tuple(dict.fromkeys((*plain_roles(roles), ROLE_NO_REPLICAS, *packed)))
     is_short = len(packed) <= HOSTING_ROLES_LIMIT and all(map(_fits, packed))
-    if not is_short or len({ROLE_PEER, *limited}) > ROLES_LIMIT:
+    if len(limit) > ENTRIES_LIMIT or not is_short or len({ROLE_PEER, *limited}) > ROLES_LIMIT:
         raise Refused(
             "InvalidInput",
             "the hosting limit does not fit into a credential: give the skills a common prefix "

@@ -23,6 +23,8 @@ class Adversary:
     """Whether it writes on the blackboard to the end, so that its last ops are on their way."""
     offences: tuple[str, ...] = ()
     """Parts of what it must be blamed for."""
+    hosting_limit: tuple[str, ...] = ()
+    """The skills that its credential allows, if it has a limit."""
 
     def sending(
         self, world: "World", peer: "SimulatedPeer", to: bytes, messages: tuple[bytes, ...]

@@ -16,6 +16,7 @@ import msgspec
 
 from mesh.core.settings import CoreSettings
 from protocols.credentials import ROLE_NO_REPLICAS, decode_chain
+from protocols.hosting import with_limit
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.commands import AttachTasks
 from simulations.adversaries import ADVERSARIES
@@ -40,6 +41,7 @@ from simulations.checkers.claims import ClaimsAreHonoured
 from simulations.checkers.counters import CountersAreLinearisable
 from simulations.checkers.cut_links import WorkPassesCutLinks, has_only_lasting_cuts
 from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons, NoLateStarts
+from simulations.checkers.hosting import HostingLimitsHold
 from simulations.checkers.keys import OneKeyOneTask
 from simulations.checkers.membership import (
     MembershipConverges,
@@ -234,6 +236,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         OnlyTheAdmittedAreMembers(),
         WhatIsToldIsLearnt(_hears_everybody(plan) and not liars),
         RevokedStayOut(),
+        HostingLimitsHold(),
         NobodyIsBuriedAlive(_is_peaceful(plan) or bool(liars and not is_somebody_away)),
         CoresHoldTheirInvariants(),
         MembershipConverges(),
@@ -351,9 +354,10 @@ class Run:
             hosts=scenario.hosts,
             layout=Layout(scenario.partition_count, founders=honest - scenario.spares),
         )
-        for liar in self.world.peers[honest:]:
+        for liar, name in zip(self.world.peers[honest:], reversed(scenario.liars), strict=True):
             # Raft does not tolerate liars, so they lack the right to hold replicas.
             roles = (*decode_chain(liar.credential)[2].roles[1:], ROLE_NO_REPLICAS)
+            roles = with_limit(roles, ADVERSARIES[name].hosting_limit)
             liar.credential = self.world.admit(liar.peer, roles)
         self.world.tracer = tracer
         self.voters.elect(self.world)

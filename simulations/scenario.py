@@ -66,6 +66,7 @@ LIES = {
     "notary": "certificates, proofs and electorates that nobody but itself has signed",
     "perjurer": "to peers that are no electors, what never came of their orders",
     "grinder": "requests by the hundred until a panel suits it, and no secrets",
+    "squatter": "that it hosts skills which its credential does not allow",
     "outcast": "no lie, but it is revoked, and goes on as if it were not",
 }
 """Each kind of liar, and what it says."""

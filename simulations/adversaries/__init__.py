@@ -26,6 +26,7 @@ from simulations.adversaries.perjurer import Perjurer
 from simulations.adversaries.poisoner import Poisoner
 from simulations.adversaries.replayer import Replayer
 from simulations.adversaries.slanderer import Inflater, Slanderer
+from simulations.adversaries.squatter import Squatter
 from simulations.adversaries.trespasser import Trespasser
 from simulations.adversaries.understater import Understater
 from simulations.adversaries.voting import (
@@ -76,4 +77,5 @@ ADVERSARIES: dict[str, type[Adversary]] = {
     "notary": Notary,
     "perjurer": Perjurer,
     "grinder": Grinder,
+    "squatter": Squatter,
 }

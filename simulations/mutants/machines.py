@@ -14,7 +14,7 @@ from mesh.core.gate import Gate
 from protocols.auction import issuer
 from protocols.auction.candidates import Candidates
 from protocols.auction.supply import Grants
-from protocols.gossip import gossip
+from protocols.gossip import gossip, members
 from protocols.gossip.anti_entropy import AntiEntropy
 from protocols.gossip.members import Merge, Roster
 from protocols.gossip.own_record import OwnRecord
@@ -389,6 +389,11 @@ MACHINE_MUTANTS = (
         "an exclusive attempt whose end nobody knows gives its lease back",
         _given_back_by_anybody,
         ("exclusive",),
+    ),
+    Mutant(
+        "a member's hosting limit is ignored",
+        lambda: patch.object(members, "limit_of", lambda chain: ()),
+        ("byzantine-squatter",),
     ),
     Mutant("a worker runs on when the lease of an attempt is over", _RunsOn, ("exclusive",)),
 )
