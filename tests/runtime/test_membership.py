@@ -49,7 +49,7 @@ class Steps:
 
 
 class Nobody:
-    def may_issue(self) -> bool:
+    def may_sign_own(self) -> bool:
         return False
 
     def sign(self, peer: bytes, curve: bytes, roles: Sequence[str]) -> bytes:
