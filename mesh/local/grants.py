@@ -64,7 +64,7 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def __post_init__(self) -> None:
         """Fill in the principal and the person from the name."""
         for field in ("principal", "person"):
-            if not getattr(self, field):
+            if getattr(self, field) == "":
                 msgspec.structs.force_setattr(self, field, self.name)
 
     def check(self) -> None:
