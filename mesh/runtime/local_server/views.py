@@ -436,6 +436,7 @@ class Views:
             "by": self.person(step.by),
             "role": role_of(step),
             "withdrawn": step.is_withdrawn,
+            "question": step.question or None,
         }
 
     def person(self, by: str) -> str | None:
