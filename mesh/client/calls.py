@@ -7,6 +7,7 @@ function that is decorated with ``@agent.skill``.
 
 import contextlib
 import copy
+import hashlib
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
@@ -1304,6 +1305,7 @@ class Calls(TopicCalls):
         """Answers a question that a task has asked with ``ctx.ask``, given the question's id.
 
         The first valid answer is accepted. It does not matter which peer stores the question.
+        With ``options(key=…)``, repeating the accepted answer succeeds again.
 
         Returns:
             A dict with the ``id``, the ``answer``, and ``by``, which names who answered as
@@ -1316,7 +1318,8 @@ class Calls(TopicCalls):
                 is safe.
         """
         # Sent again by way of another peer it is the same answer.
-        given = {"id": id, "value": value, "key": os.urandom(8).hex()}
+        key = hashlib.sha256(self._options.key.encode() or os.urandom(8)).hexdigest()[:32]
+        given = {"id": id, "value": value, "key": key}
         try:
             return dict(self.ask("answer", given))
         except Refused as refused:

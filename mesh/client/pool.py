@@ -14,6 +14,7 @@ from mesh.client.async_client import AsyncClient
 from mesh.client.homes import PathLike
 from mesh.client.served_calls import ServedCall
 from mesh.local.errors import MeshError, Refused, Unauthorized
+from mesh.local.messages import Ask
 
 CLIENTS_LIMIT = 384
 """Tokens that have a connection. The one that has been idle for longest makes room."""
@@ -45,6 +46,12 @@ class PooledClient(AsyncClient):
         entry = self._entry(carrier.core, skill, inputs, awaited=waits)
         entry.order.is_bulk = not waits  # The peer does not follow such a task either.
         return ServedCall(carrier, entry)
+
+    async def _request_patiently(
+        self, ask: Ask, busy_s: float, kind: str = "", *, is_repeatable: bool
+    ) -> Any:
+        """Reports overload at once, because the remote caller does the retries."""
+        return await self._request(ask, is_repeatable=is_repeatable)
 
 
 class _Place:

@@ -11,6 +11,7 @@ from starlette.routing import BaseRoute, Route
 from starlette.types import ASGIApp
 
 from mesh.gateway.health import Health
+from mesh.gateway.openapi import OPERATIONS
 from mesh.gateway.problems import json_response, problem
 from mesh.gateway.state import Gateway
 from mesh.gateway.tunnel import tunnel_routes
@@ -21,6 +22,7 @@ EXPOSED_HEADERS = ("Location", "Preference-Applied", "Retry-After", "WWW-Authent
 def application(gateway: Gateway) -> ASGIApp:
     """Returns the application that serves all routes of a gateway."""
     routes: list[BaseRoute] = [
+        *(operation.route() for operation in OPERATIONS),
         Route("/health", Health().answer),
         *tunnel_routes(),
     ]

@@ -94,14 +94,13 @@ class Authenticated:
 
     Args:
         handler: Returns the response. The caller's client stays open until that has been sent.
-        may_be_in_url: Whether the token may be a query parameter, for browsers' ``EventSource``.
     """
 
-    def __init__(
-        self, handler: Callable[[Caller], Awaitable[ASGIApp]], *, may_be_in_url: bool = False
-    ) -> None:
+    may_be_in_url = False
+    """Whether the token may be a query parameter, which proxies write to their logs."""
+
+    def __init__(self, handler: Callable[[Caller], Awaitable[ASGIApp]]) -> None:
         self._handler = handler
-        self._may_be_in_url = may_be_in_url
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serves one request."""
@@ -109,7 +108,7 @@ class Authenticated:
         gateway, may_have_acted = gateway_of(request), False
         async with contextlib.AsyncExitStack() as stack:
             try:
-                token = token_of(request, may_be_in_url=self._may_be_in_url)
+                token = token_of(request, may_be_in_url=self.may_be_in_url)
                 client = await stack.enter_async_context(gateway.pool.client(token))
                 stack.enter_context(gateway.requests.hold(token))
                 may_have_acted = scope["method"] not in ("GET", "HEAD")

@@ -68,7 +68,7 @@ def as_refusal(error: Exception, *, may_have_acted: bool) -> Refused:
         return error
     if may_have_acted:
         text = "the mesh has not answered, so the request may or may not have taken effect"
-        return Refused("OutcomeUnknown", f"{text}: a retry with the same Idempotency-Key is safe")
+        return Refused("OutcomeUnknown", f"{text}: retry only with the same Idempotency-Key")
     return Refused("Unavailable", "the gateway gets no answer from the mesh: try again")
 
 

@@ -11,6 +11,7 @@ import uvicorn
 
 from mesh.gateway import limits
 from mesh.gateway.app import application
+from mesh.gateway.connections import LimitedConnection
 from mesh.gateway.state import Gateway
 from mesh.gateway.websocket_guard import GuardedWebSocket
 from mesh.local.tunnel import PIECE_LIMIT
@@ -38,7 +39,7 @@ class Server(uvicorn.Server):
     ) -> None:
         config = uvicorn.Config(
             application(gateway),
-            http="httptools",
+            http=LimitedConnection,
             loop="uvloop",
             ws=GuardedWebSocket,
             ws_max_size=PIECE_LIMIT,

@@ -1,0 +1,81 @@
+"""Lists and calls skills, which include workflows and the handlers of actors."""
+
+import time
+from typing import Annotated, Any
+
+from msgspec import Meta, field
+from starlette.responses import Response
+
+from mesh.client import AsyncClient
+from mesh.gateway import limits, shapes
+from mesh.gateway.auth import Caller
+from mesh.gateway.operations import (
+    KEY,
+    PREFER,
+    TRACE,
+    Fields,
+    Operation,
+    checking_arguments,
+    client_with_headers,
+    tags_in,
+)
+from mesh.gateway.problems import json_response, response_for
+from mesh.gateway.waiting import outcome_response, outcome_within, wait_of
+from mesh.local.errors import Refused
+from mesh.local.options import SECONDS_LIMIT
+
+Seconds = Annotated[float, Meta(ge=0, le=SECONDS_LIMIT)]
+
+
+class CallQuery(Fields):
+    """The options of a task."""
+
+    tag: list[shapes.Tag] = field(default_factory=list)
+    deadline: Annotated[Seconds, Meta(description="Seconds until it expires; 0 for never.")] = 0
+    delay: Annotated[Seconds, Meta(description="Seconds until it may start.")] = 0
+
+
+async def skills_of(client: AsyncClient) -> list[dict[str, Any]]:
+    """Returns the hosted skills that the peer shows to a client, each as a `shapes.Skill`."""
+    names = {row["skill"].partition("@")[0] for row in await client.ask("skills")}
+    return [await client.ask("skill", {"skill": name}) for name in sorted(names)]
+
+
+async def list_skills(caller: Caller) -> Response:
+    """Lists the skills that the token may call."""
+    return json_response({"skills": await skills_of(caller.client)})
+
+
+async def call(caller: Caller, skill: str, query: CallQuery, body: dict[str, Any]) -> Response:
+    """Calls any skill, as NAME or NAME@VERSION, and waits for its result."""
+    wait_s = wait_of(caller.request)
+    until = time.monotonic() + wait_s
+    with checking_arguments():
+        client = client_with_headers(
+            caller,
+            tags=tags_in(query.tag),
+            deadline=query.deadline or None,
+            delay=query.delay or None,
+            # A 202 must not name a call on the fast path that has not been replicated yet.
+            awaited=False if wait_s < limits.DRAIN_S else None,
+        )
+    with client.starting(skill, body, waits=wait_s > 0) as task:
+        await task.accepted()
+        try:
+            outcome = await outcome_within(caller, until, task.outcome)
+        except Refused as refused:
+            return response_for(refused, task=task.id)
+        return outcome_response(caller, task.id, outcome)
+
+
+CALL = Operation(
+    "POST",
+    "/v1/skills/{skill:path}",
+    call,
+    {200: shapes.TaskResult, 202: shapes.TaskState},
+    query=CallQuery,
+    body=dict[str, Any],
+    headers=(KEY, PREFER, TRACE),
+    may_take_long=True,
+)
+OPERATIONS = (CALL, Operation("GET", "/v1/skills", list_skills, {200: shapes.SkillList}))

@@ -1,0 +1,110 @@
+"""A task's stream as server-sent events.
+
+An event's id is a position in the stream, which depends only on the parts before it. So a reader
+can resume at any gateway. All data is one line of JSON, so no part can forge an event.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from typing import Annotated, Any
+
+from msgspec import UNSET, Meta, UnsetType
+from sse_starlette import EventSourceResponse
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.types import ASGIApp
+
+from mesh.gateway import limits
+from mesh.gateway.auth import TOKEN_PARAMETER, Authenticated, Caller
+from mesh.gateway.operations import LAST_EVENT, Fields, Operation, checking_arguments
+from mesh.gateway.problems import PRIVATE, WORTH_A_RETRY, as_refusal, problem_of
+from mesh.gateway.routes.tasks import TASK, follow, look_up
+from mesh.gateway.shapes import task_error
+from mesh.local.errors import MeshError, Refused, TaskFailed
+from mesh.local.json_values import json_bytes
+from mesh.local.resumed_streams import Rewind, parse_start
+
+EVENT_STREAM = "text/event-stream"
+END = "end"
+"""The id of the last event. An ``EventSource`` that comes back with it is told to stop."""
+RECONNECT = b"retry: 1000\n\n"
+EVENTS_PER_TURN = 64
+"""After so many events, a stream lets other requests run."""
+
+
+class StreamQuery(Fields):
+    """What a browser's ``EventSource`` cannot send as headers."""
+
+    start: Annotated[str, Meta(description="The id of the last event that you have.")] = "0"
+    access_token: Annotated[str, Meta(description="The token.")] | UnsetType = UNSET
+
+
+def _event(name: str, data: Any, position: str = "") -> bytes:
+    text = json_bytes(data)
+    for character in "\x85\u2028\u2029":  # Some clients take these for the end of a line.
+        text = text.replace(character.encode(), b"\\u%04x" % ord(character))
+    head = f"id: {position}\n" if position else ""
+    return f"{head}event: {name}\ndata: ".encode() + text + b"\n\n"
+
+
+async def _events(caller: Caller, task: str, start: str) -> AsyncIterator[bytes]:
+    yield RECONNECT
+    end: dict[str, Any] = {"task": task, "state": "done", "error": None}
+    try:
+        async for event in follow(caller, task).stream(start):
+            caller.client.check()  # A slow reader may be far behind what has been fetched.
+            if isinstance(event, Rewind):
+                yield _event("rewind", {"number": event.number}, event.position)
+            else:
+                yield _event("part", {"number": event.number, "part": event.value}, event.position)
+            if not event.number % EVENTS_PER_TURN:
+                await asyncio.sleep(0)
+    except TaskFailed as failed:
+        end |= {"state": failed.state, "error": task_error(failed.kind, failed.message)}
+    except MeshError as error:
+        yield _event("problem", problem_of(as_refusal(error, may_have_acted=False)))
+        return
+    yield _event("end", end, END)
+
+
+async def stream_task(caller: Caller, task: str, query: StreamQuery) -> Response:
+    """Streams what a task yields, as server-sent events.
+
+    `part` has a `number` and a `part`. `rewind` says to keep only the first `number` parts. `end`
+    has the task's `state` and `error`. Without an `end`, reconnect with Last-Event-ID.
+    """
+    caller.count_stream()
+    await look_up(caller, task)
+    start = caller.request.headers.get(LAST_EVENT) or query.start
+    if start == END:
+        return Response(status_code=204, headers=PRIVATE)
+    with checking_arguments():
+        parse_start(start)
+    events = _events(caller, task, start)
+    return EventSourceResponse(events, headers=PRIVATE, ping=limits.PING_S, sep="\n")
+
+
+class _ForEventSource(Authenticated):
+    """An endpoint that a browser's ``EventSource`` can use."""
+
+    may_be_in_url = True
+
+    def refuse(self, request: Request, refused: Refused) -> ASGIApp:
+        """Reports a temporary problem as an event, because any other status stops the browser."""
+        problem = problem_of(refused)
+        if TOKEN_PARAMETER in request.query_params and problem["status"] in WORTH_A_RETRY:
+            return Response(RECONNECT + _event("problem", problem), 200, PRIVATE, EVENT_STREAM)
+        return super().refuse(request, refused)
+
+
+OPERATIONS = (
+    Operation(
+        "GET",
+        f"{TASK}/stream",
+        stream_task,
+        {200: EVENT_STREAM, 204: None},
+        query=StreamQuery,
+        headers=(LAST_EVENT,),
+        endpoint=_ForEventSource,
+    ),
+)
