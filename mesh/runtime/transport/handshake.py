@@ -56,9 +56,9 @@ FRAMES_PER_TURN = 64
 
 SHARDS_VERSION = 1
 """Peers of this version keep their tasks in shards, and cannot work with partitions."""
-OLDEST_VERSION = 5
-"""Peers of version 4 would run the turns of an actor side by side."""
-NEWEST_VERSION = 5
+OLDEST_VERSION = 6
+"""Peers of version 5 would ignore hosting limits, and which principal owns a run."""
+NEWEST_VERSION = 6
 FEATURES: tuple[str, ...] = ()
 MIGRATE = ". For this upgrade, stop all peers of the mesh together and run `mesh migrate`"
 NO_ISSUER = "no-issuer"
