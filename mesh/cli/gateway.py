@@ -44,6 +44,17 @@ def gateway(
             help="Let web pages of this origin call the gateway (CORS). Can be repeated.",
         ),
     ] = None,
+    a2a: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--a2a",
+            metavar="SKILL,…",
+            help="Also serve these skills as an A2A agent. The first is the default.",
+        ),
+    ] = None,
+    a2a_name: Annotated[
+        str, typer.Option("--a2a-name", metavar="NAME", help="The name on the A2A agent card.")
+    ] = "",
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -67,6 +78,8 @@ def gateway(
         folder=find_folder(at),
         public_url=public_url.rstrip("/"),
         origins=tuple(map(_origin, origins or ())),
+        a2a_skills=_a2a_skills(a2a or []) if a2a or a2a_name else (),
+        a2a_name=a2a_name,
     )
 
     def announce() -> None:
@@ -90,6 +103,18 @@ def gateway(
         )
     leave_signals_to_server()
     server.run([listener])
+
+
+def _a2a_skills(given: list[str]) -> tuple[str, ...]:
+    if not find_spec("a2a"):
+        fail("--a2a needs the extra `a2a`: pip install 'stigmesh[gateway,a2a]'", USAGE)
+    names = tuple(dict.fromkeys(name.strip() for name in ",".join(given).split(",")))
+    if not all(re.fullmatch(r"[^\s@*]+", name) for name in names):
+        fail(
+            "--a2a needs names of skills without versions or patterns, as in --a2a chat,refund",
+            USAGE,
+        )
+    return names
 
 
 def _origin(given: str) -> str:

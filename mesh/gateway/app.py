@@ -26,6 +26,10 @@ def application(gateway: Gateway) -> ASGIApp:
         Route("/health", Health().answer),
         *tunnel_routes(),
     ]
+    if gateway.settings.a2a_skills:
+        from mesh.gateway.a2a.routes import a2a_routes  # It needs the extra `a2a`.
+
+        routes += a2a_routes()
     app = Starlette(routes=routes, exception_handlers={HTTPException: _no_route, 500: _crashed})
     app.router.redirect_slashes = False
     app.state.gateway = gateway

@@ -19,11 +19,15 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         folder: The mesh folder.
         public_url: The URL under which callers reach it through a proxy, without a final slash.
         origins: The web origins whose pages may call it.
+        a2a_skills: The skills that it serves as an A2A agent. The first is the default.
+        a2a_name: That agent's name, or "" for the name of its first skill.
     """
 
     folder: Path
     public_url: str = ""
     origins: tuple[str, ...] = ()
+    a2a_skills: tuple[str, ...] = ()
+    a2a_name: str = ""
 
 
 class Quota:
