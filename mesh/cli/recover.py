@@ -42,6 +42,10 @@ def recover(
         print_table(shown, ["partition", "state", "source", "missing"])
         for loss in losses:
             print(f"may be lost: {loss}")
+        print(
+            "a recovery suspends the access tokens of its partitions; if you use any, repeat "
+            "recent revocations, and then run `mesh token resume --all`"
+        )
     if separate := _separate(rows):
         say(
             f"the mesh is split: the partitions at {separate} were founded separately, so their "

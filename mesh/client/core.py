@@ -297,6 +297,8 @@ class ClientCore:
         self._run = run
         self.clock = clock
         self.token = token
+        self._chunk_limit = CHUNK
+        """The most tasks in one message. It shrinks until it fits the rate of the token."""
         """The access token that each of its connections presents."""
         self.denial = ""
         """Why the token is no longer valid. Every request is then refused."""
@@ -816,6 +818,9 @@ class ClientCore:
             self._turned_away = ([*before, *entries], error)
         elif message.kind == UNAVAILABLE and message.local_hint and _is_unbound(entries[0]):
             self._draw_anew(entries, message)
+        elif isinstance(error, RateLimited) and error.retry_after is None and len(entries) > 1:
+            self._chunk_limit = min(self._chunk_limit, len(entries) // 2)
+            self._submit_chunks(entries)
         elif isinstance(error, RateLimited) and _is_first_try_of_call(entries[0]):
             self._refuse_for_good(entries, error)
         elif error.retry_after is not None:
@@ -927,7 +932,7 @@ class ClientCore:
         size = 0
         for entry in entries:
             size += entry.size
-            if chunk and (len(chunk) == CHUNK or size > CHUNK_BYTES):
+            if chunk and (len(chunk) == self._chunk_limit or size > CHUNK_BYTES):
                 self._submit_chunk(chunk)
                 chunk, size = [], entry.size
             chunk.append(entry)

@@ -131,7 +131,7 @@ class Custodian:
         self.peer = me = keyring.peer
         self.keyring, self.trust = keyring, trust
         self._parameters = parameters
-        self._catalogue = catalogue
+        self.catalogue = catalogue
         self.outbox = self._outbox = outbox
         self._boots: dict[bytes, int] = {}
         self._sweep_at = NEVER
@@ -289,7 +289,7 @@ class Custodian:
                 self.promotion.awaited((task.id,), now.monotonic_ns)
         self.attempts.inherit(tasks)
         for peer, out in flights.items():
-            if self._catalogue.is_gone(peer):
+            if self.catalogue.is_gone(peer):
                 self.attempts.lost(out, peer, "its peer is gone", False, now)
             else:
                 self.attempts.adopt(peer, out)

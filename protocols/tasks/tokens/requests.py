@@ -16,6 +16,7 @@ from protocols.credentials import CLOCK_TOLERANCE_S
 from protocols.errors import Refused
 from protocols.identity import SIGNATURE_BYTES
 from protocols.machine import SECOND_NS, Now
+from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.tables import end_of
 from protocols.tasks.tokens.proofs import ProofField, unauthorized, verify_proof
@@ -103,6 +104,18 @@ class TokenPage(msgspec.Struct, frozen=True, array_like=True):
     """The id, state and description of some tokens. If there are `BATCH_TOKENS`, more may exist."""
 
     tokens: list[tuple[TokenId, NameField, bytes]]
+
+
+ADMINISTRATION = (ListTokens, RevokeTokens, ResumeTokens)
+
+
+def require_administrator(catalogue: Catalogue, sender: bytes) -> None:
+    """Refuse a request of `ADMINISTRATION`, unless its sender is known to have no hosting limit."""
+    if not catalogue.is_here(sender):
+        raise Refused("Unavailable", "the leader has not heard of this peer yet", SECOND_NS)
+    if sender in catalogue.limits:
+        text = "a peer with a hosting limit may not administer tokens; use a peer without one"
+        raise Refused("Forbidden", text)
 
 
 def register(
