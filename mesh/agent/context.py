@@ -181,6 +181,11 @@ class Context(Publishing):
         return self._port.peer
 
     @property
+    def principal(self) -> str:
+        """The owner of this run, or "". For a caller with a token, it is the token's principal."""
+        return self._job.principal
+
+    @property
     def labels(self) -> tuple[str, ...]:
         """The labels (capability tags such as ``"gpu"``) of the peer that runs this attempt.
 

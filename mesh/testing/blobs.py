@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 
 from mesh.local.blob_requests import PIECE
-from mesh.runtime.local_server.blobs import PUT, may_come
+from mesh.runtime.local_server.blobs import PUT, may_come, removals
 from mesh.testing.coroutines import VirtualEvent
 from protocols.blobs import commands, events
 from protocols.blobs.naming import Index, hashes_of, name_of
@@ -74,7 +74,9 @@ class VirtualBlobs:
         blob = name_of(len(whole), hashes)
         self._files.whole[blob] = whole
         self._number += 1
-        command = commands.KeepBlob(self._number, blob, len(whole), hashes, PUT)
+        command = commands.KeepBlob(
+            self._number, blob, len(whole), hashes, arguments.get("holder", PUT)
+        )
         await self._ended(self._number, command)
         return {"blob": blob.hex(), "size": len(whole), "at": text_id(self._core.peer)}
 
@@ -123,7 +125,8 @@ class VirtualBlobs:
     def remove(self, arguments: Any) -> dict[str, Any]:
         """Answers ``blob.rm``."""
         blob = bytes.fromhex(arguments["blob"])
-        self._submit(commands.RemoveBlob(blob, PUT))
+        for command in removals(self._core, blob, arguments.get("holder", "")):
+            self._submit(command)
         return {"blob": arguments["blob"], "removed": not self._core.blobs.has(blob)}
 
     async def _ended(self, number: int, command: msgspec.Struct) -> msgspec.Struct:

@@ -12,9 +12,10 @@ from mesh.client.core import ClientCore
 from mesh.client.homes import SILENCE_S, Homes, summary
 from mesh.client.transport import FAIL_OVER_S, PAUSE_S, PING_S
 from mesh.local.codec import for_peer
-from mesh.local.errors import NOT_RUNNING, ConnectionLost, NoPeer
+from mesh.local.errors import NOT_RUNNING, ConnectionLost, NoPeer, Unauthorized
 from mesh.local.messages import LocalMessage, Welcome
 from mesh.local.options import Options
+from mesh.runtime.access.guard import Guard
 from mesh.testing.executor import HandlerExecutor
 from protocols.machine import MICROSECOND_NS, Instant
 from simulations.peer import SimulatedPeer
@@ -37,7 +38,11 @@ class ClientLink:
     """One connection of a client to a peer's process."""
 
     def __init__(
-        self, world: World, peer: SimulatedPeer, receive: Callable[[LocalMessage], None]
+        self,
+        world: World,
+        peer: SimulatedPeer,
+        receive: Callable[[LocalMessage], None],
+        token: str | None = None,
     ) -> None:
         """Connects to a peer that runs."""
         executor = peer.workers
@@ -51,23 +56,27 @@ class ClientLink:
         self.submitter = "client"
         self.unanswered = self.unsent = 0
         self.tasks: dict[str, None] = {}
-        self.hint = executor.server.first_hint(self)
+        server = executor.server
+        self.welcome = server.greeting(self)
+        self._is_hung_up = False
+        self._guard = None if token is None else Guard(server.access, server, self, token)
 
     @property
     def is_broken(self) -> bool:
-        """Whether the peer process at the other end of the connection has ended."""
-        return self.peer.workers is not self._executor
+        """Whether the peer process at the other end of the connection has ended or hung up."""
+        return self._is_hung_up or self.peer.workers is not self._executor
 
-    @property
-    def welcome(self) -> Welcome:
-        """The greeting in which the peer gives its name and id."""
-        return self._executor.server.welcome
+    def hang_up(self) -> None:
+        """Closes the connection from the peer's side, once what was sent has arrived."""
+        self._world.after(SOCKET_NS, lambda: setattr(self, "_is_hung_up", True))
 
-    def send(self, message: LocalMessage) -> None:
+    def send(self, message: LocalMessage, *, may_linger: bool = False) -> None:
         """Delivers a message from the peer to the client, after the socket's latency."""
 
         def arrives() -> None:
-            if not self.closed:
+            if isinstance(message, Welcome):
+                self.welcome = message
+            elif not (self.closed or self._is_hung_up):
                 self._receive(message)
 
         self._world.after(SOCKET_NS, arrives)
@@ -83,6 +92,8 @@ class ClientLink:
                 return
             if self.peer.paused_until > self._world.now:
                 self._world.at(self.peer.paused_until, arrives)
+            elif self._guard is not None:
+                self._guard.receive(message)
             else:
                 self._executor.server.receive(self, message)
 
@@ -91,7 +102,9 @@ class ClientLink:
     def close(self) -> None:
         """Closes the connection from the client's side."""
         self.closed = True
-        if not self.is_broken:
+        if self.peer.workers is self._executor:
+            if self._guard is not None:
+                self._guard.close()
             self._executor.server.forget(self)
 
 
@@ -154,6 +167,16 @@ class VirtualTransport:
         if not self._try_all():
             raise NoPeer(self._problems)
 
+    def await_grant(self) -> None:
+        """Waits until a peer has accepted the client's token.
+
+        Raises:
+            Unauthorized: The token is not valid.
+        """
+        self.wait(lambda: self._core.denial or (self.welcome and self.welcome.grant))
+        if self._core.denial:
+            raise Unauthorized(self._core.denial)
+
     def close(self) -> None:
         """Closes the connection, and notifies the calls that are waiting."""
         self._closed = True
@@ -162,7 +185,7 @@ class VirtualTransport:
     def do(self, act: Callable[[], object]) -> None:
         """Calls `act` to change the client's state, and sends the resulting messages."""
         self.pump()
-        if self._link is None:
+        if self._link is None and not self._core.denial:
             self._wait_for(lambda: self._link is not None, None)
         act()
         self._send()
@@ -215,7 +238,7 @@ class VirtualTransport:
         """Returns the virtual time at which `pump` must be called next, or None."""
         now = self._core.clock()
         wanted = [at for at in (self._core.due(),) if at is not None]
-        if self._closed:
+        if self._closed or self._core.denial:
             return None
         if self._link is None:
             wanted.append(self._next_try)
@@ -231,7 +254,7 @@ class VirtualTransport:
         Individual pings are not simulated: a running peer counts as answering them, and a paused
         one does not.
         """
-        if self._closed:
+        if self._closed or self._core.denial:
             return
         now = self._core.clock()
         link = self._link
@@ -243,6 +266,8 @@ class VirtualTransport:
         is_silent = since is not None and now - since >= PING_S + SILENCE_S
         if link is not None and (link.is_broken or is_silent):
             self._lose(now)
+            if self._core.token is not None:  # A peer may refuse it again at once.
+                self._next_try += PAUSE_S
         if self._link is None and now >= self._next_try:
             self._try_all()
             self._next_try = now + PAUSE_S
@@ -276,11 +301,11 @@ class VirtualTransport:
         return False
 
     def _connect(self, peer: SimulatedPeer) -> None:
-        self._link = ClientLink(self._world, peer, self._core.receive)
+        self._link = ClientLink(self._world, peer, self._core.receive, self._core.token)
         self._silent_since = None
         self._lost_at = None
         self._homes.found(peer.name)
-        self._core.connected(self._link.welcome.peer, self._link.hint)
+        self._core.connected(self._link.welcome.peer, self._link.welcome.hint)
         self._send()
 
     def _send(self) -> None:

@@ -151,14 +151,19 @@ class LocalMesh(Faults):
         assert self._client is not None, "a LocalMesh must be used in a with block"
         return self._client
 
-    def connect(self, home: str = "") -> Client:
-        """Opens another client, which prefers to connect to the peer named `home`."""
+    def connect(self, home: str = "", *, token: str | None = None) -> Client:
+        """Opens another client, which prefers to connect to the peer named `home`.
+
+        With a `token`, the client may do only what that token grants, as in a real mesh.
+        """
         if home:
             self._named(home)
-        core = ClientCore(f"{self._rng.getrandbits(64):016x}", lambda: self.now)
+        core = ClientCore(f"{self._rng.getrandbits(64):016x}", lambda: self.now, token)
         transport = VirtualTransport(core, self._world, self._advance, self._patience, home)
         client = LocalClient(core, transport)
         self._transports.append(transport)
+        if token is not None:
+            transport.await_grant()
         return client
 
     @property

@@ -26,12 +26,13 @@ from mesh.local.messages import (
     Welcome,
 )
 from mesh.local.streams import PARTS
+from mesh.runtime.access.requests import Access
 from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.tasks import TaskService
 from mesh.runtime.local_server.views import Views
 from mesh.testing.queries import EventFiles
-from mesh.testing.questions import TESTER, VirtualQuestions
-from mesh.testing.waits import After
+from mesh.testing.questions import VirtualQuestions, user_of
+from mesh.testing.waits import After, VirtualWaits
 from protocols.identity import text_id
 from protocols.tasks.commands import CancelTasks, RedriveTasks, SubmitTasks
 from protocols.tasks.events import ChildrenAccepted, SubmissionRefused, TasksAccepted
@@ -117,9 +118,10 @@ class SimulatedLocalServer:
         self._views = Views(peer.core, peer.name, peer.door, 0)
         self._tasks = TaskService(
             self._driver, self._views.find_peer, self._views.name_of, new_trace=self._traceparent,
-            user_of=lambda _: TESTER, hints=peer.core.tasks,
+            user_of=user_of, hints=peer.core.tasks,
         )  # fmt: skip
         self.questions = VirtualQuestions(world, peer, self._driver, self._views, files, after)
+        self.access = Access(peer.core, self.questions.tokens, VirtualWaits(world, after))
         self.welcome = Welcome(
             peer=text_id(peer.peer),
             name=peer.name,
@@ -129,9 +131,12 @@ class SimulatedLocalServer:
             terms=True,
         )
 
-    def first_hint(self, link: Link) -> str:
-        """Returns the hint from which a newly connected client derives its idempotency keys."""
-        return self._tasks.first_hint(link)
+    def greeting(self, link: Link) -> Welcome:
+        """Returns the welcome for a new client, with the hint for its idempotency keys."""
+        return msgspec.structs.replace(self.welcome, hint=self._tasks.first_hint(link))
+
+    def flush(self) -> None:
+        """Does nothing, because a simulated peer starts on each request at once."""
 
     def notify(self, event: msgspec.Struct) -> None:
         """Passes an event of the peer's core on to the services that answer requests."""
@@ -171,6 +176,7 @@ class SimulatedLocalServer:
         answers: dict[str, Callable[[], Any]] = {
             "peers": self._views.peers,
             "skills": self._views.skills,
+            "skill": lambda: self._views.skill(arguments),
             "status": self._views.status,
         }
         lookups = {"task": self._views.task, "why": self._views.why}

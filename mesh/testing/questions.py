@@ -6,7 +6,6 @@ Each reply is sent once what it waits for has happened in virtual time.
 
 from collections.abc import Callable, Coroutine
 from contextvars import copy_context
-from functools import partial
 from typing import Any
 
 import msgspec
@@ -24,6 +23,7 @@ from mesh.runtime.local_server.outcomes import OutcomeService
 from mesh.runtime.local_server.questions import QuestionService
 from mesh.runtime.local_server.registers import RegisterService
 from mesh.runtime.local_server.runs import RunService
+from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.topics import TopicService
 from mesh.runtime.local_server.views import Views
 from mesh.runtime.membership.token_admin import TokenAdmin
@@ -77,7 +77,6 @@ class VirtualQuestions:
         signer = (world.issuer, decode_chain(peer.credential)[0].issuer)
         self._people = QuestionService(driver, views, lambda: peer.credential, waits)
         self._verbs: dict[str, Callable[[Any], Any]] = {
-            **{verb: partial(_by_tester, answer) for verb, answer in self._people.verbs().items()},
             **TopicService(core, leaders).verbs(),
             **TokenAdmin(self.tokens, lambda: signer).verbs(),
             **ActorService(leaders).verbs(),
@@ -143,12 +142,14 @@ class VirtualQuestions:
 
     def knows(self, verb: str) -> bool:
         """Returns whether this peer answers the command named `verb`."""
-        return verb in self._verbs
+        return verb in self._verbs or verb in self._people.verbs()
 
     def answer(self, link: Link, request: int, verb: str, arguments: Any) -> None:
         """Answers a question, at once or when what it waits for has happened."""
 
         async def ask() -> Any:
+            if verb in (personal := self._people.verbs()):
+                return await personal[verb](arguments, user_of(link))
             answer = self._verbs[verb](arguments)
             return await answer if hasattr(answer, "__await__") else answer
 
@@ -177,8 +178,9 @@ def _raise_error(ended: DrivenCoroutine) -> None:
         raise ended.error
 
 
-def _by_tester(answer: Callable[[Any, str], Any], arguments: Any) -> Any:
-    return answer(arguments, TESTER)
+def user_of(link: Link) -> str:
+    """Returns the person behind a connection."""
+    return link.user if isinstance(link, TokenLink) else TESTER
 
 
 def _reply(request: int, coroutine: DrivenCoroutine) -> LocalMessage:

@@ -16,7 +16,7 @@ so no honest peer is ever blamed. There is no order among chunks and no session:
 comes late, twice or from somebody else is good where its hash is.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 import msgspec
 
@@ -249,6 +249,11 @@ class Blobs:
         if fetch is None or fetch.index is None:
             return 0, 0
         return fetch.arrived, fetch.index.size
+
+    def holders(self, blob: bytes) -> Collection[str]:
+        """Returns who needs a blob here."""
+        kept = self._inventory.blobs.get(blob)
+        return () if kept is None else kept.holders.keys()
 
     def refuse_unfit(self, size: int) -> None:
         """Checks that a blob of so many bytes may be put, without taking it.

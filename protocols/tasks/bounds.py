@@ -131,6 +131,10 @@ class SubscriptionTerms(msgspec.Struct, frozen=True):
     principal: NameField = ""
 
 
+ActorPrefixes = tuple[tuple[str, str], ...]
+"""Pairs of a prefix of an actor's type and one of its key. A whole name ends with NUL."""
+
+
 class Address(NamedTuple):
     """Identifies an actor."""
 
@@ -142,6 +146,11 @@ class Address(NamedTuple):
     def name(self) -> str:
         """How messages refer to the actor."""
         return f"{self.type}({self.key[:64]!r})"
+
+    def is_among(self, prefixes: ActorPrefixes) -> bool:
+        """Return whether one of the pairs matches the actor."""
+        kind, key = f"{self.type}\0", f"{self.key}\0"
+        return any(kind.startswith(types) and key.startswith(keys) for types, keys in prefixes)
 
 
 class Turn(msgspec.Struct, frozen=True, array_like=True):

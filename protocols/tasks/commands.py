@@ -3,9 +3,11 @@
 import msgspec
 
 from protocols.identity import PEER_ID_BYTES
+from protocols.tasks.bounds import ActorPrefixes
 from protocols.tasks.messages import (
     QUESTIONS_LIMIT,
     AboutRun,
+    Audience,
     EndsWanted,
     Outcome,
     PartsWanted,
@@ -43,6 +45,8 @@ class SubmitTasks(msgspec.Struct, frozen=True):
     """How long to wait at most for a partition without a leader; 0 for the default."""
     is_detached: bool = False
     """Nobody waits for the ends yet, so this peer does not follow the tasks; see `AttachTasks`."""
+    actors: ActorPrefixes | None = None
+    """The only actors that it may call, if its caller has a token."""
 
 
 class CancelTasks(msgspec.Struct, frozen=True):
@@ -289,6 +293,7 @@ class ListQuestions(msgspec.Struct, frozen=True):
     request: int
     question: str = ""
     limit: int = QUESTIONS_LIMIT
+    audience: Audience | None = None
 
 
 class AnswerQuestion(msgspec.Struct, frozen=True):
@@ -304,6 +309,8 @@ class AnswerQuestion(msgspec.Struct, frozen=True):
     user: str
     credential: bytes
     key: str = ""
+    proof: bytes = b""
+    """See `AnswerGiven`."""
 
 
 class SendToTask(msgspec.Struct, frozen=True):
@@ -317,6 +324,7 @@ class SendToTask(msgspec.Struct, frozen=True):
     message_id: str
     name: str
     value: msgspec.Raw
+    user: str = ""
 
 
 class QuestionsTold(msgspec.Struct, frozen=True):

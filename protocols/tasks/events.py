@@ -404,6 +404,8 @@ class TaskView(msgspec.Struct, frozen=True):
     """Who redrove it last, in the format of `cancelled_by`."""
     actor: tuple[str, str] | None = None
     """The type and key of the actor that it is a call of."""
+    submitted_by: str = ""
+    """The person and the token that started its run, if a token did."""
 
 
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):

@@ -18,6 +18,7 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks import blob_readers
 from protocols.tasks.actors import administration
 from protocols.tasks.custodian import Custodian
 from protocols.tasks.messages import NOT_HERE, PENDING, LeaderAnswer, LeaderRequest, Redirect
@@ -38,6 +39,7 @@ HANDLERS: dict[type[msgspec.Struct], Handler] = {
     tokens.ResumeTokens: tokens.change,
     tokens.CheckTokens: tokens.check,
     tokens.ListTokens: tokens.list_tokens,
+    blob_readers.BlobAccess: blob_readers.blob_access,
     topics.Publish: topics.publish,
     topics.ListTopics: topics.list_topics,
     topics.SetRetention: topics.set_retention,

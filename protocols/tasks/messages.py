@@ -577,12 +577,20 @@ QuestionId = Annotated[str, msgspec.Meta(max_length=64)]
 """A short name for a task and a place in it; see `questions.question_id`."""
 
 
+class Audience(msgspec.Struct, frozen=True):
+    """Selects the questions of one principal's runs, and those that are put to certain roles."""
+
+    principal: NameField
+    roles: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=64)] = ()
+
+
 class QuestionsWanted(Message, frozen=True, array_like=True, tag="tasks.questions"):
     """Asks for a peer's open questions, or for one question in full, answered or not."""
 
     request: CountField
     question: QuestionId = ""
     limit: CountField = QUESTIONS_LIMIT
+    audience: Audience | None = None
 
 
 class QuestionView(msgspec.Struct, frozen=True, array_like=True):
@@ -604,6 +612,8 @@ class QuestionView(msgspec.Struct, frozen=True, array_like=True):
     by: NameField = ""
     """Who answered: see `records.KeptStep`."""
     signature: Annotated[bytes, msgspec.Meta(max_length=2048)] = b""
+    principal: NameField = ""
+    actor: tuple[NameField, KeyField] | None = None
 
 
 class QuestionsFound(Message, frozen=True, array_like=True, tag="tasks.questions-found"):
@@ -675,6 +685,8 @@ class AnswerGiven(Message, frozen=True, array_like=True, tag="tasks.answer"):
     """The credential of the signing peer, which lists its roles."""
     task: TaskId
     partition: AskedField = LOCAL
+    proof: Annotated[bytes, msgspec.Meta(max_length=16 * 1024)] = b""
+    """The signed part of the answering person's token. Its roles then replace the peer's."""
 
 
 class MessageGiven(Message, frozen=True, array_like=True, tag="tasks.message"):
@@ -687,6 +699,8 @@ class MessageGiven(Message, frozen=True, array_like=True, tag="tasks.message"):
     name: NameField
     value: msgspec.Raw
     partition: AskedField = LOCAL
+    user: NameField = ""
+    """Who sends it, which rests on the sender's word."""
 
 
 class GivenTaken(Message, frozen=True, array_like=True, tag="tasks.given-taken"):
@@ -867,6 +881,8 @@ class ForkWanted(Message, frozen=True, array_like=True, tag="tasks.fork"):
     """Whether steps that are not repeatable may run again."""
     is_dry_run: bool = False
     partition: AskedField = LOCAL
+    user: NameField = ""
+    """The person and the token that ask for it, if a token does."""
 
 
 UNREPEATABLE_LIMIT = 8

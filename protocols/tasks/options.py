@@ -16,7 +16,7 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 
 from mesh.limits import DURATION_LIMIT_MS, Tags, fault_of_tags
-from protocols.tasks.bounds import Bounds, Terms
+from protocols.tasks.bounds import Bounds, Budget, Terms
 from protocols.tasks.messages import KeyField, TagsField, VersionField
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT
 from protocols.tasks.skills import LABEL_LIMIT, REQUIRES_LIMIT, fault_of_backoff
@@ -82,6 +82,10 @@ class TaskSpec(msgspec.Struct, frozen=True):
     tags: Tags = ()
     is_one_way: bool = False
     """The calling handler goes on without waiting for it."""
+    submitted_by: str = ""
+    """Set only by peers; see `Envelope`."""
+    token_budget: Budget | None = None
+    """The principal's budget, from a token. With a token, the budget in `terms` is the run's."""
 
 
 class Call(msgspec.Struct, frozen=True, array_like=True):
@@ -148,6 +152,8 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     """Its own tags, and those that it has inherited."""
     retention_ms: int = 0
     """How long it is kept after its end, or 0 for the mesh's default."""
+    submitted_by: str = ""
+    """The person and the token that started its run, or "" if no token did."""
 
 
 def converter(source: type[msgspec.Struct], target: type[Target]) -> Callable[..., Target]:
@@ -177,7 +183,8 @@ def likeness_of(spec: TaskSpec) -> tuple[object, ...]:
         spec.skill, spec.version, spec.strategy, spec.to, spec.timeout_ms, spec.deadline_ms,
         spec.retries, spec.priority, spec.budget, spec.parent, spec.depth,
         spec.space, spec.principal, spec.requires, spec.submitter, spec.exclusive, spec.tracestate,
-        spec.backoff, spec.terms, spec.stands_for, spec.tags, spec.is_one_way,
+        spec.backoff, spec.terms, spec.stands_for, spec.tags, spec.is_one_way, spec.submitted_by,
+        spec.token_budget,
     )  # fmt: skip
 
 
@@ -185,7 +192,8 @@ def fault_of_options(spec: TaskSpec) -> tuple[str, str] | None:
     """Return the kind and message of the refusal if an option is invalid, or else None."""
     numbers = (spec.timeout_ms, spec.deadline_ms, spec.depth, spec.budget, abs(spec.priority))
     if (
-        max(len(spec.space), len(spec.principal), len(spec.submitter)) > NAME_LIMIT
+        max(len(spec.space), len(spec.principal), len(spec.submitter), len(spec.submitted_by))
+        > NAME_LIMIT
         or max(len(spec.parent), len(spec.traceparent)) > TRACE_LIMIT
         or len(spec.tracestate) > TRACESTATE_LIMIT
     ):

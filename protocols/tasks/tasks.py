@@ -37,6 +37,7 @@ from protocols.signals import (
 )
 from protocols.tasks import commands, messages
 from protocols.tasks.answering import Answering
+from protocols.tasks.bounds import ActorTerms
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.custodian import Custodian
 from protocols.tasks.ended_runs import EndedRuns
@@ -280,6 +281,15 @@ class Tasks:
     def output_schema(self, skill: str, version: str) -> bytes:
         """The JSON Schema of a skill's results, as text; ``{}`` where it is not known."""
         return self._catalogue.output_schema(skill, version)
+
+    def actor_of(self, skill: str, version: str = "") -> ActorTerms | None:
+        """Return the actor that a skill belongs to, by default in its newest version."""
+        return self._catalogue.actor_of(skill, version)
+
+    def subscribers(self, topic: str) -> list[str]:
+        """Return the hosted skills that are known to subscribe to a topic."""
+        declared = self._custodian.topics.declared.values()
+        return [skill for skill, terms in declared if terms.topic == topic]
 
     def input_schema(self, skill: str, version: str) -> bytes | None:
         """The JSON Schema of a skill's inputs, as text; None where the skill is not known here."""

@@ -51,9 +51,9 @@ ACCOUNT = Account(
 FROZEN = [
     (
         Envelope("s", "1", "auction", b"", 0, 0, 0, 0, 0, "", "", 0, "", "", bounds=BOUNDS),
-        "dc0019a173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c29984a472617465933ca674"
+        "dc001aa173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c29984a472617465933ca674"
         "6f6b656e73cd03e8a863616368655f6d7301a7726573657276659401020304a7726570656174730203919594"
-        "05060708c3a170a174c204a17205c090c0c2a09000",
+        "05060708c3a170a174c204a17205c090c0c2a09000a0",
     ),
     (
         AccountsRecorded((("t", ACCOUNT),)),
@@ -114,6 +114,8 @@ def test_records_without_their_newest_field_are_read() -> None:
     envelope = FROZEN[0][0]
     older = encode(msgspec.structs.astuple(envelope)[:21])
     assert msgspec.msgpack.decode(older, type=Envelope) == envelope
+    before_tokens = encode(msgspec.structs.astuple(envelope)[:25])
+    assert msgspec.msgpack.decode(before_tokens, type=Envelope) == envelope
     budgets = [msgspec.structs.astuple(each)[:4] for each in BOUNDS.budgets]
     bounds = encode((BOUNDS.skill, 3, budgets, 4, "r", 5))
     assert msgspec.msgpack.decode(bounds, type=Bounds) == BOUNDS

@@ -14,7 +14,7 @@ FROZEN = [
         LeaderAnswer(request=1, body=b"b", refusal="r", message="m", retry_ms=2),
         ["tasks.leader-answer", 1, b"b", "r", "m", 2],
     ),
-    (ListActors(actor="t", after=ADDRESS, limit=1), ["actors.list", "t", ADDRESS, 1]),
+    (ListActors(actor="t", after=ADDRESS, limit=1), ["actors.list", "t", ADDRESS, 1, None]),
     (ShowActor(address=ADDRESS, after="n"), ["actors.show", ADDRESS, "n"]),
     (DeleteActor(address=ADDRESS, memory=1, revision=2), ["actors.delete", ADDRESS, 1, 2]),
     (

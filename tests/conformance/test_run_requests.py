@@ -45,7 +45,7 @@ FROZEN = [
     ),
     (
         ForkWanted(1, "t", "p", "k", "2", True, False, 3),
-        "99aa7461736b732e666f726b01a174a170a16ba132c3c203",
+        "9aaa7461736b732e666f726b01a174a170a16ba132c3c203a0",
     ),
     (
         RunAnswer(1, fork=ForkTold("f", "2", 1, 2, 3, 4, ("u",), True, False)),

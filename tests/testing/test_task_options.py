@@ -161,7 +161,11 @@ def test_each_format_has_the_fields_of_a_spec_except_those_listed(
     kind: type[msgspec.Struct], own: str, lacking: str
 ) -> None:
     assert fields(kind) - fields(TaskSpec) == set(own.split())
-    assert fields(TaskSpec) - fields(kind) == set(lacking.split())
+    assert fields(TaskSpec) - fields(kind) - {"submitted_by", "token_budget"} == set(
+        lacking.split()
+    )
+    assert "token_budget" not in fields(kind)
+    assert ("submitted_by" in fields(kind)) == (kind is Envelope)
 
 
 def test_clients_and_peers_know_the_same_terms() -> None:

@@ -20,6 +20,7 @@ from protocols.tasks.actors.administration import (
     AddressField,
     DeleteActor,
     ListActors,
+    PrefixesField,
     Preview,
     ShowActor,
     require_idle,
@@ -42,6 +43,7 @@ class _List(msgspec.Struct, forbid_unknown_fields=True):
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_ACTORS)] = 100
     after: AddressField | None = None
     without: LedField = ()
+    prefixes: PrefixesField = None
 
 
 class _One(msgspec.Struct, forbid_unknown_fields=True):
@@ -69,7 +71,7 @@ class ActorService:
         asked, count = checked(arguments, _List), await self._leaders.count()
         share = min(asked.limit, asked.limit // count + SPARE_ACTORS)
         pages, missing = await self._leaders.ask_each(
-            ListActors(asked.actor, asked.after or ("", "", ""), share),
+            ListActors(asked.actor, asked.after or ("", "", ""), share, asked.prefixes),
             ActorPage,
             [partition for partition in range(count) if partition not in asked.without],
         )

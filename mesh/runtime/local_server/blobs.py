@@ -23,6 +23,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.storage.blobs import BlobStore, Upload
 from protocols.blobs import commands, events, jobs
 from protocols.blobs.naming import HASH_BYTES
+from protocols.blobs.records import HolderField
 from protocols.errors import Refused
 from protocols.gossip.members import MemberView
 from protocols.identity import text_id
@@ -122,6 +123,7 @@ class _Put(msgspec.Struct):
     size: Annotated[int, msgspec.Meta(ge=0)] = 0
     """Of all of it, where it is known."""
     last: bool = False
+    holder: HolderField = PUT
 
 
 class _Fetch(msgspec.Struct):
@@ -139,6 +141,7 @@ class _Read(msgspec.Struct):
 
 class _Blob(msgspec.Struct):
     blob: str
+    holder: str = ""
 
 
 class _Uploading:
@@ -253,7 +256,7 @@ class BlobService:
             uploading.touched_at = trio.current_time()
             if not wanted.last:
                 return {"upload": number, "offset": uploading.taken}
-            return await self._finish(number, uploading)
+            return await self._finish(number, uploading, wanted.holder)
         except Refused:
             await self._abandon(number)
             raise
@@ -285,12 +288,12 @@ class BlobService:
         self._uploads[number] = uploading
         return number, uploading
 
-    async def _finish(self, number: int, uploading: _Uploading) -> dict[str, Any]:
+    async def _finish(self, number: int, uploading: _Uploading, holder: str) -> dict[str, Any]:
         blob, index = await self._disk(uploading.upload.finish)
         del self._uploads[number]
         # Nobody may remove what was just put, for having dropped an older copy of it.
         self._disk_queue.drop(blob)
-        command = commands.KeepBlob(self._next(), blob, index.size, index.hashes, PUT)
+        command = commands.KeepBlob(self._next(), blob, index.size, index.hashes, holder)
         kept = trio.Event()
         self._ends[command.number] = lambda _: kept.set()
         try:
@@ -422,7 +425,8 @@ class BlobService:
         """Answers ``blob.rm``: removes a blob from this peer's disk, its file too."""
         wanted = checked(arguments, _Blob)
         blob = _name(wanted.blob)
-        self._driver.submit(commands.RemoveBlob(blob, PUT))
+        for command in removals(self._core, blob, wanted.holder):
+            self._driver.submit(command)
         self._driver.flush()
         await self._disk(lambda: None)
         return {"blob": wanted.blob, "removed": not self._core.blobs.has(blob)}
@@ -445,12 +449,18 @@ def _name(text: str) -> bytes:
         blob = bytes.fromhex(text)
     except ValueError:
         blob = b""
-    if len(blob) != HASH_BYTES:
+    if len(blob) != HASH_BYTES or len(text) != 2 * HASH_BYTES:
         raise Refused(
             "InvalidInput",
             f"{text[:80]!r} is not a valid blob name: expected 64 hexadecimal digits",
         )
     return blob
+
+
+def removals(core: PeerCore, blob: bytes, holder: str) -> list[commands.RemoveBlob]:
+    """Returns the commands that remove one holder's upload of a blob, or else everybody's."""
+    uploads = [each for each in core.blobs.holders(blob) if each.partition("/")[0] == PUT]
+    return [commands.RemoveBlob(blob, each) for each in ([holder] if holder else uploads or [PUT])]
 
 
 def may_come(kind: str, asked: Collection[bytes], members: Iterable[MemberView]) -> bool:

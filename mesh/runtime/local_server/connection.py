@@ -215,6 +215,11 @@ class LocalConnection:
         if len(self._outgoing) <= CAUGHT_UP_BYTES:
             self.caught_up()
 
+    def hang_up(self) -> None:
+        """Sends what the socket still takes, and closes the connection."""
+        self.flush()
+        self.close()
+
     def close(self) -> None:
         """Closes the connection; its tasks end."""
         if self.closed:

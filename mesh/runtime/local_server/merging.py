@@ -42,7 +42,8 @@ class Merger:
         if is_special or len(command.tasks) > 1 or spec.parent or spec.deadline_ms or not spec.key:
             return False
         partition = self._partition_of(keyed_id(spec.space, spec.key))
-        alike = (partition, bool(drawn_hint(spec.key)), command.wait_ms, command.is_detached)
+        is_drawn = bool(drawn_hint(spec.key))
+        alike = (partition, is_drawn, command.wait_ms, command.is_detached, command.actors)
         self._groups.setdefault(alike, []).append(submission)
         self._tasks += 1
         self._bytes += len(spec.input)

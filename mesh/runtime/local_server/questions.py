@@ -14,14 +14,14 @@ import msgspec
 from mesh.local.codec import encode_value
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
-from mesh.runtime.local_server.refusals import unavailable
+from mesh.runtime.local_server.refusals import unavailable, unknown_question
 from mesh.runtime.local_server.views import Views, decoded, seconds
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from protocols.errors import Malformed, Refused
 from protocols.identity import text_id
 from protocols.tasks.commands import AnswerQuestion, ListQuestions, SendToTask
 from protocols.tasks.events import GivenAnswered, QuestionsListed
-from protocols.tasks.messages import DONE, QUESTIONS_LIMIT, Answered, QuestionView
+from protocols.tasks.messages import DONE, QUESTIONS_LIMIT, Answered, Audience, QuestionView
 from protocols.tasks.requests.lookups import ID_LIMIT, UNKNOWN_KEEPER
 from protocols.wire import Signed, decode_as
 
@@ -39,6 +39,7 @@ class _QuestionsAsked(msgspec.Struct, forbid_unknown_fields=True):
 
     id: str = ""
     limit: Annotated[int, msgspec.Meta(ge=1, le=QUESTIONS_LIMIT)] = QUESTIONS_LIMIT
+    audience: Audience | None = None
 
 
 class _AnswerGiven(msgspec.Struct, forbid_unknown_fields=True):
@@ -47,6 +48,7 @@ class _AnswerGiven(msgspec.Struct, forbid_unknown_fields=True):
     id: str
     value: Any
     key: str = ""
+    proof: Annotated[bytes, msgspec.Meta(max_length=16 * 1024)] = b""
 
 
 class _MessageSent(msgspec.Struct, forbid_unknown_fields=True):
@@ -97,7 +99,9 @@ class QuestionService:
             Refused: InvalidInput, Busy, UnknownQuestion, Unavailable.
         """
         asked = checked(arguments, _QuestionsAsked)
-        found = await self._answer(ListQuestions(self._next(), asked.id, asked.limit))
+        found = await self._answer(
+            ListQuestions(self._next(), asked.id, asked.limit, asked.audience)
+        )
         assert isinstance(found, QuestionsListed), "what was asked for"
         silent = [self._views.name_of(peer) for peer in found.silent]
         if asked.id and not found.questions:
@@ -111,10 +115,7 @@ class QuestionService:
                 raise unavailable(f"question {asked.id}", why)
             if found.has_unknown_keeper:
                 raise unavailable(f"question {asked.id}", UNKNOWN_KEEPER)
-            raise Refused(
-                "UnknownQuestion",
-                f"no peer knows a question {asked.id!r}: `mesh questions` lists the open ones",
-            )
+            raise unknown_question(asked.id)
         rows = [self.shown(view) for view in found.questions]
         missing = {"silent": silent, "unavailable": list(found.unavailable)}
         return {"questions": rows, "left": found.left, **missing}
@@ -129,7 +130,9 @@ class QuestionService:
         given = checked(arguments, _AnswerGiven)
         key = given.key or secrets.token_hex(KEY_BYTES)
         value = encode_value(given.value)
-        command = AnswerQuestion(self._next(), given.id, value, user, self._credential(), key)
+        command = AnswerQuestion(
+            self._next(), given.id, value, user, self._credential(), key, given.proof
+        )
         taken = await self._answer(command)
         assert isinstance(taken, GivenAnswered), "what was asked for"
         return {"id": given.id, "answer": given.value, "by": self._views.person(taken.by)}
@@ -143,7 +146,7 @@ class QuestionService:
         sent = checked(arguments, _MessageSent)
         key = _message_id(sent.key)
         value = encode_value(sent.value)
-        await self._answer(SendToTask(self._next(), sent.task, key, sent.name, value))
+        await self._answer(SendToTask(self._next(), sent.task, key, sent.name, value, user))
         return {"task": sent.task, "name": sent.name}
 
     # Inside.
@@ -191,6 +194,8 @@ class QuestionService:
             "task": view.task,
             "place": view.place,
             "state": view.state,
+            "principal": view.principal or None,
+            "actor": view.actor and {"type": view.actor[0], "key": view.actor[1]},
         }
         if view.state == DONE:
             row |= {"answer": decoded(view.answer), "by": self._views.person(view.by)}

@@ -12,6 +12,12 @@ def unavailable(subject: str, why: str) -> Refused:
     return Refused(UNAVAILABLE, f"{subject} cannot be reached now: {why}", RETRY_NS)
 
 
+def unknown_question(question: str) -> Refused:
+    """The refusal of a request about a question that does not exist."""
+    text = f"no peer knows a question {question!r}: `mesh questions` lists the open ones"
+    return Refused("UnknownQuestion", text)
+
+
 def unknown_task(task: str, command: str = "tasks") -> Refused:
     """The refusal of a request about a task that does not exist; `command` lists those that do."""
     return Refused(

@@ -62,6 +62,7 @@ class _Fork(msgspec.Struct, forbid_unknown_fields=True):
     key: Annotated[str, msgspec.Meta(min_length=1, max_length=128)]
     version: VersionField = ""
     repeat: bool = False
+    user: NameField = ""
     dry_run: bool = False
 
 
@@ -131,8 +132,9 @@ class RunService:
         """Starts a fork of a run, and returns once that is on disk."""
         asked = checked(arguments, _Fork)
         wanted = ForkWanted(
-            0, asked.task, asked.place, asked.key, asked.version, asked.repeat, asked.dry_run
-        )
+            0, asked.task, asked.place, asked.key, asked.version, asked.repeat, asked.dry_run,
+            user=asked.user,
+        )  # fmt: skip
         told = (await self._ask(wanted)).fork
         if told is None:
             raise Refused("Malformed", "the leader of the run answered without a fork")

@@ -59,6 +59,7 @@ from mesh.runtime.local_server.registers import RegisterService
 from mesh.runtime.local_server.replays import ReplayService
 from mesh.runtime.local_server.runs import RunService
 from mesh.runtime.local_server.tasks import TaskService
+from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.unix_socket import (
     CONNECTIONS_LIMIT,
     listen,
@@ -93,6 +94,20 @@ class Workers(Protocol):
         """The connections of the workers that are given the jobs of a skill."""
 
 
+class Guard(Protocol):
+    """Takes all messages of a connection that has a token; see `mesh.runtime.access.guard`."""
+
+    @property
+    def link(self) -> TokenLink | None:
+        """What the services know the connection as, once its token has been accepted."""
+
+    def receive(self, message: LocalMessage) -> None:
+        """Takes a message."""
+
+    def close(self) -> None:
+        """The connection is closed."""
+
+
 READING = frozenset({"board.sql", "board.search", "board.events", "board.changes", "outcome"})
 """Verbs that change nothing, and may take long."""
 TURN_S = 0.015
@@ -113,6 +128,7 @@ class LocalServer:
         name_of: a peer's name from its id.
         agents_are_up: whether this peer's agents have come up since its start.
         hints: says what clients are to end their drawn keys with.
+        guard: makes the guard of a connection with a token; without it, tokens are refused.
         outgoing_limit: unsent bytes at which a connection is closed.
 
     Attributes:
@@ -132,6 +148,7 @@ class LocalServer:
         name_of: Callable[[bytes], str],
         agents_are_up: Callable[[], bool] = lambda: True,
         hints: Hints | None = None,
+        guard: Callable[["LocalServer", LocalConnection, str], Guard] | None = None,
         outgoing_limit: int = OUTGOING_LIMIT,
     ) -> None:
         self._driver = driver
@@ -145,6 +162,8 @@ class LocalServer:
             {**answers, **self._runs.verbs(), "replay": self._replays.replay}
         )
         self._people = people
+        self._guard = guard
+        self._guards: dict[LocalConnection, Guard] = {}
         self._lookups = lookups
         self._outgoing_limit = outgoing_limit
         self._tasks = TaskService(
@@ -154,7 +173,7 @@ class LocalServer:
         self._connections: dict[LocalConnection, None] = {}
         self._reading: dict[Link, dict[trio.CancelScope, int]] = {}
         """Questions, with their numbers, that end when nobody waits for the answer any more."""
-        self._watchers: list[tuple[LocalConnection, int, str]] = []
+        self._watchers: list[tuple[Link, int, str]] = []
         self._log = get_logger("mesh.local")
         self._nursery: trio.Nursery | None = None
         self._listener: socket.socket
@@ -290,13 +309,48 @@ class LocalServer:
         finally:
             connection.close()
             del self._connections[connection]
-            self._watchers = [w for w in self._watchers if w[0] is not connection]
-            self._tasks.forget(connection)
+            if (guard := self._guards.pop(connection, None)) is not None:
+                guard.close()
+            self.forget(connection)
             self._replays.forget(connection)
-            for question in self._reading.pop(connection, ()):
-                question.cancel()
             if connection.role == "worker":
                 self._workers.left(connection)
+
+    def forget(self, link: Link) -> None:
+        """Stops working for a client that has gone. Its tasks keep running."""
+        self._watchers = [w for w in self._watchers if w[0] is not link]
+        self._tasks.forget(link)
+        for question in self._reading.pop(link, ()):
+            question.cancel()
+
+    def flush(self) -> None:
+        """Starts on the requests that have been received."""
+        with self.flusher:
+            self._tasks.submit_merged()
+            self._driver.flush()
+
+    def greeting(self, link: Link) -> Welcome:
+        """Returns the welcome for a new client."""
+        return msgspec.structs.replace(self._welcome, hint=self._tasks.first_hint(link))
+
+    def receive(self, link: LocalConnection | TokenLink, message: LocalMessage) -> None:
+        """Handles a request that its sender may make."""
+        if type(message) is Submit:
+            self._tasks.submit(link, message, may_merge=True)
+            return
+        self._tasks.submit_merged()
+        match message:
+            case Cancel():
+                self._tasks.cancel(link, message)
+            case Attach():
+                self._tasks.attach(link, message)
+            case Ask():
+                self._ask(link, message)
+            case Watch():
+                self._watchers.append((link, message.request, message.task))
+            case _:
+                assert isinstance(link, LocalConnection), "a guard passes on only requests"
+                self._receive_other(link, message)
 
     def _take_turn(self, connection: LocalConnection, messages: Iterator[LocalMessage]) -> bool:
         """Handle messages until the turn is over. Return whether some may be left."""
@@ -325,24 +379,17 @@ class LocalServer:
     def _receive(self, connection: LocalConnection, message: LocalMessage) -> None:
         if not connection.role and not isinstance(message, Hello):
             self._expel(connection, "Malformed", "the first message must be `hello`")
-            return
-        if type(message) is Submit:
-            self._tasks.submit(connection, message, may_merge=True)
-            return
-        self._tasks.submit_merged()
+        elif connection in self._guards:
+            self._guards[connection].receive(message)
+        else:
+            self.receive(connection, message)
+
+    def _receive_other(self, connection: LocalConnection, message: LocalMessage) -> None:
         match message:
             case Refused():
                 connection.send(message)
             case Ping():
                 connection.send(Pong(request=message.request))
-            case Cancel():
-                self._tasks.cancel(connection, message)
-            case Attach():
-                self._tasks.attach(connection, message)
-            case Ask():
-                self._ask(connection, message)
-            case Watch():
-                self._watchers.append((connection, message.request, message.task))
             case Hello():
                 self._hello(connection, message)
             case Keep() if connection.role == "worker":
@@ -368,14 +415,28 @@ class LocalServer:
             self._expel(
                 connection, "Malformed", "send `hello` only once, with the role client or worker"
             )
+        elif hello.token is not None:
+            self._restrict(connection, hello, hello.token)
         else:
             connection.role, connection.name, connection.pid = hello.role, hello.name, hello.pid
-            hint = self._tasks.first_hint(connection) if hello.role == "client" else ""
-            connection.send(msgspec.structs.replace(self._welcome, hint=hint))
+            connection.send(self.greeting(connection) if hello.role == "client" else self._welcome)
             if hello.role == "worker":
                 self._workers.joined(connection)
 
-    def _ask(self, connection: LocalConnection, ask: Ask) -> None:
+    def _restrict(self, connection: LocalConnection, hello: Hello, token: str) -> None:
+        if hello.role != "client" or self._guard is None:
+            self._expel(connection, "Forbidden", "only a client of a peer can present a token")
+            return
+        connection.role, connection.name = hello.role, hello.name
+        guard = self._guards[connection] = self._guard(self, connection, token)
+
+        def caught_up() -> None:
+            if guard.link is not None:
+                self._tasks.tell_more(guard.link)
+
+        connection.caught_up = caught_up
+
+    def _ask(self, connection: LocalConnection | TokenLink, ask: Ask) -> None:
         try:
             check_value(ask.arguments, ARGUMENTS_DEPTH)
             arguments = msgspec.msgpack.decode(ask.arguments)
@@ -384,6 +445,7 @@ class LocalServer:
             connection.send(refusal)
             return
         except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
+            assert isinstance(connection, LocalConnection), "a guard has encoded them itself"
             self._expel(connection, "Malformed", f"arguments: {error}")
             return
         lookup = self._lookups.get(ask.verb)
@@ -408,12 +470,14 @@ class LocalServer:
             text = f"this peer does not support the request {ask.verb!r}"
             connection.send(Refused(request=ask.request, kind="UnknownVerb", message=text))
 
-    def _answer_of_person(self, link: LocalConnection, verb: str) -> Answerer | None:
+    def _answer_of_person(self, link: LocalConnection | TokenLink, verb: str) -> Answerer | None:
         answer = self._people.get(verb)
         if answer is None:
             return None
 
         async def answered(arguments: Any) -> Any:
+            if isinstance(link, TokenLink):
+                return await answer(arguments, link.user)
             # The system may ask another host who that is.
             user = await trio.to_thread.run_sync(name_of_user, link.user)
             return await answer(arguments, user)
@@ -479,7 +543,9 @@ class LocalServer:
 
 
 def _user_of(link: Link) -> str:
-    """The system user behind a connection: that of this process, or the administrator."""
+    """The person behind a connection: a token's, this process's user, or the administrator."""
+    if isinstance(link, TokenLink):
+        return link.user
     return name_of_user(link.user if isinstance(link, LocalConnection) else os.geteuid())
 
 

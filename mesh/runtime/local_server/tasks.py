@@ -42,6 +42,7 @@ from mesh.runtime.local_server.connection import Link, LocalConnection
 from mesh.runtime.local_server.hints import ConnectionHints, Hints
 from mesh.runtime.local_server.merging import Merger, Submission
 from mesh.runtime.local_server.refusals import UNAVAILABLE, unavailable, unknown_task
+from mesh.runtime.local_server.token_link import TokenLink
 from protocols.errors import Refused
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import MILLISECOND_NS
@@ -183,15 +184,15 @@ class TaskService:
             self._refuse(connection, message.request, "Busy", text, BUSY_RETRY_MS)
             return
         try:
-            specs = self._specs(message, connection.submitter)
+            specs = self._specs(message, connection)
             homes = tuple(map(self._peer_id, message.homes[:HOMES_LIMIT]))
         except Refused as error:
-            self._refuse_submission(connection, _refusal(message.request, error))
+            self._refuse_submission(connection, refusal_message(message.request, error))
             return
         is_detached = message.detached and not (message.awaited or message.parent)
         command = SubmitTasks(
             0, specs, message.again, homes, message.awaited, message.local, message.wait_ms,
-            is_detached,
+            is_detached, connection.actors if isinstance(connection, TokenLink) else None,
         )  # fmt: skip
         submission = Submission(connection, message.request, command)
         connection.unanswered += 1
@@ -214,7 +215,7 @@ class TaskService:
         try:
             self._driver.submit(msgspec.structs.replace(command, request=number, tasks=specs))
         except Refused as error:
-            self._group_refused(number, _refusal(0, error))
+            self._group_refused(number, refusal_message(0, error))
 
     def keep(self, connection: Link, message: Keep) -> None:
         """Has a step kept for a handler; it is answered when the step has ended."""
@@ -426,7 +427,7 @@ class TaskService:
         self._untold.pop(connection, None)
         self._hints.forget(connection)
 
-    def tell_more(self, connection: LocalConnection) -> None:
+    def tell_more(self, connection: LocalConnection | TokenLink) -> None:
         """A connection has read what it was told: it hears of further ends, if there are any."""
         untold = self._untold.get(connection)
         if not untold:
@@ -575,7 +576,7 @@ class TaskService:
 
     # Bookkeeping.
 
-    def _specs(self, message: Submit, submitter: str) -> tuple[TaskSpec, ...]:
+    def _specs(self, message: Submit, link: Link) -> tuple[TaskSpec, ...]:
         traceparent = continued(message.traceparent)
         tracestate = carried(message.tracestate) if traceparent else ""
         traceparent = traceparent or self._new_trace()
@@ -599,13 +600,15 @@ class TaskService:
         terms = message.terms and checked(msgspec.structs.asdict(message.terms), Terms)
         alike = _spec_of(
             message, input=NIL, to=to, traceparent=traceparent, tracestate=tracestate, terms=terms,
-            requires=tuple(message.requires), backoff=tuple(message.backoff), submitter=submitter,
-            tags=tuple(sorted(message.tags.items())),
+            requires=tuple(message.requires), backoff=tuple(message.backoff),
+            tags=tuple(sorted(message.tags.items())), submitter=link.submitter,
         )  # fmt: skip
         keys = message.keys or [""] * count
         weights = message.weights_us or [0] * count
         places = message.places or [""] * count
         replace = msgspec.structs.replace
+        if isinstance(link, TokenLink):
+            alike = replace(alike, submitted_by=link.user, token_budget=link.budget)
         prints = [each.encode() for each in message.fingerprints] or [b""] * count
         each_task = zip(message.inputs, keys, weights, places, prints, strict=True)
         return tuple(
@@ -673,7 +676,7 @@ class TaskService:
             connection.send(Answer(request=request, value=value))
 
     def _refused(self, connection: Link, request: int, error: Refused) -> None:
-        connection.send(_refusal(request, error))
+        connection.send(refusal_message(request, error))
 
     def _refuse(
         self, connection: Link, request: int, kind: str, message: str, retry_ms: int = -1
@@ -694,7 +697,8 @@ def _page_of(event: events.TasksListed) -> tuple[list[events.TaskView], dict[str
     return views, {"next": frontier, "unsearched_before": frontier}
 
 
-def _refusal(request: int, error: Refused) -> RefusedMessage:
+def refusal_message(request: int, error: Refused) -> RefusedMessage:
+    """Returns the message that tells a client of a refusal."""
     retry_ns = error.retry_after_ns
     return RefusedMessage(
         request=request,

@@ -27,7 +27,9 @@ class _Event(msgspec.Struct, forbid_unknown_fields=True):
     data: dict[str, Any] = {}
 
 
-class _Publish(msgspec.Struct, forbid_unknown_fields=True):
+class Publish(msgspec.Struct, forbid_unknown_fields=True):
+    """The arguments of ``publish``."""
+
     topic: Name
     events: Annotated[list[_Event], msgspec.Meta(max_length=BATCH_EVENTS)]
     traceparent: str = ""
@@ -70,7 +72,7 @@ class TopicService:
 
     async def publish(self, arguments: Any) -> dict[str, Any]:
         """Append events to a topic, and return their offsets once they are committed."""
-        asked = checked(arguments, _Publish)
+        asked = checked(arguments, Publish)
         events = [requests.NewEvent(e.id, e.key, msgspec.Raw(encode(e.data))) for e in asked.events]
         request = requests.Publish(
             asked.topic, tuple(events), continued(asked.traceparent), asked.from_handler,

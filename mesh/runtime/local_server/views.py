@@ -35,6 +35,8 @@ FORKED = "wrote two things to the blackboard under one number"
 CREDENTIALS_KEPT = 256
 NAMES_S = 0.1
 """How long members' names are taken as they were: a list of tasks asks for thousands."""
+TOKEN_MARK = " (token "  # noqa: S105
+"""Stands between a person's name and the id of the token with which that person has acted."""
 BOOKKEEPING = "bookkeeping"
 ADDED_STEPS = {
     (SLEEP, "r", "retry"): "retry",
@@ -339,6 +341,7 @@ class Views:
             "copies": view.copies,
             "cancelled_by": self.person(view.cancelled_by),
             "accepted_by": self.name_of(view.accepted_by or view.custodian),
+            "submitted_by": view.submitted_by or None,
             "principal": view.principal or None,
             "budget": None if view.budget is None else by_unit(view.budget),
             "spent": by_unit(total(view.spent_by.values())),
@@ -491,7 +494,8 @@ def person_of(by: str, name_of: Callable[[bytes], str]) -> str | None:
         name = name_of(peer_of_text(peer))
     except ValueError:
         name = peer
-    return f"{user}@{name}" if user else name
+    user, mark, token = user.rpartition(TOKEN_MARK) if TOKEN_MARK in user else (user, "", "")
+    return f"{user}@{name}{mark}{token}" if user else name
 
 
 def _exclusive(view: TaskView) -> str | None:

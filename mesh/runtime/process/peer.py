@@ -21,6 +21,7 @@ import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -47,6 +48,8 @@ from mesh.local.discovery import DAMAGED_FILE, RECORDING_MB, PeerEntry, SeedEntr
 from mesh.local.messages import Welcome
 from mesh.migration.automatic import migrate_if_needed
 from mesh.runtime import probe, replication
+from mesh.runtime.access.guard import Guard
+from mesh.runtime.access.requests import Access
 from mesh.runtime.access.tokens import TokenHost, TokenService
 from mesh.runtime.activity_log import ActivityLog
 from mesh.runtime.checkpoints import Checkpoints
@@ -67,6 +70,7 @@ from mesh.runtime.local_server.server import LocalServer
 from mesh.runtime.local_server.topics import TopicService
 from mesh.runtime.local_server.unix_socket import keep_socket
 from mesh.runtime.local_server.views import Views
+from mesh.runtime.local_server.waits import TrioWaits
 from mesh.runtime.log import get_logger
 from mesh.runtime.membership.addresses import MemberAddresses
 from mesh.runtime.membership.departures import Departures
@@ -625,6 +629,7 @@ class PeerProcess:
             name_of=self._views.name_of,
             agents_are_up=lambda: self._ballots.agents_are_up,
             hints=self._core.tasks,
+            guard=partial(Guard, Access(self._core, self._tokens, TrioWaits())),
         )
 
     async def _reload(self, arguments: Any) -> list[dict[str, Any]]:

@@ -34,12 +34,18 @@ SCANNED_BYTES = 4 * 1024 * 1024
 AddressField = tuple[NameField, KeyField, NameField]
 
 
+PREFIXES_LIMIT = 1024
+PrefixesField = Annotated[tuple[str, ...], msgspec.Meta(max_length=PREFIXES_LIMIT)] | None
+
+
 class ListActors(msgspec.Struct, frozen=True, array_like=True, tag="actors.list"):
     """Asks for the actors after an address, of one type or of all."""
 
     actor: NameField
     after: AddressField
     limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_ACTORS)]
+    prefixes: PrefixesField = None
+    """If set, only the actors whose type, NUL, key and NUL start with one of these."""
 
 
 class ActorPage(msgspec.Struct, frozen=True, array_like=True):
@@ -96,7 +102,15 @@ def list_actors(_: "Custodian", partition: Partition, asked: ListActors, now: No
     first = max(prefix, ACTORS + "\0".join(asked.after).encode() + b"\0")
     last, hidden = end_of(prefix), ACTORS + INTERNAL.encode()
     found: list[tuple[Address, Actor]] = []
-    for start, end in ((first, min(last, hidden)), (max(first, end_of(hidden)), last)):
+    ranges = [(first, min(last, hidden)), (max(first, end_of(hidden)), last)]
+    if asked.prefixes is not None:
+        starts = sorted([ACTORS + each.encode() for each in asked.prefixes])
+        ranges = [(max(low, at), min(high, end_of(at))) for low, high in ranges for at in starts]
+    start = first
+    for low, end in ranges:
+        if low >= end:
+            continue
+        start = max(start, low)  # One prefix may contain another.
         while start < end and len(found) <= asked.limit:
             rows = partition.rows.scan(start, end, asked.limit + 1 - len(found))
             found += [

@@ -223,6 +223,7 @@ def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool =
         has_undo_left=has_undo_left(task),
         tags=envelope.tags,
         actor=actor_of(task),
+        submitted_by=envelope.submitted_by,
         redriven_by=task.account.redriven_by,
     )
 

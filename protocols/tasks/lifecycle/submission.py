@@ -13,7 +13,15 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.bounds import NO_SKILL_TERMS, NO_TERMS, UNBOUND, ActorTerms, Bounds, Budget
+from protocols.tasks.bounds import (
+    NO_SKILL_TERMS,
+    NO_TERMS,
+    UNBOUND,
+    ActorPrefixes,
+    ActorTerms,
+    Bounds,
+    Budget,
+)
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import NOBODY, SubmitTasks, TaskSpec
 from protocols.tasks.events import SubmissionRefused, TasksAccepted
@@ -236,6 +244,16 @@ class Submissions:
             else:
                 found[index] = msgspec.structs.replace(spec, id=turn)
         return tuple(found)
+
+    def check_actors(self, specs: Sequence[TaskSpec], allowed: ActorPrefixes) -> None:
+        """Refuse calls of actors that their caller's token does not name."""
+        for index, spec in enumerate(specs):
+            if (actor := self._actor_of(spec)) is None:
+                continue
+            address = address_of(spec, actor)
+            if not address.is_among(allowed):
+                text = f"this token may not address the actor {address.name}: use one that names it"
+                raise _refused(index, "Forbidden", text)
 
     def accept_checked(
         self, spec: TaskSpec, envelope: Envelope, partition: int, by: bytes, now: Now
@@ -685,6 +703,8 @@ class Checks:
             above = parent.bounds.below(parent.id)
             if not spec.is_one_way:
                 above = msgspec.structs.replace(above, chain=chain_below(parent))
+        if spec.token_budget is not None:
+            above = Bounds(budgets=(spec.token_budget,))
         if spec.terms is None and known.terms == NO_SKILL_TERMS and above == UNBOUND:
             return None
         terms, skill, budgets = spec.terms or NO_TERMS, known.terms, above.budgets
@@ -692,7 +712,8 @@ class Checks:
             # The caller wants this peer's own answer (a vote, for example), so skip the cache.
             skill = msgspec.structs.replace(skill, cache_ms=0)
         if terms.budget is not None:
-            budgets += (Budget(terms.budget, terms.ask, "" if spec.parent else spec.principal),)
+            principal = "" if spec.parent or spec.submitted_by else spec.principal
+            budgets += (Budget(terms.budget, terms.ask, principal),)
         delayed = now.wall_ns + terms.delay_ms * MILLISECOND_NS if terms.delay_ms else 0
         return Bounds(
             skill,

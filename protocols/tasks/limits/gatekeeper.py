@@ -193,7 +193,11 @@ class Gatekeeper:
     def _note_digest(self, task: Task) -> None:
         bounds, envelope = task.bounds, task.envelope
         if (bounds.run or bounds.skill.cache_ms) and not task.account.digest:
-            digest = call_digest(envelope.space, envelope.skill, envelope.version, task.input)
+            # A result may depend on who calls, so callers with tokens share no cached results.
+            owner = f"\0{envelope.principal}" if envelope.submitted_by else ""
+            digest = call_digest(
+                envelope.space + owner, envelope.skill, envelope.version, task.input
+            )
             self._gate.note(task, digest=digest)
 
     def _put_off(self, task: Task, until: int) -> None:

@@ -9,7 +9,7 @@ from protocols.tasks.replication import index
 from protocols.tasks.replication.index import PagedOut, entry_key, listed_key
 from protocols.tasks.replication.kinds import range_of_task
 from protocols.tasks.replication.partition import Partition
-from protocols.tasks.state.questions import ABOUT_LIMIT, Questions
+from protocols.tasks.state.questions import ABOUT_LIMIT, Questions, audiences_of
 from protocols.tasks.state.selection import actor_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
@@ -96,6 +96,8 @@ def _questions_of(task: Task, questions: Questions) -> dict[bytes, bytes]:
         entries[entry_key(index.QUESTIONS, view.id)] = encode(short)
         if view.state == OPEN:
             entries[entry_key(index.OPEN_QUESTIONS, view.id, view.asked_wall_ns)] = b""
+            for audience in audiences_of(view.principal, view.question.who):
+                entries[entry_key(facet(*audience), view.id, view.asked_wall_ns)] = b""
             if view.id not in told:
                 entries[entry_key(index.UNTOLD, view.id, view.asked_wall_ns)] = b""
     return entries

@@ -149,7 +149,12 @@ class Lookups:
                 assert isinstance(command, commands.SendToTask), "an answer needs `give_answer`"
                 _check_message(command)
                 message = messages.MessageGiven(
-                    0, command.task, command.message_id, command.name, command.value
+                    0,
+                    command.task,
+                    command.message_id,
+                    command.name,
+                    command.value,
+                    user=command.user,
                 )
         self._begin(command, message.task, message, now.monotonic_ns)
 
@@ -165,7 +170,9 @@ class Lookups:
             )
         )
         signature = self._keyring.sign(ANSWERED, said)
-        message = messages.AnswerGiven(0, command.value, said, signature, command.credential, task)
+        message = messages.AnswerGiven(
+            0, command.value, said, signature, command.credential, task, proof=command.proof
+        )
         self._begin(command, task, message, now.monotonic_ns)
 
     def _begin(self, command: Command, task: str, message: AboutOne, now: int) -> None:

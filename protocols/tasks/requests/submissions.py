@@ -206,6 +206,8 @@ class ClientSubmissions:
             Refused: Nothing has changed.
         """
         if (addressed := self._submissions.addressed(order.command.tasks)) is not None:
+            if order.command.actors is not None:
+                self._submissions.check_actors(addressed, order.command.actors)
             order.command, order.has_callers_keys = replace(order.command, tasks=addressed), True
         command, mono = order.command, now.monotonic_ns
         specs = list(command.tasks)

@@ -441,7 +441,7 @@ def _message_for(command: Command) -> AboutAll:
         case ListQuestions():
             check_given(NIL, command.question)
             limit = max(1, min(command.limit, QUESTIONS_LIMIT))
-            return messages.QuestionsWanted(0, command.question, limit)
+            return messages.QuestionsWanted(0, command.question, limit, command.audience)
     check_given(command.value, command.question)
     if len(command.user) > NAME_LIMIT or len(command.key) > NAME_LIMIT:
         raise Refused(

@@ -28,9 +28,10 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.records import KeptStep, QuestionsToldRecorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.selection import actor_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
-from protocols.wire import NAME_LIMIT
+from protocols.wire import NAME_LIMIT, encode
 
 ID_LENGTH = 10
 ABOUT_LIMIT = 4 * 1024
@@ -63,6 +64,23 @@ def question_id(task: Task, step: KeptStep) -> str:
     return digest.digest().translate(_BASE32).decode() + hint
 
 
+def role_asked(step: KeptStep) -> str:
+    """Return the role that may answer a step, or "" if it names none."""
+    return "" if step.kind != ASK or step.body == NIL else _decoder.decode(step.body).who
+
+
+def ended_body(step: KeptStep) -> msgspec.Raw:
+    """Return what an ended step keeps of its body: the role, which decides who may see it."""
+    role = role_asked(step)
+    return msgspec.Raw(encode(Question("", who=role))) if role else NIL
+
+
+def audiences_of(principal: str, *roles: str) -> list[tuple[str, str]]:
+    """Return the names of the lists that hold the open questions of a principal and of roles."""
+    named = [("questions of", principal), *[("questions for", role) for role in roles]]
+    return [each for each in named if each[1]]
+
+
 class Questions:
     """The questions of one custodian."""
 
@@ -71,6 +89,8 @@ class Questions:
         self._outbox = outbox
         self._open: dict[str, tuple[str, str]] = {}
         """Task and place of each open question, the oldest first."""
+        self._by_audience: dict[tuple[str, str], dict[str, None]] = {}
+        self._audiences: dict[str, list[tuple[str, str]]] = {}
         self._closed: dict[str, tuple[str, str]] = {}
         self._untold: dict[str, None] = {}
         """Open questions for which no notification has been sent yet."""
@@ -85,9 +105,15 @@ class Questions:
         """Register and announce a question that a task has opened."""
         question = question_id(task, step)
         self._closed.pop(question, None)
-        self._open[question] = (task.id, step.place)
+        self._add(question, task, step)
         self._untold[question] = None
         self._announce(question, task, step)
+
+    def _add(self, question: str, task: Task, step: KeptStep) -> None:
+        self._open[question] = (task.id, step.place)
+        self._audiences[question] = audiences_of(task.envelope.principal, role_asked(step))
+        for audience in self._audiences[question]:
+            self._by_audience.setdefault(audience, {})[question] = None
 
     def imported(self, tasks: Container[str]) -> None:
         """Announce the questions of imported tasks of which nobody has been told yet."""
@@ -110,6 +136,10 @@ class Questions:
         """Close a question that was answered or timed out, or whose task has ended."""
         question = question_id(task, step)
         if self._open.pop(question, None) is not None:
+            for audience in self._audiences.pop(question):
+                del self._by_audience[audience][question]
+                if not self._by_audience[audience]:
+                    del self._by_audience[audience]
             self._untold.pop(question, None)
             told = self._told.get(task.id, {})
             told.pop(question, None)
@@ -148,7 +178,7 @@ class Questions:
                 if step.state != OPEN or task.state not in UNDECIDED:
                     self._remember(question, task.id, step.place)
                     continue
-                self._open[question] = (task.id, step.place)
+                self._add(question, task, step)
                 if question in told:
                     self._told.setdefault(task.id, {})[question] = None
                 else:
@@ -189,6 +219,10 @@ class Questions:
         """Return the ids of the first open questions."""
         return list(islice(self._open, most))
 
+    def open_for(self, audience: tuple[str, str], most: int) -> list[str]:
+        """Return the ids of the first open questions in one of the lists of `audiences_of`."""
+        return list(islice(self._by_audience.get(audience, ()), most))
+
     def keeper(self, message: KeeperWanted) -> KeeperFound:
         """Return the task and place of a question, even if another peer leads that task now."""
         return KeeperFound(message.request, *self._at(message.question))
@@ -217,8 +251,12 @@ class Questions:
         return [self._view(task, step) for step in steps if step.kind == ASK]
 
     def _view(self, task: Task, step: KeptStep, is_whole: bool = False) -> QuestionView:
-        # A closed question has no body any more, so only its label can be shown.
-        question = Question(step.label) if step.body == NIL else _decoder.decode(step.body)
+        # A closed question has no body any more, so only its label and role can be shown.
+        question = (
+            Question(step.label, who=role_asked(step))
+            if step.body == NIL or step.state != OPEN
+            else _decoder.decode(step.body)
+        )
         size = len(question.about)
         if size > ABOUT_LIMIT and not is_whole:
             question = msgspec.structs.replace(question, about=NIL)
@@ -227,7 +265,7 @@ class Questions:
             question_id(task, step), task.id, step.place, question,
             f"{task.envelope.skill}@{task.envelope.version}"[:NAME_LIMIT],
             self._run_of(task), step.begun_wall_ns, step.due_wall_ns, size, state, step.value,
-            step.by, step.signature,
+            step.by, step.signature, task.envelope.principal, actor_of(task),
         )  # fmt: skip
 
     def check(self) -> None:

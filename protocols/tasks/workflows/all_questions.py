@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from protocols.machine import Now
 from protocols.tasks.messages import (
     QUESTIONS_LIMIT,
+    Audience,
     KeeperFound,
     KeeperWanted,
     QuestionsFound,
@@ -15,7 +16,8 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.replication.index import OPEN_QUESTIONS, UNTOLD
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.questions import Questions, audiences_of
+from protocols.tasks.stored.facets import facet
 from protocols.tasks.stored.reading import StoredQuestions
 from protocols.wire import encode
 
@@ -42,7 +44,8 @@ class AllQuestions:
         most = min(message.limit, QUESTIONS_LIMIT)
         listed: list[QuestionView] = []
         size = 0
-        for question in (*self._stored.oldest(OPEN_QUESTIONS, most), *self._resident.open(most)):
+        questions, total = self._oldest(message.audience, most)
+        for question in questions:
             if (view := self.view(question)) is not None:
                 listed.append(view)
         listed.sort(key=attrgetter("asked_wall_ns"))
@@ -50,8 +53,21 @@ class AllQuestions:
             size += len(encode(view))
             if count == most or size > LIST_BYTES:
                 del listed[count:]
-        left = len(self._resident) + self._stored.open - len(listed)
+        left = total - len(listed)
         return QuestionsFound(message.request, tuple(listed), max(0, left))
+
+    def _oldest(self, audience: Audience | None, most: int) -> tuple[list[str], int]:
+        """Return candidates for a list, and how many questions are known to be open for it."""
+        stored, resident = self._stored, self._resident
+        if audience is None:
+            oldest = [*stored.oldest(OPEN_QUESTIONS, most), *resident.open(most)]
+            return oldest, len(resident) + stored.open
+        found: dict[str, None] = {}
+        for each in audiences_of(audience.principal, *audience.roles):
+            if len(found) <= 2 * QUESTIONS_LIMIT:
+                found |= dict.fromkeys(stored.oldest(facet(*each), most + 1))
+                found |= dict.fromkeys(resident.open_for(each, most + 1))
+        return list(found), len(found)
 
     def keeper(self, message: KeeperWanted) -> KeeperFound:
         """Return the task and place of a question, even if another peer leads that task now."""

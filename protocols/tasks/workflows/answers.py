@@ -8,6 +8,7 @@ acknowledgement, and any other answer is refused with the winning one.
 
 import hashlib
 import json
+from contextlib import suppress
 
 import msgspec
 
@@ -32,9 +33,10 @@ from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import question_id
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.tokens.proofs import verify_proof
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.trust import Trust
-from protocols.wire import TEXT_LIMIT, Signed, decode_as, encode, tag_of
+from protocols.wire import NAME_LIMIT, TEXT_LIMIT, Signed, decode_as, encode, tag_of
 
 ANSWERED = tag_of(Answered)
 """The tag under which the answering peer signs."""
@@ -94,8 +96,9 @@ class Answers:
                     "TooLarge",
                     f"a message can have at most {ANSWER_LIMIT} bytes: put its value into a blob",
                 )
+            by = f"{text_id(link)} {message.user}"[:NAME_LIMIT] if message.user else ""
             self._open_steps.mail(
-                message.task, message.message_id, message.name, message.value, now=now
+                message.task, message.message_id, message.name, message.value, by, now=now
             )
         except Refused as refused:
             taken = GivenTaken(message.request, refused.kind, refused.message[:TEXT_LIMIT])
@@ -139,7 +142,10 @@ class Answers:
                 "TooLarge",
                 f"an answer can have at most {ANSWER_LIMIT} bytes: put its value into a blob",
             )
-        self._check_role(question.who, link, message.credential, now)
+        if question.who and message.proof:
+            self._check_token(question.who, message.proof, now)
+        else:
+            self._check_role(question.who, link, message.credential, now)
         self._check_value(question, message.value)
         envelope = encode(Signed(ANSWERED, link, message.said, message.signature))
         self._open_steps.end_step(
@@ -177,6 +183,15 @@ class Answers:
             )
         if task.state not in UNDECIDED:
             raise Refused("QuestionEnded", f"its task is {task.state}, and its questions ended")
+
+    def _check_token(self, role: str, proof: bytes, now: Now) -> None:
+        """Refuse an answer unless an issuer has given its token the role."""
+        with suppress(Refused):
+            token = verify_proof(proof, self._trust, self._keyring)
+            may_answer = role in token.claims.roles and not token.claims.read_only
+            if may_answer and not token.why_ended(self._trust, now.wall_ns):
+                return
+        raise Refused("Forbidden", f"only a valid token with the role {role!r} may answer it")
 
     def _check_role(self, role: str, link: bytes, credential: bytes, now: Now) -> None:
         """Refuse an answer from a peer that lacks the required role."""

@@ -45,6 +45,8 @@ FORKED_FROM = "forked_from"
 """The tag that names the original of a fork."""
 FORK_KEY = re.compile(r"fork/[^/]{10,}/")
 """The start of the key that a fork is given, which has the id of its original."""
+LOCAL_USER = "operator"
+"""Who has submitted a fork of a token's run, if that fork was made without a token."""
 INHERITED_LIMIT = 10_000
 INHERITED_BYTES = 16 * 1024 * 1024
 """The most steps, and the most bytes in them, that one commit copies."""
@@ -116,7 +118,9 @@ class Forks:
                 f"it would repeat steps that are not repeatable: {', '.join(told.unrepeatable)}",
             )
         steps = _history(original, inherited, now)
-        command = SubmitTasks(0, (replace(_spec(original, envelope), key=key, id=task_id),))
+        command = SubmitTasks(
+            0, (replace(_spec(original, envelope, wanted.user), key=key, id=task_id),)
+        )
         groups = self._submissions.checks.plan(command, now)
         if isinstance(groups, bytes):
             self._catalogue.want(groups, now.monotonic_ns)
@@ -152,12 +156,16 @@ class Forks:
         )
 
 
-def _spec(original: Task, envelope: Envelope) -> TaskSpec:
+def _spec(original: Task, envelope: Envelope, user: str) -> TaskSpec:
     """Return a top-level task with the options of a run, and its limits from the start."""
     bounds, deadline_ms, tags = original.bounds, 0, envelope.tags
     if envelope.deadline_wall_ns:
         began = original.redriven_wall or original.accepted_wall
         deadline_ms = max(1, (envelope.deadline_wall_ns - began) // MILLISECOND_NS)
+    user, shared = user or (envelope.submitted_by and LOCAL_USER), None
+    if user and bounds.budgets and bounds.budgets[0].principal:
+        shared = replace(bounds.budgets[0], payer="")
+        bounds = replace(bounds, budgets=bounds.budgets[1:])
     terms = Terms(
         budget=bounds.limits,
         ask=any(budget.asks for budget in bounds.budgets),
@@ -168,7 +176,7 @@ def _spec(original: Task, envelope: Envelope) -> TaskSpec:
         tags = marked
     return _spec_of(
         envelope, input=original.input, parent="", depth=0, deadline_ms=deadline_ms, tags=tags,
-        terms=None if terms == Terms() else terms,
+        terms=None if terms == Terms() else terms, submitted_by=user, token_budget=shared,
     )  # fmt: skip
 
 

@@ -25,7 +25,7 @@ from protocols.tasks.records import KeptStep, StepsRecorded
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.people import PEOPLE
-from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.questions import Questions, ended_body
 from protocols.tasks.state.steps import MAIL, Body, body_of, busy, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import FAILED, UNDECIDED, WAITING, Task
@@ -81,7 +81,7 @@ class OpenSteps:
             if letter is not None:
                 kept = KeptStep(
                     place, kind, label, DONE, letter.value, begun_wall_ns=wall, ended_wall_ns=wall,
-                    fingerprint=step.fingerprint, source=letter.place,
+                    fingerprint=step.fingerprint, source=letter.place, by=letter.by,
                 )  # fmt: skip
                 steps.put(kept)
                 taken = taken_of(letter, task)
@@ -196,7 +196,7 @@ class OpenSteps:
             raise Refused("Ended", f"{step.label!r} has ended already: {step.state}")
         ended = msgspec.structs.replace(
             step, state=state, value=value.copy(), error_kind=error_kind,
-            error_message=error_message, by=by, signature=signature, body=NIL,
+            error_message=error_message, by=by, signature=signature, body=ended_body(step),
             ended_wall_ns=now.wall_ns, due_wall_ns=0,
         )  # fmt: skip
         self._end_outside(there, ended, now)
@@ -222,7 +222,9 @@ class OpenSteps:
             raise Refused("Ended", f"the task {task_id} has ended: {task.state}")
         return task
 
-    def mail(self, task: str, message_id: str, name: str, value: msgspec.Raw, *, now: Now) -> bool:
+    def mail(
+        self, task: str, message_id: str, name: str, value: msgspec.Raw, by: str = "", *, now: Now
+    ) -> bool:
         """Store a message for `RECEIVE`, or deliver it to the oldest open step with its name.
 
         Args:
@@ -231,6 +233,7 @@ class OpenSteps:
                 duplicate changes nothing, so an unacknowledged message can be sent again.
             name: The name under which the handler receives it.
             value: The encoded value.
+            by: Who sent it, as for `end_step`.
             now: The time of this step of the machine.
 
         Returns:
@@ -272,7 +275,7 @@ class OpenSteps:
         there.steps = steps
         letter = KeptStep(
             message_id, MAIL, name, OPEN, value.copy(), begun_wall_ns=now.wall_ns,
-            fingerprint=digest,
+            fingerprint=digest, by=by,
         )  # fmt: skip
         self.deliver(there, letter, now)
         return True
@@ -312,7 +315,7 @@ class OpenSteps:
             return
         ended = msgspec.structs.replace(
             receiver, state=DONE, value=letter.value, ended_wall_ns=now.wall_ns, due_wall_ns=0,
-            source=letter.place,
+            source=letter.place, by=letter.by,
         )  # fmt: skip
         self._end_outside(task, ended, now, stored)
 
@@ -353,8 +356,8 @@ class OpenSteps:
         elif step.kind == RECEIVE:
             state, kind, text = FAILED, "Expired", f"no message {step.label!r} came in time"
         ended = msgspec.structs.replace(
-            step, state=state, value=value, error_kind=kind, error_message=text, body=NIL,
-            ended_wall_ns=now.wall_ns, due_wall_ns=0,
+            step, state=state, value=value, error_kind=kind, error_message=text,
+            body=ended_body(step), ended_wall_ns=now.wall_ns, due_wall_ns=0,
         )  # fmt: skip
         self._end_outside(task, ended, now)
 

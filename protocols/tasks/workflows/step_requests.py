@@ -551,7 +551,7 @@ def _spec_of(task: Task, step: Step, call: Call) -> TaskSpec:
         call, input=call.input.copy(), place=step.place, fingerprint=step.fingerprint,
         parent=task.id, depth=envelope.depth + 1, space=envelope.space,
         principal=envelope.principal, submitter=envelope.submitter,
-        tags=merged_tags(envelope.tags, call.tags),
+        tags=merged_tags(envelope.tags, call.tags), submitted_by=envelope.submitted_by,
     )  # fmt: skip
 
 

@@ -1,0 +1,176 @@
+"""Which blobs a token may put, read and refer to.
+
+A principal may read the blobs that it has put, and those to which it was given a reference in a
+result, a stream or a question. Its partition records them (`protocols/tasks/blob_readers.py`).
+"""
+
+import hashlib
+import re
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import Any
+
+import msgspec
+
+from mesh.runtime.access.requests import Caller, Request, Upload, busy
+from mesh.runtime.local_server.blobs import PUT, SWEEP_S, UPLOAD_IDLE_S
+from protocols.blobs.naming import HASH_BYTES
+from protocols.errors import Refused
+from protocols.tasks.blob_readers import BATCH_BLOBS, Action, BlobAccess, Unreadable
+from protocols.tasks.ids import partition_of_name
+
+REFERENCES_LIMIT = 4096
+"""The references to blobs in one request or result."""
+UPLOADS_LIMIT, ALL_UPLOADS_LIMIT = 4, 12
+"""The uploads in progress at a peer, of one principal and of all."""
+SHARE, ALL_SHARE = 1 / 8, 1 / 2
+"""How much of a peer's blob quota the uploads of one principal, and of all, may take."""
+BLOBS_LIMIT, ALL_BLOBS_LIMIT = 2048, 8192
+"""The same for the number of blobs."""
+_NAME = re.compile(r"[0-9a-f]{64}")
+_REFERENCE = re.compile(
+    rb"blob(?<=[\xa4\x04]blob)(?:\xd9|\xda\0|\xdb\0\0\0)\x40([0-9a-fA-F]{%d})" % (2 * HASH_BYTES)
+)
+"""The key ``blob`` and a blob's name, in each way that MessagePack can write them."""
+
+
+def references_in(values: Iterable[msgspec.Raw]) -> list[str]:
+    """Return the blobs to which encoded values refer, up to one more than the limit."""
+    found = (each for value in values for each in _REFERENCE.finditer(memoryview(value)))
+    return [each[1].decode().lower() for each in islice(found, REFERENCES_LIMIT + 1)]
+
+
+async def require_readable(caller: Caller, blobs: Sequence[str], kind: str = "UnknownBlob") -> None:
+    """Refuse blobs that are not the caller's, in the same way whether or not they exist."""
+    if caller.grant.all_runs or not blobs:
+        return
+    if len(blobs) > REFERENCES_LIMIT:
+        raise Refused("TooLarge", f"a request can refer to at most {REFERENCES_LIMIT} blobs")
+    others = [blob for blob in blobs if not _was_put_here(caller, blob)]
+    for blob in await _ask_leader(caller, "check", others):
+        text = f"there is no blob {blob} for this token: put it, or read the result that names it"
+        raise Refused(kind, text)
+
+
+async def hand_over(caller: Caller, blobs: Sequence[str]) -> None:
+    """Let a caller read the blobs in a value that it is about to get."""
+    if not caller.grant.all_runs:
+        with suppress(Refused):  # The value is still delivered, and reading it again retries this.
+            await _ask_leader(caller, "allow", blobs)
+
+
+async def _ask_leader(caller: Caller, action: Action, blobs: Sequence[str]) -> list[str]:
+    leaders, principal = caller.access.tokens.host.leaders, caller.grant.principal
+    distinct, unreadable = tuple(dict.fromkeys(blobs)), list[str]()
+    for at in range(0, len(distinct), BATCH_BLOBS):
+        asked = BlobAccess(principal, action, distinct[at : at + BATCH_BLOBS])
+        async with caller.slots, caller.access.slots:
+            partition = partition_of_name(principal, await leaders.count())
+            answer = await leaders.ask(partition, asked, Unreadable, is_write=action != "check")
+        unreadable += answer.blobs
+    return unreadable
+
+
+def _holder_of(caller: Caller) -> str:
+    return f"{PUT}/{hashlib.sha256(caller.grant.principal.encode()).hexdigest()[:32]}"
+
+
+def _was_put_here(caller: Caller, blob: str) -> bool:
+    return _holder_of(caller) in caller.access.core.blobs.holders(bytes.fromhex(blob))
+
+
+def _blob_in(request: Request) -> str:
+    blob = request.argument("blob", str).lower()
+    if not _NAME.fullmatch(blob):
+        raise Refused("InvalidInput", "the name of a blob has 64 hexadecimal digits")
+    return blob
+
+
+async def read(request: Request) -> Any:
+    """Answer ``blob.fetch`` and ``blob.read``."""
+    kind = "NoHolder" if request.verb == "blob.fetch" else "UnknownBlob"
+    await require_readable(request.caller, [_blob_in(request)], kind)
+    return await request.ask_raw(request.verb, request.arguments)
+
+
+async def put(request: Request) -> Any:
+    """Answer ``blob.put``."""
+    upload = _upload_of(request)
+    upload.until = float("inf")
+    try:
+        answer = await request.pass_on(holder=_holder_of(request.caller))
+        upload.number = answer.get("upload", 0)
+    finally:
+        # The peer keeps an unfinished upload until it has been idle for this long.
+        upload.until = upload.number and request.access.waits.time() + UPLOAD_IDLE_S + SWEEP_S
+    if "blob" in answer:
+        await _ask_leader(request.caller, "allow", [answer["blob"]])
+    return answer
+
+
+def _upload_of(request: Request) -> Upload:
+    """Return the upload that a piece continues or begins, if there is room for the piece."""
+    access, principal = request.access, request.grant.principal
+    number = request.argument("upload", int, 0)
+    if not number or request.argument("last", bool, False):
+        end = request.argument("offset", int, 0) + len(request.argument("data", bytes, b""))
+        _require_room(request.caller, max(end, request.argument("size", int, 0)))
+    access.uploads = [each for each in access.uploads if each.until > access.waits.time()]
+    own = [each for each in access.uploads if each.principal == principal]
+    if number:
+        for each in own:
+            if each.number == number:
+                return each
+        raise Refused("UnknownUpload", "this token has no such upload: start the upload again")
+    if len(own) >= UPLOADS_LIMIT or len(access.uploads) >= ALL_UPLOADS_LIMIT:
+        raise busy("too many blobs are being uploaded at once")
+    if request.argument("offset", int, 0):
+        raise Refused("WrongOffset", "a new upload starts at the offset 0")
+    request.caller.use.charge(1)
+    access.uploads.append(Upload(principal, 0))
+    return access.uploads[-1]
+
+
+def _uploaded(caller: Caller) -> tuple[dict[bytes, int], dict[bytes, int]]:
+    """Return the sizes of the blobs that were put here by this principal, and with any token."""
+    blobs, holder = caller.access.core.blobs, _holder_of(caller)
+    every = {
+        blob: size
+        for blob, size, _ in blobs.listed()
+        if len(holders := blobs.holders(blob)) > (PUT in holders)
+    }
+    return {blob: size for blob, size in every.items() if holder in blobs.holders(blob)}, every
+
+
+def _require_room(caller: Caller, size: int) -> None:
+    own, every = _uploaded(caller)
+    for sizes, share, most, who in (
+        (own, SHARE, BLOBS_LIMIT, "one principal"),
+        (every, ALL_SHARE, ALL_BLOBS_LIMIT, "all callers with tokens"),
+    ):
+        quota = int(share * caller.access.core.blobs.quota_bytes)
+        if len(sizes) >= most or sum(sizes.values()) + size > quota:
+            text = f"{who} may store {quota} bytes in {most} blobs at this peer: remove some first"
+            raise Refused("QuotaExceeded", text)
+
+
+async def listed(request: Request) -> Any:
+    """Answer ``blob.ls`` with the principal's uploads at this peer."""
+    if request.grant.all_runs:
+        return await request.pass_on()
+    async with request.caller.slots:
+        await request.access.waits.sleep(0)  # Many such requests must not hold up the peer.
+        own, _ = _uploaded(request.caller)
+    rows = [{"blob": blob.hex(), "size": size, "kept": True} for blob, size in own.items()]
+    quota = int(SHARE * request.access.core.blobs.quota_bytes)
+    return {"blobs": rows, "used": sum(own.values()), "quota": quota}
+
+
+async def remove(request: Request) -> Any:
+    """Answer ``blob.rm``, without revealing whether others have put the same bytes."""
+    caller, blob = request.caller, _blob_in(request)
+    if not _was_put_here(caller, blob):
+        raise Refused("UnknownBlob", "this token's principal has not put that blob at this peer")
+    await _ask_leader(caller, "forget", [blob])
+    return await request.pass_on(holder=_holder_of(caller)) | {"removed": True}

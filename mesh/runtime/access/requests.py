@@ -1,0 +1,216 @@
+"""A request that was made with a token, and the means by which a rule carries it out.
+
+A rule asks the peer's ordinary services, as an unrestricted client would, and decides what its
+caller gets to see.
+"""
+
+import itertools
+from collections import Counter, OrderedDict, deque
+from collections.abc import Callable
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+import msgspec
+
+from mesh.core.peer import PeerCore
+from mesh.local.codec import encode_value, withdrawal
+from mesh.local.messages import Answer, Ask, Attach, Cancel, LocalMessage, Submit, Watch
+from mesh.local.messages import Refused as RefusedMessage
+from mesh.runtime.access.tokens import TokenService, TokenUse
+from mesh.runtime.local_server.token_link import TokenLink
+from mesh.runtime.local_server.waits import Happening, Waits
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS
+
+T = TypeVar("T")
+Numbered = Submit | Attach | Cancel | Ask | Watch
+
+ACTIVE_LIMIT, ALL_ACTIVE_LIMIT = 32, 512
+"""The requests that are worked on at once, for one connection and for all that have tokens."""
+LONG_POLLS = frozenset({"outcome", "parts", "blob.fetch", "board.changes"})
+"""The verbs that mostly wait, and so do not count as being worked on."""
+KNOWN_TASKS_LIMIT = 65_536
+"""For how many tasks a peer remembers that a token may see them."""
+BUSY_RETRY_NS = 200 * MILLISECOND_NS
+
+
+def forbidden(what: str, advice: str = "use a token that allows it") -> Refused:
+    """Return the refusal of something that a token does not allow."""
+    return Refused("Forbidden", f"this token may not {what}: {advice}")
+
+
+def busy(what: str) -> Refused:
+    """Return the refusal of something for which there is no room now."""
+    return Refused("Busy", f"{what}: try again shortly", BUSY_RETRY_NS)
+
+
+class Services(Protocol):
+    """The unrestricted side of a real or simulated peer."""
+
+    def receive(self, link: TokenLink, message: LocalMessage, /) -> None:
+        """Handle a request."""
+
+    def flush(self) -> None:
+        """Start on the requests that were received outside a read from a socket."""
+
+    def greeting(self, link: TokenLink, /) -> LocalMessage:
+        """Return the welcome for a new client."""
+
+    def forget(self, link: TokenLink, /) -> None:
+        """Stop working for a client that has gone."""
+
+
+class Slots:
+    """A first-come, first-served semaphore that works in real and in virtual time."""
+
+    def __init__(self, count: int, waits: Waits) -> None:
+        self._free = count
+        self._waits = waits
+        self._waiting: deque[Happening] = deque()
+
+    async def __aenter__(self) -> None:
+        if self._free:
+            self._free -= 1
+        else:
+            self._waiting.append(self._waits.event())
+            await self._waiting[-1].wait()
+
+    async def __aexit__(self, kind: object, *_: object) -> None:
+        if self._waiting and kind is not GeneratorExit:
+            self._waiting.popleft().set()
+        else:
+            self._free += 1
+
+
+class KnownTask(NamedTuple):
+    """What decides whether a token that sees a task may also steer it."""
+
+    skill: str
+    is_child: bool = False
+    is_shared: bool = False
+
+
+class Upload(msgspec.Struct, eq=False):
+    """A blob that is being put. Its `number` is 0 until the first piece has been stored."""
+
+    principal: str
+    until: float
+    number: int = 0
+
+
+class Access:
+    """What all connections with tokens share at one peer.
+
+    Attributes:
+        connections: How many there are by token id. `connection_count` adds those being checked.
+        known: The tasks that tokens were found to see, by token id and task id.
+    """
+
+    def __init__(self, core: PeerCore, tokens: TokenService, waits: Waits) -> None:
+        self.core = core
+        self.tokens = tokens
+        self.waits = waits
+        self.slots = Slots(ALL_ACTIVE_LIMIT, waits)
+        self.connections = Counter[str]()
+        self.connection_count = self.pending_bytes = 0
+        self.known = OrderedDict[tuple[str, str], KnownTask]()
+        self.uploads: list[Upload] = []
+
+    def remember(self, token: str, task: str, known: KnownTask) -> None:
+        """Note that a token sees a task whose id can never be another principal's."""
+        self.known[token, task] = known
+        if len(self.known) > KNOWN_TASKS_LIMIT:
+            self.known.popitem(last=False)
+
+
+class Caller:
+    """A connection whose token was accepted.
+
+    Attributes:
+        replies: Who takes the reply to each request that was passed to the services.
+    """
+
+    def __init__(self, access: Access, services: Services, use: TokenUse, link: TokenLink) -> None:
+        self.access = access
+        self.services = services
+        self.use = use
+        self.grant = use.grant
+        self.link = link
+        self.slots = Slots(ACTIVE_LIMIT, access.waits)
+        self.replies: dict[int, Callable[[Any], None]] = {}
+        self._numbers = itertools.count(1)
+
+    def forward(self, message: Numbered, take: Callable[[Any], None]) -> int:
+        """Pass a request to the services under a new number, and return that number."""
+        number = next(self._numbers)
+        self.replies[number] = take
+        self.services.receive(self.link, msgspec.structs.replace(message, request=number))
+        return number
+
+
+class Request:
+    """One request of a caller.
+
+    Attributes:
+        outlives_caller: It is carried out even if the connection closes meanwhile.
+    """
+
+    def __init__(self, caller: Caller) -> None:
+        self.caller = caller
+        self.access = caller.access
+        self.grant = caller.grant
+        self.verb = ""
+        self.arguments: dict[str, Any] = {}
+        self.outlives_caller = self._is_withdrawn = False
+        self._forwarded = 0
+
+    def argument(self, name: str, kind: type[T], default: T | None = None) -> T:
+        """Return an argument, after checking its type."""
+        given = self.arguments.get(name)
+        try:
+            return msgspec.convert(default if given is None else given, kind)
+        except msgspec.ValidationError as error:
+            raise Refused("InvalidInput", f"{name}: {error}") from None
+
+    def withdraw(self) -> None:
+        """Stop waiting for an answer."""
+        self._is_withdrawn = True
+        if self._forwarded in self.caller.replies:
+            self.caller.forward(withdrawal(0, self._forwarded), lambda _: None)
+
+    async def pass_on(self, **changes: Any) -> Any:
+        """Ask the services this request with some arguments replaced, and return the answer."""
+        return await self.ask(self.verb, self.arguments | changes)
+
+    async def ask(self, verb: str, arguments: Any = None) -> Any:
+        """Ask the services, and return the decoded answer."""
+        return msgspec.msgpack.decode(await self.ask_raw(verb, arguments))
+
+    async def ask_raw(self, verb: str, arguments: Any) -> msgspec.Raw:
+        """Ask the services, and return the encoded answer."""
+        ask = Ask(request=0, verb=verb, arguments=encode_value(arguments))
+        answer: Answer = await (self._reply_to(ask) if verb in LONG_POLLS else self.send(ask))
+        return answer.value
+
+    async def send(self, message: Numbered) -> Any:
+        """Pass a message to the services when its turn has come, and return the reply."""
+        async with self.caller.slots, self.access.slots:
+            return await self._reply_to(message)
+
+    async def _reply_to(self, message: Numbered) -> Any:
+        caller = self.caller
+        if self._is_withdrawn or (caller.link.closed and not self.outlives_caller):
+            raise Refused("Withdrawn", "the client withdrew the request or disconnected")
+        caller.use.charge(0)  # The token may have ended while this request was waiting.
+        arrived, replies = self.access.waits.event(), list[Any]()
+
+        def take(reply: LocalMessage) -> None:
+            replies.append(reply)
+            arrived.set()
+
+        self._forwarded = caller.forward(message, take)
+        caller.services.flush()
+        await arrived.wait()
+        if isinstance(reply := replies[0], RefusedMessage):
+            retry_ns = reply.retry_after_ms * MILLISECOND_NS
+            raise Refused(reply.kind, reply.message, None if retry_ns < 0 else retry_ns)
+        return reply

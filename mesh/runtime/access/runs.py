@@ -1,0 +1,266 @@
+"""Which tasks a token may see and steer.
+
+A request about a task begins with a lookup. Another caller's task is then treated exactly like one
+that the lookup has not found.
+"""
+
+from typing import Any
+
+import msgspec
+
+from mesh.local.codec import encode_value
+from mesh.local.grants import Grant
+from mesh.local.messages import Answer, Attach, Attached, Cancel
+from mesh.runtime.access.blobs import hand_over, references_in
+from mesh.runtime.access.requests import KnownTask, Request, forbidden
+from mesh.runtime.access.scopes import prefix_of, scoped
+from mesh.runtime.access.submissions import require_few, require_skill, require_writer
+from mesh.runtime.local_server.outcomes import KEEPER_S, RETRY_S, RETURN_S
+from mesh.runtime.local_server.refusals import unknown_task
+from protocols.errors import Refused
+from protocols.tasks.ids import drawn_hint
+from protocols.tasks.lifecycle.submission import KEY_LIMIT
+from protocols.tasks.messages import Selection
+from protocols.tasks.requests.lookups import UNKNOWN_KEEPER
+from protocols.tasks.state.schedule import SCHEDULE
+from protocols.wire import NAME_LIMIT
+
+Row = dict[str, Any]
+LISTED_LIMIT = 1000
+"""The tasks on one page, and in one redrive of all of a principal's dead letters."""
+
+
+def sees(grant: Grant, row: Row) -> bool:
+    """Return whether a token may see a task or a question.
+
+    A run can call an actor that its caller may not address. That turn has the run's principal, but
+    its steps show the actor's memory.
+    """
+    actor = row["actor"]
+    is_own = row["principal"] == grant.principal
+    return grant.all_runs or (is_own and (not actor or grant.may_address(*actor.values())))
+
+
+def _shown(grant: Grant, row: Row) -> Row:
+    """Return a task with its keys as its caller gave them, and without the load of the peers."""
+    for name in ("key", "exclusive"):
+        row[name] = row[name] and row[name].removeprefix(prefix_of(grant.principal))
+    if "lots" in row and not grant.all_runs:
+        row |= {"lots": [], "claims": [], "breakers": []}
+    return row
+
+
+def _known(request: Request, row: Row) -> KnownTask:
+    key = row["key"] or ""
+    is_private = not key or drawn_hint(key) or key.startswith(prefix_of(request.grant.principal))
+    is_child = bool(row["parent"])
+    is_shared = is_child and bool(key or (row["stands_for"] and not row["actor"]))
+    known = KnownTask(row["skill"].rpartition("@")[0], is_child, is_shared)
+    if is_private:  # Another principal may use any other key once this task is forgotten.
+        request.access.remember(request.grant.id, row["task"], known)
+    return known
+
+
+async def _find(request: Request, task: str) -> KnownTask | None:
+    """Return a task, or None if it does not exist or the token does not see it."""
+    if (known := request.access.known.get((request.grant.id, task))) is not None:
+        return known
+    try:
+        row = await request.ask("task", {"task": task})
+    except Refused as refused:
+        if refused.kind != "UnknownTask":
+            raise
+        return None
+    return _known(request, row) if sees(request.grant, row) else None
+
+
+async def _named_task(request: Request) -> KnownTask:
+    task = request.argument("task", str)
+    if (known := await _find(request, task)) is None:
+        raise unknown_task(task)
+    return known
+
+
+def _require_use(grant: Grant, known: KnownTask) -> None:
+    """Refuse to steer a task, or to give its unmasked result, unless the token has its skill."""
+    if not grant.all_runs:
+        require_skill(grant, known.skill)
+
+
+def _require_run(grant: Grant, known: KnownTask, action: str) -> None:
+    """Refuse to act on one step of a workflow, such as its payment, without the rest."""
+    if known.is_child and not grant.all_runs:
+        raise forbidden(f"{action} a task inside a run", f"{action} the run itself")
+    _require_use(grant, known)
+
+
+async def look_up(request: Request) -> Any:
+    """Answer ``task`` and ``why``."""
+    task, grant = request.argument("task", str), request.grant
+    row = await request.pass_on()
+    if not sees(grant, row):
+        raise unknown_task(task)
+    if grant.may_call(_known(request, row).skill):
+        await hand_over(request.caller, references_in([encode_value(row["result"])]))
+    return _shown(grant, row)
+
+
+async def steps(request: Request) -> Any:
+    """Answer ``steps``."""
+    await _named_task(request)
+    return await request.ask_raw(request.verb, request.arguments)
+
+
+async def results(request: Request) -> Any:
+    """Answer ``outcome`` and ``parts``, which both wait through a failover."""
+    waits, begun = request.access.waits, request.access.waits.time()
+    while not request.grant.all_runs:
+        try:
+            _require_use(request.grant, await _named_task(request))
+            break
+        except Refused as refused:
+            if request.verb == "parts" and refused.retry_after_ns is not None:
+                await waits.sleep(RETRY_S)
+                return None
+            if waits.time() - begun >= _patience_s(request, refused):
+                raise
+        await waits.sleep(RETRY_S)
+    value = await request.ask_raw(request.verb, request.arguments)
+    await hand_over(request.caller, references_in([value]))
+    return value
+
+
+def _patience_s(request: Request, refused: Refused) -> float:
+    """Return how long a lookup is repeated after this refusal, as `OutcomeService` would."""
+    is_again = request.argument("again", bool, False)
+    if refused.retry_after_ns is None:
+        return RETURN_S if is_again and refused.kind == "UnknownTask" else 0
+    return KEEPER_S if UNKNOWN_KEEPER in refused.message and not is_again else float("inf")
+
+
+async def attach(request: Request, message: Attach) -> Attached:
+    """Have the ends of the token's tasks reported."""
+    require_few(len(message.tasks))
+    own = []
+    for task in message.tasks:
+        if (known := await _find(request, task)) is not None:
+            _require_use(request.grant, known)
+            own.append(task)
+    found = set(own)
+    if own:
+        found -= set((await request.send(Attach(request=0, tasks=own))).unknown)
+    return Attached(request=0, unknown=[task for task in message.tasks if task not in found])
+
+
+async def cancel(request: Request, message: Cancel) -> Any:
+    """Cancel one of the token's runs."""
+    require_writer(request.grant)
+    if message.force and not request.grant.all_runs:
+        raise forbidden("skip the undo steps of a run", "cancel it without `force`")
+    request.outlives_caller = True
+    if (known := await _find(request, message.task)) is None:
+        return Answer(request=0, value=encode_value({"task": message.task, "state": ""}))
+    _require_run(request.grant, known, "cancel")
+    return await request.send(message)
+
+
+async def send(request: Request) -> Any:
+    """Answer ``send``."""
+    grant, known = request.grant, await _named_task(request)
+    _require_use(grant, known)
+    if known.is_shared and not grant.all_runs:
+        raise forbidden("send to a task that other runs may share", "send to the run itself")
+    if known.skill == SCHEDULE and request.argument("name", str) == "edit":
+        require_skill(grant, SCHEDULE)
+    key = scoped(grant.principal, request.argument("key", str, ""), KEY_LIMIT)
+    request.caller.use.charge(1)
+    return await request.pass_on(key=key)
+
+
+async def fork(request: Request) -> Any:
+    """Answer ``fork``."""
+    require_skill(request.grant, (await _named_task(request)).skill)
+    key = scoped(request.grant.principal, request.argument("key", str), NAME_LIMIT)
+    request.caller.use.charge(1)
+    return await request.pass_on(key=key, user=request.caller.link.user)
+
+
+async def export(request: Request) -> Any:
+    """Answer ``export``."""
+    if request.argument("sensitive", bool, False):
+        raise forbidden("export sensitive values", "export the run on a peer's host")
+    return await request.ask_raw(request.verb, request.arguments)
+
+
+async def listed(request: Request) -> Any:
+    """Answer ``tasks``."""
+    grant, only = request.grant, request.argument("only", Selection, Selection())
+    own_key = scoped(grant.principal, only.key, KEY_LIMIT)
+    page = await _page(request, request.arguments, msgspec.structs.replace(only, key=own_key))
+    if only.key and not page["tasks"]:  # Handlers and local clients store their keys unchanged.
+        page = await _page(request, request.arguments, only)
+    page["tasks"] = [_shown(grant, row) for row in page["tasks"]]
+    return page if request.argument("everywhere", bool, False) else page["tasks"]
+
+
+async def _page(request: Request, arguments: Row, only: Selection) -> Row:
+    grant, page = request.grant, Row()
+    arguments = arguments | {"everywhere": True, "only": only}
+    if grant.all_runs:
+        return Row(await request.ask("tasks", arguments))
+    if only.principal in ("", grant.principal) and (not only.run or await _find(request, only.run)):
+        only = msgspec.structs.replace(only, principal=grant.principal)
+        limit = min(LISTED_LIMIT, request.argument("limit", int, arguments.get("limit", 100)))
+        page = await request.ask("tasks", arguments | {"only": only, "limit": limit})
+    return {
+        "tasks": [row for row in page.get("tasks", ()) if sees(grant, row)],
+        # A leader may estimate what is left from the counts of everybody's tasks.
+        "left": min(1, page.get("left", 0)),
+        **{name: page.get(name) for name in ("next", "unsearched_before")},
+        **{name: page.get(name, []) for name in ("silent", "unavailable")},
+    }
+
+
+async def redrive(request: Request) -> Any:
+    """Answer ``redrive``."""
+    grant, named = request.grant, request.argument("tasks", list[str], [])
+    require_few(len(named))
+    if grant.all_runs:
+        request.caller.use.charge(len(named) or 1)
+        return await request.pass_on()
+    if request.argument("raise_budget", bool, False):
+        raise forbidden("raise a budget", "ask an operator")
+    skill = request.argument("skill", str, "")
+    if bool(named) + bool(skill) + request.argument("all", bool, False) != 1:
+        raise Refused("InvalidInput", "specify exactly one of `tasks`, `skill` and `all`")
+    told: Row = {"redriven": [], "refused": [], "more": False, "silent": [], "unavailable": []}
+    own = [] if named else await _dead_letters(request, skill, told)
+    for task in named:
+        if (known := await _find(request, task)) is None:
+            reason = unknown_task(task).message
+            told["refused"].append({"task": task, "reason": reason, "outcome_unknown": False})
+        else:
+            _require_run(grant, known, "redrive")
+            own.append(task)
+    if own:
+        request.caller.use.charge(len(own))
+        done = await request.ask("redrive", {"tasks": own})
+        for name in ("redriven", "refused", "silent", "unavailable"):
+            told[name] += [each for each in done[name] if each not in told[name]]
+    return told
+
+
+async def _dead_letters(request: Request, skill: str, told: Row) -> list[str]:
+    """Return the runs to redrive, and note in `told` what the list lacks."""
+    kinds: list[Row] = [{"states": ["dead"]}]
+    if request.argument("failed", bool, False):
+        kinds.append({"states": ["failed"], "workflows": True})
+    rows = []
+    for kind in kinds:
+        wanted = kind | {"limit": LISTED_LIMIT // len(kinds)}
+        page = await _page(request, wanted, Selection(roots=True, skill=skill))
+        rows += page["tasks"]
+        told["more"] |= bool(page["next"])
+        for name in ("silent", "unavailable"):
+            told[name] = sorted({*told[name], *page[name]})
+    return [row["task"] for row in rows if request.grant.may_call(_known(request, row).skill)]

@@ -1,0 +1,90 @@
+"""What a token may submit. The core checks the actors, because it is what finds their keys."""
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.local.grants import Grant
+from mesh.local.messages import Refused as RefusedMessage
+from mesh.local.messages import Submit
+from mesh.runtime.access.requests import forbidden
+from mesh.runtime.access.scopes import prefix_of, scoped
+from protocols.errors import Refused
+from protocols.tasks.lifecycle.submission import KEY_LIMIT
+from protocols.tasks.parameters import EXCLUSIVE_LIMIT
+from protocols.tasks.state.people import PEOPLE
+from protocols.tasks.state.schedule import SCHEDULE
+
+INPUTS_LIMIT = 1024
+"""The tasks in one submission, or in one request to attach or to redrive."""
+RETRIES_LIMIT = 25
+"""The retries that a token may ask for. Its rate counts tasks, and not attempts."""
+
+FREE_FIELDS = frozenset({
+    "request", "version", "weights_us", "strategy", "timeout_ms", "deadline_ms", "budget",
+    "traceparent", "tracestate", "requires", "backoff", "homes", "terms", "local", "wait_ms",
+    "tags", "detached",
+})  # fmt: skip
+CHECKED_FIELDS = frozenset({
+    "skill", "inputs", "keys", "to", "retries", "priority", "principal", "exclusive", "again",
+    "awaited",
+})  # fmt: skip
+_PLAIN = msgspec.structs.asdict(Submit(request=0, skill="", inputs=[]))
+CLOSED_FIELDS = {name: _PLAIN[name] for name in _PLAIN if name not in FREE_FIELDS | CHECKED_FIELDS}
+"""All other fields, including those that are added later, must have these default values."""
+
+
+def require_writer(grant: Grant) -> None:
+    """Refuse a read-only token."""
+    if grant.read_only:
+        raise forbidden("change anything", "use a token that is not read-only")
+
+
+def require_skill(grant: Grant, skill: str) -> None:
+    """Refuse a skill that is not one of the token's."""
+    if skill == SCHEDULE:
+        raise forbidden("set up schedules, because they would outlive it", "ask an operator")
+    if skill == PEOPLE or not grant.may_call(skill):
+        raise forbidden(f"use the skill {skill[:64]!r}", "use a token that names it")
+
+
+def restricted(grant: Grant, submit: Submit) -> Submit:
+    """Check a submission, and return it as one of the token's principal."""
+    require_writer(grant)
+    require_skill(grant, submit.skill)
+    for name, default in CLOSED_FIELDS.items():
+        if getattr(submit, name) != default:
+            raise forbidden(f"set `{name}`", "leave it out")
+    principal = grant.principal
+    if submit.principal not in ("", principal):
+        raise forbidden(f"act for another principal than {principal!r}", "leave `principal` out")
+    if (submit.to or submit.priority > 0) and not grant.all_runs:
+        raise forbidden("choose a peer or go ahead of others", "leave `to` and `priority` out")
+    if submit.retries > RETRIES_LIMIT:
+        raise forbidden(f"ask for more than {RETRIES_LIMIT} retries", "ask for fewer")
+    require_few(max(len(submit.inputs), len(submit.keys)))
+    return replace(
+        submit,
+        principal=principal,
+        keys=[scoped(principal, key, KEY_LIMIT) for key in submit.keys],
+        exclusive=submit.exclusive and scoped(principal, submit.exclusive, EXCLUSIVE_LIMIT),
+        # A repeated submission skips this peer's checks, and only keys can make it one.
+        again=submit.again and bool(submit.keys) and all(submit.keys),
+        # The core takes a call that is both for a vote, and accepts it even on a full disk.
+        awaited=submit.awaited and not submit.local,
+    )
+
+
+def require_few(count: int) -> None:
+    """Refuse a request that names too many tasks."""
+    if count > INPUTS_LIMIT:
+        raise Refused("TooLarge", f"a request with a token can name at most {INPUTS_LIMIT} tasks")
+
+
+def discreet(grant: Grant, refusal: RefusedMessage) -> RefusedMessage:
+    """Return a refusal without the names of other skills, or the amount of other work."""
+    text = refusal.message.replace(prefix_of(grant.principal), "")
+    if refusal.kind == "UnknownSkill":
+        text = text.partition("; known: ")[0].partition("; did you mean ")[0]
+    elif text.startswith("the queue is full"):
+        text = "the queue is full: try again when some tasks have ended"
+    return replace(refusal, message=text)

@@ -1,0 +1,175 @@
+"""The verbs and arguments that a token may use. Whatever is not in `RULES` is forbidden."""
+
+from collections.abc import Awaitable, Callable
+from typing import Any, NamedTuple
+
+import msgspec
+
+from mesh.limits import NotAValue, check_value
+from mesh.local.codec import ARGUMENTS_DEPTH, encode_value
+from mesh.local.messages import Answer, Ask
+from mesh.runtime.access import blobs, questions, runs
+from mesh.runtime.access.requests import Request, forbidden
+from mesh.runtime.access.scopes import scoped
+from mesh.runtime.access.submissions import require_writer
+from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.topics import Publish
+from mesh.topic_format import LABEL_LIMIT
+from protocols.errors import Refused
+from protocols.tasks.replication.tables import UNREADABLE
+
+ON_A_HOST = "it can only be done on a peer's host, without a token"
+OPERATORS = "use a token that was created with --all-runs"
+
+
+async def _unchanged(request: Request) -> Any:
+    return await request.ask_raw(request.verb, request.arguments)
+
+
+async def _skills(request: Request) -> Any:
+    rows = await request.ask("skills")
+    return [row for row in rows if request.grant.may_call(row["skill"].rpartition("@")[0])]
+
+
+async def _skill(request: Request) -> Any:
+    skill = request.argument("skill", str)
+    if request.grant.all_runs or request.grant.may_call(skill):
+        return await request.pass_on()
+    return await request.pass_on(skill="") | {"skill": skill}  # It looks like an unknown one.
+
+
+async def _budget(request: Request) -> Any:
+    if request.argument("reset", bool, False):
+        raise forbidden("reset a budget", ON_A_HOST)
+    if request.argument("principal", str) != request.grant.principal and not request.grant.all_runs:
+        raise forbidden("read the budget of another principal", OPERATORS)
+    return await request.pass_on()
+
+
+async def _publish(request: Request) -> Any:
+    asked, grant = checked(request.arguments, Publish), request.grant
+    if not grant.may_publish(asked.topic):
+        raise forbidden(f"publish to {asked.topic!r}", "use a token that names this topic")
+    tasks = request.access.core.tasks
+    actors = list(filter(None, map(tasks.actor_of, tasks.subscribers(asked.topic))))
+    for event in asked.events:
+        for actor in actors:
+            key = event.data.get(actor.key)
+            if isinstance(key, str | int) and not grant.may_address(actor.type, str(key)):
+                raise forbidden(f"publish an event for the actor {actor.type}({str(key)[:64]!r})")
+        event.id = scoped(grant.principal, event.id, LABEL_LIMIT)
+    request.caller.use.charge(len(asked.events))
+    return await request.pass_on(events=asked.events)
+
+
+async def _actor_types(request: Request) -> list[str]:
+    """Return the types of which the token may call a skill. Other types are not its business."""
+    actor_of = request.access.core.tasks.actor_of
+    actors = [actor_of(*row["skill"].rsplit("@", 1)) for row in await _skills(request)]
+    return sorted({actor.type for actor in actors if actor is not None})
+
+
+async def _actors(request: Request) -> Any:
+    if request.grant.all_runs:
+        return await request.pass_on()
+    types = [f"{each}\0" for each in await _actor_types(request)]
+    allowed = request.caller.link.actors
+    prefixes = [each + keys for each in types for start, keys in allowed if each.startswith(start)]
+    return await request.pass_on(prefixes=prefixes)
+
+
+async def _actor(request: Request) -> Any:
+    grant = request.grant
+    kind, key = request.argument("actor", str), str(request.arguments.get("key"))
+    if not grant.all_runs:
+        is_named = grant.may_address(kind, key) and kind in await _actor_types(request)
+        if not is_named or request.argument("space", str, "default") != "default":
+            raise forbidden(f"address the actor {kind[:64]}({key[:64]!r})")
+    return await request.pass_on()
+
+
+class Rule(NamedTuple):
+    """How a verb is answered for a token.
+
+    Attributes:
+        arguments: The names that may be given, separated by spaces, or None for any.
+        writes: A read-only token may not use it.
+        needs_all_runs: Only a token for all runs may use it.
+        has_values: It carries values to handlers, which may refer only to the caller's blobs.
+    """
+
+    answer: Callable[[Request], Awaitable[Any]]
+    arguments: str | None
+    writes: bool = False
+    needs_all_runs: bool = False
+    has_values: bool = False
+
+
+OPERATORS_VIEWS = (
+    "status", "peers", "partitions", "replication", "topics", "electorate", "certificates",
+    "board.get", "board.scan", "board.changes", "board.search", "board.sql", "board.events",
+)  # fmt: skip
+RULES = {
+    "skills": Rule(_skills, ""),
+    "skill": Rule(_skill, "skill version"),
+    "budget": Rule(_budget, "principal reset"),
+    "task": Rule(runs.look_up, "task"),
+    "why": Rule(runs.look_up, "task"),
+    "steps": Rule(runs.steps, "task place after"),
+    "outcome": Rule(runs.results, "task again"),
+    "parts": Rule(runs.results, "task source attempt take count"),
+    "tasks": Rule(runs.listed, "states limit workflows everywhere only"),
+    "redrive": Rule(runs.redrive, "tasks skill all failed raise_budget everywhere", writes=True),
+    "send": Rule(runs.send, "task name value key", writes=True, has_values=True),
+    "questions": Rule(questions.listed, "id limit"),
+    "answer": Rule(questions.answer, "id value key", writes=True, has_values=True),
+    "publish": Rule(_publish, "topic events traceparent", writes=True, has_values=True),
+    "actors.list": Rule(_actors, "actor limit after without"),
+    "actors.show": Rule(_actor, "actor key space after"),
+    "blob.put": Rule(blobs.put, "upload offset data size last", writes=True),
+    "blob.fetch": Rule(blobs.read, "blob at wait_ms"),
+    "blob.read": Rule(blobs.read, "blob offset bytes"),
+    "blob.ls": Rule(blobs.listed, ""),
+    "blob.rm": Rule(blobs.remove, "blob", writes=True),
+    # A fork would let a caller use one approval or payment twice.
+    "fork": Rule(
+        runs.fork, "task place key version repeat dry_run", writes=True, needs_all_runs=True
+    ),
+    # An actor's memory may hold what its caller owes.
+    "actors.delete": Rule(_unchanged, "actor key space", writes=True, needs_all_runs=True),
+    "export": Rule(runs.export, "task after sensitive version", needs_all_runs=True),
+    **dict.fromkeys(OPERATORS_VIEWS, Rule(_unchanged, None, needs_all_runs=True)),
+}
+
+
+def arguments_of(ask: Ask, only: str) -> dict[str, Any]:
+    """Decode the arguments of a request. A single value stands for the argument named `only`."""
+    try:
+        check_value(ask.arguments, ARGUMENTS_DEPTH)
+        given = msgspec.msgpack.decode(ask.arguments)
+    except (NotAValue, *UNREADABLE) as error:
+        raise Refused("InvalidInput", str(error)) from None
+    return checked({only: given} if isinstance(given, str | int) else given, dict[str, Any])
+
+
+async def answer(request: Request, ask: Ask) -> Answer:
+    """Answer a request by its rule."""
+    rule, what = RULES.get(ask.verb), f"make the request {ask.verb[:64]!r}"
+    if rule is None:
+        raise forbidden(what, ON_A_HOST)
+    if rule.needs_all_runs and not request.grant.all_runs:
+        raise forbidden(what, OPERATORS)
+    if rule.writes:
+        require_writer(request.grant)
+    request.verb, request.arguments = ask.verb, arguments_of(ask, "task")
+    for name in request.arguments:
+        if rule.arguments is not None and name not in rule.arguments.split():
+            raise forbidden(f"{what} with {name[:64]!r}", "leave that out")
+    if rule.has_values:
+        await blobs.require_readable(request.caller, blobs.references_in([ask.arguments]))
+    return Answer(request=0, value=encode_value(await rule.answer(request)))
+
+
+def writes(verb: str) -> bool:
+    """Return whether a verb changes something, so that it cannot be withdrawn."""
+    return verb in RULES and RULES[verb].writes
