@@ -60,6 +60,8 @@ def answer_request(custodian: Custodian, link: bytes, message: LeaderRequest, no
     partitions.confirm(partition.number)
     try:
         request = _decoded(message.body)
+        if isinstance(request, tokens.ADMINISTRATION):
+            tokens.require_administrator(custodian.catalogue, link)
         answer = HANDLERS[type(request)](custodian, partition, request, now)
     except Refused as refused:
         retry_ns, text = refused.retry_after_ns, refused.message[:TEXT_LIMIT]

@@ -250,7 +250,8 @@ def prepare_stores(folder: MeshFolder) -> None:
         sys.stderr.write(
             f"mesh: {folder.path} was copied, moved or given to another owner, so its partitions "
             "were recovered from what it holds; anything newer than this copy is lost. If the "
-            "copy is damaged, `mesh recover` names the partitions that are still unavailable\n"
+            "copy is damaged, `mesh recover` names the partitions that are still unavailable. "
+            "Access tokens, if there are any, are suspended until you run `mesh token resume`\n"
         )
 
 
