@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from mesh.client.core import ClientCore
 from mesh.client.homes import Homes, PathLike
-from mesh.client.remote.handshake import tunnel_uri
+from mesh.client.remote.handshake import ServerError, tunnel_uri
 from mesh.client.remote.tunnel import Tunnel
 from mesh.local.errors import Unauthorized, why_not
 from mesh.local.messages import Welcome
@@ -98,13 +98,17 @@ class GatewayHomes(Homes):
         self, addresses: Sequence[str], problems: Mapping[str, Exception]
     ) -> Iterator[tuple[str, float]]:
         """Yields each URL with its timeout. A search that was cut short resumes at its last URL."""
+        # A transport repeats every search that fails, except its first.
+        retries = 0 if self._peer else REDIALS_LIMIT
         for seconds in ROUNDS_S:
             wanted = set(addresses)
             while wanted:
                 url = self._urls[0]
                 if url in wanted:
                     yield url, seconds
-                    if not isinstance(problems[url], _Unfit):
+                    if retries and isinstance(problems[url], ServerError):
+                        retries -= 1
+                    elif not isinstance(problems[url], _Unfit):
                         wanted.remove(url)
                 self._urls.rotate(-1)
 

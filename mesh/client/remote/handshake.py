@@ -29,6 +29,10 @@ NOT_UPGRADED = (
 _LOGGER = logging.Logger("mesh.client.remote", logging.INFO)
 
 
+class ServerError(ConnectionError):
+    """A gateway or a proxy has failed. A load balancer may choose a working one next time."""
+
+
 def tunnel_uri(url: str) -> WebSocketURI:
     """Return the address of the tunnel of the gateway at `url`, which may have a path prefix.
 
@@ -78,7 +82,7 @@ def error_of(response: Response) -> Exception:
     if status == HTTPStatus.TOO_MANY_REQUESTS:
         return PeerFull(detail or text, RETRY_S)
     if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
-        return ConnectionError(f"{text}: {detail}" if detail else text)
+        return ServerError(f"{text}: {detail}" if detail else text)
     if status == HTTPStatus.BAD_REQUEST and detail:
         return ConnectionError(detail)
     return ConnectionError(f"{text} instead of a tunnel; {NOT_UPGRADED}")
