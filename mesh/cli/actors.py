@@ -19,6 +19,7 @@ from mesh.cli.output import (
     print_table,
     say,
 )
+from mesh.cli.target import connect
 from mesh.cli.tasks import age
 
 PAGE, LONG_PAGE = 100, 1000
@@ -52,10 +53,8 @@ def ls(
 
     Partitions that did not answer are named on stderr. With --all, the exit status is then 4.
     """
-    from mesh.client import Client
-
     limit = limit or (LONG_PAGE if every else PAGE)
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         while True:
             try:
                 page = client.actors(kind, limit=limit, after=after)
@@ -100,9 +99,7 @@ def show(
 
     Sensitive values are masked. Exits with status 1 if there is no such actor.
     """
-    from mesh.client import Client
-
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         actor = client.actor(kind, key, after=after)
     if as_json:
         print_json(actor)
@@ -152,9 +149,7 @@ def rm(
     On a terminal this asks first, unless you pass --yes. Exits with status 1 if there is no such
     actor, or if it has unfinished turns.
     """
-    from mesh.client import Client
-
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         if sys.stdin.isatty() and not yes:
             actor = client.actor(kind, key)
             question = f"Delete {_name(actor)} and its {actor['bytes']:,} bytes of memory?"

@@ -9,6 +9,7 @@ import typer
 
 from mesh.cli.options import DirOption, JsonOption, duration_option
 from mesh.cli.output import FAILED, USAGE, fail, print_json, print_table, say
+from mesh.cli.target import connect, is_remote
 
 if TYPE_CHECKING:
     from mesh.client import Client
@@ -178,10 +179,8 @@ def _asked(ask: Any) -> Any:
 
 
 def _client(at: Path | None, peer: str) -> "Client":
-    from mesh.client import Client
-
     if not peer:
-        return Client(dir=at)
+        return connect(at)
     return next(client for _, client in _running(at, peer))
 
 
@@ -190,6 +189,8 @@ def _running(at: Path | None, peer: str) -> list[tuple[str, "Client"]]:
     from mesh.client import Client, NoPeer
     from mesh.local.discovery import find_folder, sockets
 
+    if is_remote():
+        fail("--peer names a peer on this host, so it cannot be used with a gateway", USAGE)
     found = sockets(find_folder(at))
     named = [(name, path) for name, path in found if peer in ("", name)]
     if not named:

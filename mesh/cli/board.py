@@ -19,6 +19,7 @@ from mesh.cli.output import (
     print_value,
     say,
 )
+from mesh.cli.target import connect
 
 if TYPE_CHECKING:
     from mesh.local.board import Board
@@ -250,9 +251,9 @@ def watch(
     With --json, each change includes a cursor. Pass it to --since to resume from there, on any
     peer.
     """
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
 
-    with Client(dir=at) as client:
+    with connect(at) as client:
         try:
             for number, change in enumerate(client.board.watch(prefix, since=since), start=1):
                 if as_json:
@@ -372,9 +373,9 @@ def sense(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -
 
 
 def _asked(at: Any, ask: "Callable[[Board], Any]") -> Any:
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
 
-    with Client(dir=at) as client:
+    with connect(at) as client:
         try:
             return ask(client.board)
         except Refused as error:
@@ -453,11 +454,11 @@ def sql(
     Exits with status 2 if the statement is not a valid read-only query, and 4 if it timed out.
     """
     from mesh.cli.inputs import parse_inputs
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
     from mesh.local.replication import unheard
 
     params = parse_inputs(param or [])
-    with Client(dir=at) as client:
+    with connect(at) as client:
         try:
             answer = client.board.sql(
                 statement, params, limit=limit, seconds=seconds, everywhere=everywhere
@@ -500,11 +501,11 @@ def search(
     To search by text, set $MESH_EMBEDDER to a function that turns text into a vector, written as
     package.module:function.
     """
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
 
     is_vector = wanted.lstrip().startswith("[")
     meant = vector_given(wanted, "TEXT") if is_vector else wanted
-    with Client(dir=at) as client:
+    with connect(at) as client:
         try:
             found = client.board.search(meant, count, prefix)
         except Refused as error:
@@ -551,9 +552,9 @@ def events(
 
     If events after the given cursor are no longer stored, a log.gap event reports that.
     """
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
 
-    with Client(dir=at) as client:
+    with connect(at) as client:
         try:
             for event in client.board.events(*(kind or ()), task=task, since=since, follow=follow):
                 _show_event(event, as_json)

@@ -6,6 +6,7 @@ import typer
 
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import print_json, print_table
+from mesh.cli.target import connect
 
 BudgetOption = Annotated[
     list[str] | None,
@@ -61,9 +62,7 @@ def budget(
 
     To see what a single run has spent, use `mesh task`.
     """
-    from mesh.client import Client
-
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         told = client.budget(principal, reset=reset)
     if as_json:
         print_json(told)

@@ -12,6 +12,7 @@ from typer.core import TyperGroup
 
 from mesh.cli.options import TakesNumbers
 from mesh.cli.output import USAGE
+from mesh.cli.target import addressing
 from mesh.cli.verbs import MESH, Group, Verb
 
 DISTRIBUTION = "stigmesh"
@@ -44,7 +45,8 @@ def _command(name: str, wanted: Verb | Group) -> Any:
 
 
 def _register(to: typer.Typer, name: str, verb: Verb) -> None:
-    to.command(name, cls=TakesNumbers if verb.takes_numbers else None)(verb.load())
+    command = addressing(verb.load(), remote=verb.remote)
+    to.command(name, cls=TakesNumbers if verb.takes_numbers else None)(command)
 
 
 def _without_verbs(name: str, group: Group) -> typer.Typer:

@@ -9,6 +9,7 @@ import typer
 
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import fail, fail_refused, line_of, print_json, say
+from mesh.cli.target import connect
 from mesh.cli.tasks import TaskArgument
 
 
@@ -42,11 +43,11 @@ def fork(
     changed. If a step with repeatable=False would run again, this asks first, or exits with status
     1 if there is no terminal.
     """
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
     from mesh.local.fork_wording import consequences
 
     key = key or secrets.token_hex()
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         start_fork = partial(client.options(key=key).fork, task_id, place, version=version)
         try:
             told = start_fork(dry_run=True)

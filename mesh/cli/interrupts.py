@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from mesh.cli.output import dir_words, say
+from mesh.cli.target import url_words
 
 INTERRUPTED = 130
 TERMINATED = 143
@@ -90,4 +91,4 @@ def many_go_on(key: str, left: int, folder: Path | None) -> str:
 
 
 def _there(folder: Path | None) -> str:
-    return "" if folder is None else dir_words(folder)
+    return url_words() if folder is None else dir_words(folder)

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from mesh.cli.output import FAILED, NO_PEER, fail, say
+from mesh.cli.target import connect, is_remote
 
 if TYPE_CHECKING:
     from mesh.local.searching import TaskPage
@@ -188,6 +189,9 @@ def told_everywhere(folder: Path | None, verb: str, arguments: dict[str, Any]) -
     from mesh.local.discovery import find_folder, member_sockets
     from mesh.local.errors import NoPeer, nobody_answers
 
+    if is_remote():
+        with connect(folder) as client:
+            return [client.ask(verb, {**arguments, "everywhere": True})]
     found: dict[str, tuple[bool, Path]] = {}
     problems: list[tuple[str, str]] = []
     for name, address in member_sockets(find_folder(folder)):

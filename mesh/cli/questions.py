@@ -18,6 +18,7 @@ from mesh.cli.output import (
     print_value,
     say,
 )
+from mesh.cli.target import connect
 from mesh.cli.tasks import age
 
 SHOWN = 60
@@ -37,10 +38,10 @@ def questions(
     as_json: JsonOption = False,
 ) -> None:
     """List the open questions that agents have asked people, in the whole mesh, oldest first."""
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
     from mesh.local.replication import unheard
 
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         try:
             found = client.ask("questions", {"id": question})
         except Refused as error:
@@ -112,10 +113,10 @@ def answer(
     Only the first answer is accepted. Exits with status 1 if the question has ended or was already
     answered. In the latter case it prints who answered, and what.
     """
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
 
     given = value_given(value, parse)
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         try:
             taken = client.answer(question, given)
         except Refused as error:

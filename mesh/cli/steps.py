@@ -7,6 +7,7 @@ import typer
 
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import fail_refused, json_text, line_of, print_json, say
+from mesh.cli.target import connect
 from mesh.cli.tasks import TaskArgument
 
 LINE_LIMIT = 200
@@ -26,10 +27,10 @@ def steps(
 
     The steps are listed in the order in which they began. Sensitive values are masked.
     """
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
     from mesh.telemetry.step_titles import ALL_MASKED
 
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         try:
             if not as_json and not place:
                 print(line_of(_heading(client.task(task_id))))

@@ -1,6 +1,7 @@
 """The commands for existing tasks: task, cancel, why, redrive."""
 
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -38,6 +39,7 @@ from mesh.cli.stories import (
     spent,
     task_lines,
 )
+from mesh.cli.target import connect, is_remote
 from mesh.cli.work import say_failure, say_incomplete
 
 if TYPE_CHECKING:
@@ -68,11 +70,9 @@ def task(
 
     Exits with status 1 if the task ended without a result, and 4 if --timeout ran out.
     """
-    from mesh.client import Client
-
     if timeout is not None and not wait:
         raise typer.BadParameter("--timeout can only be used with --wait")
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         if wait:
             with on_interrupt(lambda: one_goes_on(task_id, folder)):
                 row = _ended(client, task_id, timeout)
@@ -155,7 +155,7 @@ def cancel(
     Exits with status 1 if a task is unknown or had already ended, and 4 if a partition that may
     have some of the tasks is unavailable.
     """
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
     from mesh.client.calls import COMPENSATING
     from mesh.local.replication import named
 
@@ -169,7 +169,7 @@ def cancel(
     undoing = []
     unavailable = []
     with (
-        Client(dir=folder) as client,
+        connect(folder) as client,
         on_interrupt(lambda: "interrupted: run this again to cancel the remaining tasks"),
         Progress("tasks", len(wanted)) as shown,
     ):
@@ -245,6 +245,11 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
     from mesh.local.discovery import find_folder
     from protocols.tasks.skills import target_of
 
+    if is_remote():
+        with connect(folder) as client:
+            story = client.why(task_id)
+        _print_story(story, task_lines, as_json)
+        return
     home = find_folder(folder)
     if ballot := ballot_of(home, task_id):
         _why_ballot(home, ballot, as_json)
@@ -260,11 +265,21 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
     story.update(spent(home, story))
     if story.get("strategy") == "board":
         story["claims"] = _claims(home, story)
+    _print_story(story, _lines_with_costs, as_json)
+
+
+def _lines_with_costs(story: dict[str, Any]) -> list[str]:
+    targets = [f"  {line}" for line in target_lines(story)]
+    return [*task_lines(story), *spending_lines(story), *targets]
+
+
+def _print_story(
+    story: dict[str, Any], lines_of: Callable[[dict[str, Any]], list[str]], as_json: bool
+) -> None:
     if as_json:
         print_json(story)
         return
-    targets = [f"  {line}" for line in target_lines(story)]
-    for line in [*task_lines(story), *spending_lines(story), *targets]:
+    for line in lines_of(story):
         print(line_of(line))
 
 
@@ -275,11 +290,7 @@ def _why_ballot(folder: Path, ballot: str, as_json: bool) -> None:
             f"no peer of this folder has voted in a ballot {ballot}, and no certificate for it is "
             "stored here: it may be too old, or its voters may run on other hosts"
         )
-    if as_json:
-        print_json(story)
-        return
-    for line in ballot_lines(story):
-        print(line_of(line))
+    _print_story(story, ballot_lines, as_json)
 
 
 def _claims(folder: Path, story: dict[str, Any]) -> list[dict[str, Any]]:

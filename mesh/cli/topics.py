@@ -20,6 +20,7 @@ from mesh.cli.output import (
     say,
     say_if_slow,
 )
+from mesh.cli.target import connect
 
 if TYPE_CHECKING:
     from mesh.client import Client
@@ -152,9 +153,7 @@ def await_subscriptions(peer: "PeerEntry") -> bool:
 @contextmanager
 def client_of(folder: Path | None) -> Iterator["Client"]:
     """Connect to the mesh, and report a `ValueError` as a mistake in the command line."""
-    from mesh.client import Client
-
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         try:
             yield client
         except ValueError as error:

@@ -14,11 +14,13 @@ class Verb:
     Args:
         place: ``module:function``.
         takes_numbers: whether `-5` is a value, and no option.
+        remote: whether it also works through a gateway, by using `mesh.cli.target.connect`.
     """
 
-    def __init__(self, place: str, takes_numbers: bool = False) -> None:
+    def __init__(self, place: str, takes_numbers: bool = False, remote: bool = False) -> None:
         self._module, _, self._function = place.partition(":")
         self.takes_numbers = takes_numbers
+        self.remote = remote
 
     def load(self) -> Callable[..., None]:
         """The function, for which its module is imported."""
@@ -69,15 +71,19 @@ _SCHEDULE = _group(
 _ACTORS = _group(
     "List, inspect and delete actors. `mesh actors [TYPE]` is short for `mesh actors ls [TYPE]`.",
     {
-        "ls": Verb("actors:ls"),
-        "show": Verb("actors:show", takes_numbers=True),
-        "rm": Verb("actors:rm", takes_numbers=True),
+        "ls": Verb("actors:ls", remote=True),
+        "show": Verb("actors:show", takes_numbers=True, remote=True),
+        "rm": Verb("actors:rm", takes_numbers=True, remote=True),
     },
     default="ls",
 )
 _TOPICS = _group(
     "List and administer topics. `mesh topics [TOPIC]` is short for `mesh topics ls [TOPIC]`.",
-    {"ls": Verb("topics:ls"), "retain": Verb("topics:retain"), "rm": Verb("topics:rm")},
+    {
+        "ls": Verb("topics:ls", remote=True),
+        "retain": Verb("topics:retain"),
+        "rm": Verb("topics:rm"),
+    },
     default="ls",
 )
 _TOKEN = _group(
@@ -138,13 +144,13 @@ _BOARD = _group(
     "Use the blackboard, a key-value store that is replicated to every peer's disk.",
     {
         "put": Verb("board:put", takes_numbers=True),
-        "get": Verb("board:get"),
+        "get": Verb("board:get", remote=True),
         "delete": Verb("board:delete"),
-        "ls": Verb("board:ls"),
+        "ls": Verb("board:ls", remote=True),
         "copy": Verb("board:copy"),
         "export": Verb("board:export"),
         "import": Verb("board:import_entries"),
-        "watch": Verb("board:watch"),
+        "watch": Verb("board:watch", remote=True),
         "increment": Verb("board:increment", takes_numbers=True),
         "add": Verb("board:add", takes_numbers=True),
         "remove": Verb("board:remove", takes_numbers=True),
@@ -153,17 +159,17 @@ _BOARD = _group(
         "append": Verb("board:append", takes_numbers=True),
         "deposit": Verb("board:deposit", takes_numbers=True),
         "sense": Verb("board:sense"),
-        "sql": Verb("board:sql"),
-        "search": Verb("board:search"),
-        "events": Verb("board:events"),
+        "sql": Verb("board:sql", remote=True),
+        "search": Verb("board:search", remote=True),
+        "events": Verb("board:events", remote=True),
         "strong": _STRONG,
     },
 )
 _BLOB = _group(
     "Store large values (up to 64 MiB) by content hash, and fetch them from any peer.",
     {
-        "put": Verb("blobs:put"),
-        "get": Verb("blobs:get"),
+        "put": Verb("blobs:put", remote=True),
+        "get": Verb("blobs:get", remote=True),
         "ls": Verb("blobs:ls"),
         "rm": Verb("blobs:rm"),
     },
@@ -212,32 +218,32 @@ MESH = Group(
             "token": _TOKEN,
         },
         "Work": {
-            "call": Verb("work:call"),
-            "submit": Verb("work:submit"),
-            "stream": Verb("work:read_stream"),
-            "map": Verb("work:map_inputs"),
-            "tasks": Verb("search:tasks"),
-            "task": Verb("tasks:task"),
-            "cancel": Verb("tasks:cancel"),
-            "redrive": Verb("tasks:redrive"),
+            "call": Verb("work:call", remote=True),
+            "submit": Verb("work:submit", remote=True),
+            "stream": Verb("work:read_stream", remote=True),
+            "map": Verb("work:map_inputs", remote=True),
+            "tasks": Verb("search:tasks", remote=True),
+            "task": Verb("tasks:task", remote=True),
+            "cancel": Verb("tasks:cancel", remote=True),
+            "redrive": Verb("tasks:redrive", remote=True),
             "erase": Verb("erase:erase"),
-            "why": Verb("tasks:why"),
-            "workflows": Verb("workflows:workflows"),
-            "steps": Verb("steps:steps"),
-            "fork": Verb("fork:fork"),
-            "export": Verb("versions:export"),
+            "why": Verb("tasks:why", remote=True),
+            "workflows": Verb("workflows:workflows", remote=True),
+            "steps": Verb("steps:steps", remote=True),
+            "fork": Verb("fork:fork", remote=True),
+            "export": Verb("versions:export", remote=True),
             "move": Verb("versions:move"),
-            "send": Verb("workflows:send", takes_numbers=True),
-            "budget": Verb("budgets:budget"),
+            "send": Verb("workflows:send", takes_numbers=True, remote=True),
+            "budget": Verb("budgets:budget", remote=True),
             "actors": _ACTORS,
-            "publish": Verb("topics:publish"),
+            "publish": Verb("topics:publish", remote=True),
             "topics": _TOPICS,
             "schedule": _SCHEDULE,
             "history": _HISTORY,
         },
         "Human input, MCP and HTTP": {
-            "questions": Verb("questions:questions"),
-            "answer": Verb("questions:answer", takes_numbers=True),
+            "questions": Verb("questions:questions", remote=True),
+            "answer": Verb("questions:answer", takes_numbers=True, remote=True),
             "mcp": Verb("mcp:mcp"),
             "gateway": Verb("gateway:gateway"),
         },

@@ -10,6 +10,7 @@ import typer
 from mesh.cli.interrupts import on_interrupt
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import FAILED, USAGE, fail, fail_refused, line_of, print_json, say
+from mesh.cli.target import connect
 from mesh.cli.tasks import TaskArgument
 
 PROGRESS_S = 1.0
@@ -32,11 +33,11 @@ def export(
     The file holds the run's input and the value of every step, and only you can read it.
     `mesh.testing.replay(FILE, agent)` replays it.
     """
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
 
     if file.exists() and not file.is_file():
         fail(f"{file} is not a regular file: name one, or write - for stdout", USAGE)
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         try:
             history = client.export(task_id, sensitive=sensitive)
         except Refused as error:
@@ -115,7 +116,7 @@ def _moved(
             said_at = time.monotonic()
             say(f"{done} of {total} runs checked")
 
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         skill = f"{workflow.partition('@')[0]}@{version}"
         hosts = [peer["name"] for peer in client.peers() if skill in peer["skills"]]
     if not hosts:

@@ -23,6 +23,7 @@ from mesh.cli.output import (
     say,
     say_if_slow,
 )
+from mesh.cli.target import connect, is_remote
 
 if TYPE_CHECKING:
     from mesh.cli.input_files import InputFile
@@ -170,11 +171,9 @@ def call(
     Exits with status 1 if the task failed. Exits with status 4 if --wait ran out (the task
     continues), or if no peer had room for the task in time.
     """
-    from mesh.client import Client
-
     values, alone = parse_inputs(inputs or []), exclusive_of(exclusive)
     begun = time.monotonic()
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         view = with_options(
             client,
             timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
@@ -183,7 +182,7 @@ def call(
             exclusive=alone, tags=tags_given(tag),
             patience=None if wait is None else max(wait, SHORTEST_S),
             # With --wait it may be left alone, and has to be there when somebody looks for it.
-            awaited=key is None and wait is None,
+            awaited=key is None and wait is None and not is_remote(),
         )  # fmt: skip
         values = with_actor_key(client, skill, values)
         with (
@@ -214,10 +213,9 @@ def read_stream(
 
     Exits with status 1 if the task failed, and with status 4 if --wait ran out.
     """
-    from mesh.client import Client
     from mesh.local.resumed_streams import parse_start
 
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         try:
             parse_start(start)
             handle = client.handle(task)
@@ -306,14 +304,12 @@ def submit(
     If a file of up to 64 MiB has an invalid input, nothing is submitted. The tasks get the keys
     KEY/0, KEY/1 and so on, so you can repeat the command with the same --key after an interruption.
     """
-    from mesh.client import Client
-
     if file is not None and inputs:
         raise typer.BadParameter("give the inputs either as arguments or with --from, not both")
     if file is None and decimal:
         raise typer.BadParameter("--decimal can only be used with --from")
     values, alone = parse_inputs(inputs or []), exclusive_of(exclusive)
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         view = with_options(
             client,
             timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
@@ -377,12 +373,11 @@ def map_inputs(
     before the malformed line do run. Exits with status 1 if any task failed.
     """
     from mesh.cli.input_files import can_be_checked
-    from mesh.client import Client
     from mesh.local.errors import counted
 
     alone = exclusive_of(exclusive)
     failed = done = 0
-    with Client(dir=folder) as client, Progress("tasks") as progress:
+    with connect(folder) as client, Progress("tasks") as progress:
         view = with_options(
             client,
             timeout=timeout, deadline=deadline, to=to, strategy=strategy,

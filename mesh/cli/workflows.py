@@ -9,6 +9,7 @@ from mesh.cli.local_peers import LISTED_LIMIT, tasks_of_all
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import fail_refused, print_json, print_table
 from mesh.cli.stories import size
+from mesh.cli.target import connect
 from mesh.cli.tasks import STATES, TaskArgument, age
 
 KEYS = ("task", "skill", "version", "state", "waits_for", "steps", "custodian", "steps_bytes")
@@ -75,10 +76,10 @@ def send(
     The message is stored until the workflow reads it. Exits with status 1 if the workflow has
     ended.
     """
-    from mesh.client import Client, Refused
+    from mesh.client import Refused
 
     given = value_given(value, parse)
-    with Client(dir=folder) as client:
+    with connect(folder) as client:
         try:
             client.options(key=key).send(task_id, name, given)
         except Refused as error:

@@ -57,7 +57,8 @@ def test_a_call_loads_nothing_heavy_and_no_other_verb(tmp_path):
     assert loaded & HEAVY == set()
     own = {name.removeprefix("mesh.cli.") for name in loaded if name.startswith("mesh.cli.")}
     assert own == {
-        "budgets", "commands", "inputs", "interrupts", "options", "output", "verbs", "work",
+        "budgets", "commands", "inputs", "interrupts", "options", "output", "target", "verbs",
+        "work",
     }  # fmt: skip
 
 

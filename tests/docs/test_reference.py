@@ -16,7 +16,7 @@ from mesh.local.board import Board
 from tests.docs.pages import ROOT
 
 PAGE = (ROOT / "docs" / "reference" / "cli.md").read_text()
-EVERYWHERE = {"--json", "--dir", "--help"}
+EVERYWHERE = {"--json", "--dir", "--url", "--help"}
 """What the page says once, for all verbs."""
 _CODE = re.compile(r"`([^`]+)`")
 _OPTION = re.compile(r"(?<![\w-])--[a-z][a-z-]*")
