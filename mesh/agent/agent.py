@@ -17,7 +17,7 @@ from mesh.agent.pricing import EVERY_S, HEALTH_TIMEOUT_S, TIMEOUT_S, Handler, as
 from mesh.agent.signature import Signature, compile_signature
 from mesh.agent.subscribing import subscription_of
 from mesh.agent.turn import ActorTerms
-from mesh.agent.yielding import collecting, yields
+from mesh.agent.yielding import STREAMS, collecting, yields
 from mesh.local.amounts import REQUESTS, amounts_of, rate_of
 from mesh.local.durations import retention_ms_of
 from mesh.local.messages import SkillDeclaration
@@ -124,8 +124,9 @@ class Skill:
         if timeout is not None and timeout <= 0:
             raise ValueError(f"skill {name}: timeout must be above zero, or None")
         _refuse_method(name, function)
-        if yields(function):
+        if yields(function) or hasattr(function, STREAMS):
             self._terms["stream"] = True
+        if yields(function):
             function = collecting(function, lambda: self.signature)
         self.function = function
         self.name = name
@@ -560,6 +561,21 @@ class Agent:
         # By name: integrations stand on agents, and are installed apart from them.
         tools = import_module("mesh.integrations.mcp.tools")
         return list(tools.add_tools(self, server, **how))
+
+    def add_a2a(self, url: str, /, **how: Any) -> list[Any]:
+        """Registers each skill of a remote Agent2Agent (A2A) agent as a durable workflow.
+
+        A remote skill ``quote`` of ``Agent("carrier")`` is named ``carrier_quote``. It takes
+        ``text``, ``data`` or both, and returns a list of parts. This needs the ``a2a`` extra.
+
+        Args:
+            url: The remote agent's base URL, or that of its card.
+            **how: The options of `mesh.integrations.a2a.skills.add_skills`.
+
+        Returns:
+            The handlers, which callers can pass instead of the skills' names.
+        """
+        return list(import_module("mesh.integrations.a2a.skills").add_skills(self, url, **how))
 
     @overload
     def bid(self, function: F, /) -> F: ...

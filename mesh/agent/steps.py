@@ -812,6 +812,13 @@ def journal_of(context: Steps | None) -> Journal | None:
     return None if context is None or STEP.get() else context._journal  # noqa: SLF001
 
 
+def forget_undo_steps(context: Steps) -> None:
+    """For integrations that own a whole workflow: drops the undo steps registered so far."""
+    run = context._run  # noqa: SLF001
+    assert run is not None, "it is a workflow"
+    run.forget_undo_steps()
+
+
 def begin_turn(context: Steps, terms: ActorTerms, signature: Signature) -> None:
     """Gives the context of a handler its actor, before the handler starts."""
     context._turn = TurnSteps(terms, signature, context._workflow("actor"), Options())  # noqa: SLF001

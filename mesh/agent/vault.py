@@ -25,6 +25,7 @@ FILE_LIMIT = 1024 * 1024
 COMMAND_S = 10.0
 KEPT_S = 60.0
 """How long a value is used before its source is asked again."""
+SECRET_REFERENCE = re.compile(r"\$\{secret:([^}]*)\}")
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 
 
@@ -169,3 +170,8 @@ def _printed(name: str, command: list[str], folder: Path) -> str:
 
 vault = Vault()
 """That of this process."""
+
+
+def with_secrets(text: str) -> str:
+    """Returns the text with the secret's value in place of each ``${secret:NAME}``."""
+    return SECRET_REFERENCE.sub(lambda found: vault.secret(found[1]), text)

@@ -156,6 +156,10 @@ class WorkflowRun:
         if self._journal.scheduler.starts_work:
             self._announce()
 
+    def forget_undo_steps(self) -> None:
+        """Drop the undo steps that are registered, because nothing is left for them to undo."""
+        self._undos.clear()
+
     def _announce(self) -> None:
         """Tell the custodian that there may be undo steps, and listen for when they are due."""
         journal = self._journal

@@ -15,6 +15,9 @@ from mesh.local.messages import INPUT_LIMIT
 from mesh.local.streams import Restart
 from mesh.local.values import decode_value
 
+STREAMS = "__mesh_streams__"
+"""The attribute of a handler that is no generator, but streams with `Context.begin_stream`."""
+
 
 def yields(function: Callable[..., Any]) -> bool:
     """Whether a handler is a generator."""

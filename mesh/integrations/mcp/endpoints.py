@@ -1,7 +1,6 @@
 """The two transports to an MCP server: a command's stdio, and streamable HTTP at a URL."""
 
 import os
-import re
 import sys
 import threading
 from collections import deque
@@ -17,7 +16,7 @@ from mcp import StdioServerParameters, stdio_client
 from mcp.client.streamable_http import MCP_SESSION_ID, streamable_http_client
 
 from mesh.agent.redaction import redactor
-from mesh.agent.vault import NoSecret, vault
+from mesh.agent.vault import SECRET_REFERENCE, NoSecret, with_secrets
 from mesh.integrations.retry_headers import seconds_to_wait
 
 GUARD = Path(__file__).with_name("guard.py")
@@ -31,14 +30,13 @@ CONNECT_S = 10.0
 EVENT_LIMIT = 16 * 1024 * 1024
 TURNED_AWAY = (401, 403, 429)
 GATEWAY_FAULTS = (502, 503, 504)
-_SECRET = re.compile(r"\$\{secret:([^}]*)\}")
 
 
 class Command:
     """An MCP server that runs as a child process. `name` is its program, without arguments."""
 
     def __init__(self, words: Sequence[str], env: Mapping[str, str], cwd: Path) -> None:
-        if any(_SECRET.search(word) for word in words):
+        if any(SECRET_REFERENCE.search(word) for word in words):
             raise ValueError(
                 "the command contains a secret, and every user of the host can read command "
                 "lines: put secrets into env="
@@ -120,7 +118,7 @@ class Url:
                 event_hooks={"request": [self._authorise], "response": [_check_status]},
             ) as http,
             streamable_http_client(
-                await anyio.to_thread.run_sync(_filled, self._url),
+                await anyio.to_thread.run_sync(with_secrets, self._url),
                 http_client=http,
                 max_sse_event_size=EVENT_LIMIT,
                 keep_open_on_network_error=True,
@@ -157,8 +155,6 @@ async def _complaint_in(response: httpx2.Response) -> str:
 
 async def _with_secrets(texts: Mapping[str, str]) -> dict[str, str]:
     # In a thread: a secret may come from a command.
-    return {name: await anyio.to_thread.run_sync(_filled, text) for name, text in texts.items()}
-
-
-def _filled(text: str) -> str:
-    return _SECRET.sub(lambda found: vault.secret(found[1]), text)
+    return {
+        name: await anyio.to_thread.run_sync(with_secrets, text) for name, text in texts.items()
+    }
