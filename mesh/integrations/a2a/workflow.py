@@ -107,6 +107,7 @@ class RemoteCall:
     async def _deliver(self, outgoing: Outgoing, retries: int) -> Reply:
         """Returns the task that has the message, or a refusal that proves that none has it."""
         once = self._ctx.options(repeatable=False, retries=retries, backoff=BACKOFF)
+        reply = found = Reply()
         for earlier_sends in range(SENDS_LIMIT):
             try:
                 reply = await once.step(self._exchanges.send_message, outgoing)
@@ -134,7 +135,7 @@ class RemoteCall:
 
     async def _search(self, outgoing: Outgoing) -> Reply:
         """Looks for a message several times, because it may still be on its way."""
-        misses = 0
+        found, misses = Reply(), 0
         for tries in range(1, SEARCHES_LIMIT + 1):
             await self._ctx.sleep(BACKOFF.pause(tries))
             found = await self._ctx.step(self._exchanges.find_task, outgoing)
