@@ -12,6 +12,7 @@ import pytest
 from tests.tidy.tree import PACKAGES, ROOT, modules, parsed
 
 NEEDS = {
+    "mesh/integrations/a2a/": "a2a",
     "mesh/archive/": "archive",
     "mesh/integrations/durable/": "langgraph",
     "mesh/integrations/langgraph": "langgraph",
