@@ -33,6 +33,7 @@ BENCHMARKS = (
     "replication",
     "actors",
     "topics",
+    "gateway",
     "backlog",
     "batches",
     "large_runs",
