@@ -10,7 +10,6 @@ import typer
 from mesh.cli.listening import leave_signals_to_server, listening
 from mesh.cli.options import DirOption, JsonOption
 from mesh.cli.output import USAGE, fail, print_json, say
-from mesh.local.discovery import find_folder
 
 HOST, PORT = "127.0.0.1", 7490
 PACKAGES = ("httptools", "sse_starlette", "uvicorn", "uvloop", "websockets")
@@ -72,6 +71,7 @@ def gateway(
 
     from mesh.gateway.server import Server
     from mesh.gateway.state import Gateway, Settings
+    from mesh.local.discovery import find_folder
     from mesh.serving import host_of, is_loopback
 
     settings = Settings(
