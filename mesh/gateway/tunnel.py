@@ -34,6 +34,8 @@ from mesh.local.tunnel import PATH, PIECE_LIMIT, SUBPROTOCOL
 
 TUNNELS_LIMIT, TOKEN_TUNNELS_LIMIT = 256, 64
 """Open tunnels of all callers, and of one token. Each takes one of a peer's connections."""
+LINGER_S = 1.0
+"""How long the last requests of a client that has gone may take to be passed on."""
 RECEIPT = pack(Pong(request=0))
 """Is sent for every `PIECE_LIMIT` bytes that the peer has taken. During a long upload, the client's
 own ping waits behind its data, and the client would take the silence for a dead connection."""
@@ -76,7 +78,7 @@ class _Tunnels:
                 await websocket.send_denial_response(response_for(error))
                 return
             await websocket.accept(SUBPROTOCOL)
-            await _Relay(websocket, peer, greeting).run()
+            await Relay(websocket, peer, greeting).run()
 
     async def _connect(self, folder: Path, token: str) -> tuple[socket.socket, bytes]:
         """Returns a connection that a peer has restricted to the token, and its first bytes."""
@@ -130,7 +132,7 @@ class Boundaries:
         self._length, self._missing = data[start:], max(0, start - len(data))
 
 
-class _Relay:
+class Relay:
     """Copies bytes between an accepted WebSocket and its peer."""
 
     def __init__(self, websocket: WebSocket, peer: socket.socket, greeting: bytes) -> None:
@@ -142,8 +144,11 @@ class _Relay:
         """Returns when either side has closed, or has taken nothing for `limits.STALL_S`."""
 
         async def copy(direction: Callable[[], Awaitable[None]]) -> None:
-            with contextlib.suppress(OSError, WebSocketDisconnect):
-                await direction()
+            with contextlib.suppress(OSError):
+                try:
+                    await direction()
+                except WebSocketDisconnect:
+                    await anyio.sleep(LINGER_S)
             group.cancel_scope.cancel()
 
         owned = socket.socket(fileno=self._peer.detach())  # Only the transport may close it.
