@@ -27,6 +27,8 @@ def bounds_lines(task: Mapping[str, Any]) -> list[str]:
         when = datetime.fromtimestamp(task["not_before"], UTC).astimezone()
         what = "fires next at" if task.get("schedule") else "delayed until"
         lines.append(f"{what} {when:%Y-%m-%d %H:%M:%S %Z}")
+    if task.get("submitted_by"):
+        lines.append(f"submitted by {task['submitted_by']}")
     if task.get("redriven_by"):
         lines.append(f"redriven by {task['redriven_by']}")
     if task.get("limited_ms"):

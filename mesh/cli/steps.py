@@ -47,9 +47,10 @@ def steps(
 
 
 def _heading(task: dict[str, Any]) -> str:
+    by = task.get("submitted_by")
     facts = (
         task["state"],
-        f"submitted at {task['accepted_by']}",
+        f"submitted by {by}" if by else f"submitted at {task['accepted_by']}",
         task["principal"] and f"for {task['principal']}",
         task["redriven_by"] and f"redriven by {task['redriven_by']}",
         task["cancelled_by"] and f"cancelled by {task['cancelled_by']}",
@@ -63,7 +64,8 @@ def _lines(step: dict[str, Any], *, is_whole: bool) -> Iterator[str]:
 
     took = "" if step["seconds"] is None else f" after {step['seconds']:.3f} s"
     took = ", inherited" if step["inherited"] else took
-    by = f", answered by {step['by']}" if step["by"] else ""
+    verb = "sent" if step["kind"] == "receive" else "answered"
+    by = f", {verb} by {step['by']}" if step["by"] else ""
     child = f", task {step['task']}" if step["task"] else ""
     title = title_of({**step, "label": step["name"]})
     yield f"{step['place']}  {title}, {state_of(step)}{took}{by}{child}"

@@ -821,7 +821,7 @@ class ClientCore:
         elif isinstance(error, RateLimited) and error.retry_after is None and len(entries) > 1:
             self._chunk_limit = min(self._chunk_limit, len(entries) // 2)
             self._submit_chunks(entries)
-        elif isinstance(error, RateLimited) and _is_first_try_of_call(entries[0]):
+        elif isinstance(error, RateLimited) and not _waits_for_rate(entries):
             self._refuse_for_good(entries, error)
         elif error.retry_after is not None:
             self._delay(entries, error, error.retry_after)
@@ -872,7 +872,8 @@ class ClientCore:
     ) -> None:
         """Ends tasks that the home peer will not take; those that were acknowledged go on."""
         for entry in entries:
-            if entry.outcome is None and entry.id and not entry.order.is_awaited:
+            may_follow = isinstance(error, RateLimited) or not entry.order.is_awaited
+            if entry.outcome is None and entry.id and may_follow:
                 entry.is_followed = True
                 self._ask_outcomes([entry])
             else:
@@ -1040,8 +1041,10 @@ class ClientCore:
         self._outgoing.append(pack(message))
 
 
-def _is_first_try_of_call(entry: ClientTask) -> bool:
-    return entry.order.is_single and not entry.is_elsewhere
+def _waits_for_rate(entries: list[ClientTask]) -> bool:
+    """A new call is refused instead, and tasks that were accepted before are followed by id."""
+    is_new_call = entries[0].order.is_single and not entries[0].is_elsewhere
+    return not (is_new_call or all(entry.id for entry in entries))
 
 
 def _is_unbound(entry: ClientTask) -> bool:

@@ -5,7 +5,7 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from mesh.limits import DEPTH_LIMIT, NotAValue, check_value
+from mesh.limits import DEPTH_LIMIT, ITEMS_LIMIT, NotAValue, check_value
 from mesh.local.errors import Refused
 from mesh.local.messages import MESSAGE_LIMIT, Ask, FromLocal, FromPeer, LocalMessage
 from mesh.local.messages import Refused as RefusedMessage
@@ -101,6 +101,8 @@ class Unpacker(Generic[M]):
         """Use `for_peer` or `for_local`."""
         self._decoder = decoder
         self._buffer = bytearray()
+        self.counts_items = False
+        """Whether a whole message is held to the limits of one value, before it is decoded."""
 
     def feed(self, data: bytes) -> Iterator[M | RefusedMessage]:
         """Takes what was read and yields the messages that are whole.
@@ -128,12 +130,14 @@ class Unpacker(Generic[M]):
                 body = bytes(self._buffer[start + LENGTH_BYTES : end])
                 start = end
                 try:
+                    if size > ITEMS_LIMIT and self.counts_items:
+                        check_value(body, ARGUMENTS_DEPTH + 1)
                     message: M | RefusedMessage = self._decoder.decode(body)
                 except RecursionError:
                     message = refusal_of(_request_of(body), TOO_DEEP)
                 except msgspec.ValidationError as error:
                     message = refusal_of(_request_of(body), str(error))
-                except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+                except (msgspec.MsgspecError, UnicodeDecodeError, NotAValue) as error:
                     raise ProtocolError(f"not a message of the local protocol: {error}") from None
                 yield message
         finally:

@@ -121,7 +121,9 @@ class SimulatedLocalServer:
             user_of=user_of, hints=peer.core.tasks,
         )  # fmt: skip
         self.questions = VirtualQuestions(world, peer, self._driver, self._views, files, after)
-        self.access = Access(peer.core, self.questions.tokens, VirtualWaits(world, after))
+        self.access = Access(
+            peer.core, self.questions.tokens, VirtualWaits(world, after), lambda _: None
+        )
         self.welcome = Welcome(
             peer=text_id(peer.peer),
             name=peer.name,

@@ -609,7 +609,7 @@ class QuestionView(msgspec.Struct, frozen=True, array_like=True):
     about_bytes: CountField = 0
     state: Annotated[str, msgspec.Meta(max_length=16)] = OPEN
     answer: msgspec.Raw = NIL
-    by: NameField = ""
+    by: TextField = ""
     """Who answered: see `records.KeptStep`."""
     signature: Annotated[bytes, msgspec.Meta(max_length=2048)] = b""
     principal: NameField = ""
@@ -709,7 +709,7 @@ class GivenTaken(Message, frozen=True, array_like=True, tag="tasks.given-taken")
     request: CountField
     refusal: NameField = ""
     message: TextField = ""
-    by: NameField = ""
+    by: TextField = ""
     """Who gave the answer that was accepted."""
 
 

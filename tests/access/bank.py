@@ -23,7 +23,7 @@ async def statement() -> int:
     return next(calls)
 
 
-@agent.skill(retries=0)
+@agent.skill(retries=1)
 async def broken() -> None:
     raise OSError("down")
 
@@ -74,3 +74,9 @@ async def note(ctx: Context, customer: str, text: object = "") -> list:
 @risk.handler
 async def score(ctx: Context, customer: str) -> None:
     await ctx.memory.set("score", 3)
+
+
+@agent.subscribe("paid", name="receipts")
+@account.handler
+async def receipt(ctx: Context, customer: str) -> None:
+    await ctx.memory.append("notes", ctx.event.id)

@@ -96,7 +96,7 @@ async def read(request: Request) -> Any:
 
 async def put(request: Request) -> Any:
     """Answer ``blob.put``."""
-    upload = _upload_of(request)
+    upload = await _upload_of(request)
     upload.until = float("inf")
     try:
         answer = await request.pass_on(holder=_holder_of(request.caller))
@@ -109,13 +109,13 @@ async def put(request: Request) -> Any:
     return answer
 
 
-def _upload_of(request: Request) -> Upload:
+async def _upload_of(request: Request) -> Upload:
     """Return the upload that a piece continues or begins, if there is room for the piece."""
     access, principal = request.access, request.grant.principal
     number = request.argument("upload", int, 0)
     if not number or request.argument("last", bool, False):
         end = request.argument("offset", int, 0) + len(request.argument("data", bytes, b""))
-        _require_room(request.caller, max(end, request.argument("size", int, 0)))
+        await _require_room(request.caller, max(end, request.argument("size", int, 0)))
     access.uploads = [each for each in access.uploads if each.until > access.waits.time()]
     own = [each for each in access.uploads if each.principal == principal]
     if number:
@@ -132,8 +132,10 @@ def _upload_of(request: Request) -> Upload:
     return access.uploads[-1]
 
 
-def _uploaded(caller: Caller) -> tuple[dict[bytes, int], dict[bytes, int]]:
+async def _uploaded(caller: Caller) -> tuple[dict[bytes, int], dict[bytes, int]]:
     """Return the sizes of the blobs that were put here by this principal, and with any token."""
+    async with caller.slots, caller.access.scanning:
+        await caller.access.waits.sleep(0)
     blobs, holder = caller.access.core.blobs, _holder_of(caller)
     every = {
         blob: size
@@ -143,8 +145,8 @@ def _uploaded(caller: Caller) -> tuple[dict[bytes, int], dict[bytes, int]]:
     return {blob: size for blob, size in every.items() if holder in blobs.holders(blob)}, every
 
 
-def _require_room(caller: Caller, size: int) -> None:
-    own, every = _uploaded(caller)
+async def _require_room(caller: Caller, size: int) -> None:
+    own, every = await _uploaded(caller)
     for sizes, share, most, who in (
         (own, SHARE, BLOBS_LIMIT, "one principal"),
         (every, ALL_SHARE, ALL_BLOBS_LIMIT, "all callers with tokens"),
@@ -159,9 +161,7 @@ async def listed(request: Request) -> Any:
     """Answer ``blob.ls`` with the principal's uploads at this peer."""
     if request.grant.all_runs:
         return await request.pass_on()
-    async with request.caller.slots:
-        await request.access.waits.sleep(0)  # Many such requests must not hold up the peer.
-        own, _ = _uploaded(request.caller)
+    own, _ = await _uploaded(request.caller)
     rows = [{"blob": blob.hex(), "size": size, "kept": True} for blob, size in own.items()]
     quota = int(SHARE * request.access.core.blobs.quota_bytes)
     return {"blobs": rows, "used": sum(own.values()), "quota": quota}

@@ -101,12 +101,22 @@ class Access:
     """What all connections with tokens share at one peer.
 
     Attributes:
+        log: Writes an event to the peer's event log.
+        scanning: Held while all blobs are counted, so that other work runs between two counts.
         connections: How many there are by token id. `connection_count` adds those being checked.
         known: The tasks that tokens were found to see, by token id and task id.
     """
 
-    def __init__(self, core: PeerCore, tokens: TokenService, waits: Waits) -> None:
+    def __init__(
+        self,
+        core: PeerCore,
+        tokens: TokenService,
+        waits: Waits,
+        log: Callable[[dict[str, Any]], None],
+    ) -> None:
         self.core = core
+        self.log = log
+        self.scanning = Slots(1, waits)
         self.tokens = tokens
         self.waits = waits
         self.slots = Slots(ALL_ACTIVE_LIMIT, waits)

@@ -18,6 +18,8 @@ from mesh.topic_format import LABEL_LIMIT
 from protocols.errors import Refused
 from protocols.tasks.replication.tables import UNREADABLE
 
+LOGGED = ("task", "redriven", "id", "name", "topic", "offsets", "blob", "actor", "key")
+"""The arguments and results that say what a change was about. None of them is a user's value."""
 ON_A_HOST = "it can only be done on a peer's host, without a token"
 OPERATORS = "use a token that was created with --all-runs"
 
@@ -167,7 +169,20 @@ async def answer(request: Request, ask: Ask) -> Answer:
             raise forbidden(f"{what} with {name[:64]!r}", "leave that out")
     if rule.has_values:
         await blobs.require_readable(request.caller, blobs.references_in([ask.arguments]))
-    return Answer(request=0, value=encode_value(await rule.answer(request)))
+    value = await rule.answer(request)
+    if rule.writes:
+        _log_change(request, value if isinstance(value, dict) else {})
+    return Answer(request=0, value=encode_value(value))
+
+
+def _log_change(request: Request, told: dict[str, Any]) -> None:
+    """Record who has changed something. Events, blobs and actors have no history of their own."""
+    grant, known = request.grant, request.arguments | told
+    if "upload" in told or known.get("dry_run"):
+        return
+    who = {"person": grant.person, "principal": grant.principal, "token_id": grant.id}
+    about = {name: known[name] for name in LOGGED if name in known}
+    request.access.log({"event": "access.changed", "verb": request.verb, **who, "about": about})
 
 
 def writes(verb: str) -> bool:

@@ -20,7 +20,7 @@ import msgspec
 import trio
 
 from mesh.limits import NotAValue, check_value
-from mesh.local.codec import ARGUMENTS_DEPTH, WITHDRAW, ProtocolError, encode_value
+from mesh.local.codec import ARGUMENTS_DEPTH, WITHDRAW, ProtocolError, Unpacker, encode_value
 from mesh.local.json_lines import LineReader, Reader, by_first_byte
 from mesh.local.messages import (
     PROTOCOL,
@@ -300,6 +300,8 @@ class LocalServer:
             if reader is None:
                 reader, connection.pack = by_first_byte(data)
                 connection.waits_at_end = isinstance(reader, LineReader)
+            elif connection in self._guards and isinstance(reader, Unpacker):
+                reader.counts_items = True
             messages = iter(reader.feed(data))
             while self._take_turn(connection, messages):
                 await trio.lowlevel.checkpoint()

@@ -8,9 +8,7 @@ from mesh.local.messages import LocalMessage
 from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.views import TOKEN_MARK
 from protocols.tasks.bounds import ActorPrefixes, Budget
-
-USER_LIMIT = 75
-"""The characters that a history has for a person, beside the id of a peer."""
+from protocols.tasks.cancelling import USER_BYTES
 
 
 class ClientConnection(Link, Protocol):
@@ -43,7 +41,7 @@ class TokenLink:
         self.tasks = outer.tasks
         self.submitter = grant.principal
         token = f"{TOKEN_MARK}{grant.id})"
-        self.user = grant.person[: USER_LIMIT - len(token)] + token
+        self.user = grant.person.encode()[: USER_BYTES - len(token)].decode(errors="ignore") + token
         limits = grant.budget
         self.budget = None if limits is None else Budget(limits, grant.budget_asks, grant.principal)
         self.actors = _prefixes_of(grant)

@@ -341,7 +341,7 @@ class Views:
             "copies": view.copies,
             "cancelled_by": self.person(view.cancelled_by),
             "accepted_by": self.name_of(view.accepted_by or view.custodian),
-            "submitted_by": view.submitted_by or None,
+            "submitted_by": self._submitter(view),
             "principal": view.principal or None,
             "budget": None if view.budget is None else by_unit(view.budget),
             "spent": by_unit(total(view.spent_by.values())),
@@ -357,6 +357,11 @@ class Views:
             "actor": view.actor and {"type": view.actor[0], "key": view.actor[1]},
             "stands_for": view.stands_for or None,
         }
+
+    def _submitter(self, view: TaskView) -> str | None:
+        if not view.submitted_by:
+            return None
+        return self.person(f"{text_id(view.accepted_by or view.custodian)} {view.submitted_by}")
 
     def _runs_at(self, view: TaskView) -> str | None:
         """Where its current attempt is; None where none is out."""

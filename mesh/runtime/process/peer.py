@@ -629,7 +629,7 @@ class PeerProcess:
             name_of=self._views.name_of,
             agents_are_up=lambda: self._ballots.agents_are_up,
             hints=self._core.tasks,
-            guard=partial(Guard, Access(self._core, self._tokens, TrioWaits())),
+            guard=partial(Guard, Access(self._core, self._tokens, TrioWaits(), self._show)),
         )
 
     async def _reload(self, arguments: Any) -> list[dict[str, Any]]:

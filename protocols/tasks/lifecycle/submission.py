@@ -543,6 +543,8 @@ class Checks:
             is_same = first is spec or (
                 fingerprint(first.skill, first.input) == fingerprint(spec.skill, spec.input)
             )
+        elif spec.submitted_by and not spec.parent and there.envelope.principal != spec.principal:
+            is_same = False  # A handler may have made a key of a caller's text.
         else:
             is_same = there.fingerprint == fingerprint(spec.skill, spec.input) or matches_unsorted(
                 there.fingerprint, there.input, spec.skill, spec.input

@@ -36,7 +36,7 @@ from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.tasks.tokens.proofs import verify_proof
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.trust import Trust
-from protocols.wire import NAME_LIMIT, TEXT_LIMIT, Signed, decode_as, encode, tag_of
+from protocols.wire import TEXT_LIMIT, Signed, decode_as, encode, tag_of
 
 ANSWERED = tag_of(Answered)
 """The tag under which the answering peer signs."""
@@ -96,7 +96,7 @@ class Answers:
                     "TooLarge",
                     f"a message can have at most {ANSWER_LIMIT} bytes: put its value into a blob",
                 )
-            by = f"{text_id(link)} {message.user}"[:NAME_LIMIT] if message.user else ""
+            by = f"{text_id(link)} {message.user}" if message.user else ""
             self._open_steps.mail(
                 message.task, message.message_id, message.name, message.value, by, now=now
             )

@@ -1,0 +1,45 @@
+"""A token reaches only the actors that it names, whether by a call, a list or a topic."""
+
+from tests.access.refusals import kind
+
+KEYS = ["al", "alice", "alice/1", "alice/2", "alice2", "bob"]
+
+
+def test_calls_and_lists_agree_with_the_grant(mesh, connect):
+    for key in KEYS:
+        mesh.client.call("note", customer=key)
+        mesh.client.call("score", customer=key)
+    for actors in ([], ["account:al"], ["acc*:alice*", "*:alice/1"], ["risk:*"], ["*:*"]):
+        client = connect("alice", skills=["note"], actors=actors)
+        allowed = [key for key in KEYS if client.grant.may_address("account", key)]
+        for key in KEYS:
+            if key in allowed:
+                assert client.call("note", customer=key)
+                assert client.actor("account", key)
+            else:
+                assert kind(client.call, "note", customer=key) == "Forbidden"
+                assert kind(client.actor, "account", key) == "Forbidden"
+        listed = list(page := client.actors(limit=2))
+        while page.next:
+            listed += (page := client.actors(limit=2, after=page.next))
+        assert [row["key"] for row in listed] == allowed
+        assert kind(client.actor, "risk", "alice") == "Forbidden"
+        assert kind(client.delete_actor, "account", "alice") == "Forbidden"
+
+
+def test_a_turn_that_a_run_has_caused_does_not_show_another_actors_memory(mesh, alice):
+    alice.call("delegate", skill="score", inputs={"customer": "bob"})
+    (turn,) = mesh.client.tasks(skill="score", principal="alice")
+    assert alice.tasks(skill="score") == []
+    assert kind(alice.steps, turn["task"]) == "UnknownTask"
+
+
+def test_events_have_their_principals_ids_and_reach_only_its_actors(mesh, connect):
+    assert kind(connect("eve").publish, "paid", {"customer": "eve"}) == "Forbidden"
+    for name in ("alice", "bob"):
+        client = connect(name, topics=["paid"])
+        assert kind(client.publish, "paid", {"customer": "eve"}) == "Forbidden"
+        for _ in range(2):
+            assert client.publish("paid", {"customer": name}, id="1")["id"] == "1"
+        mesh.run(2)
+        assert client.call("note", customer=name) == [f"~{name}/1", ""]
