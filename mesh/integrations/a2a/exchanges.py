@@ -36,6 +36,8 @@ QUIET_S = 5.0
 SUBSCRIPTIONS_LIMIT = 24
 """Each subscription occupies a thread. Further tasks of this process are only polled."""
 PAGE_SIZE, PAGES_LIMIT = 50, 20
+HISTORY_LENGTH = 1000
+"""How many messages of a task a search asks for. Some servers send none unless they are asked."""
 STOP_CHECK_S = 0.2
 _subscriptions = threading.BoundedSemaphore(SUBSCRIPTIONS_LIMIT)
 
@@ -270,10 +272,14 @@ async def _find(outgoing: Outgoing, client: Client) -> Snapshot | None:
         return any(message.message_id == outgoing.id for message in task.history)
 
     if outgoing.task:
-        task = await client.get_task(types.GetTaskRequest(id=outgoing.task))
+        task = await client.get_task(
+            types.GetTaskRequest(id=outgoing.task, history_length=HISTORY_LENGTH)
+        )
         seen = snapshot_of(task)
         return seen if has_message(task) or not seen.asks(outgoing.question) else None
-    request = types.ListTasksRequest(context_id=outgoing.context, page_size=PAGE_SIZE)
+    request = types.ListTasksRequest(
+        context_id=outgoing.context, page_size=PAGE_SIZE, history_length=HISTORY_LENGTH
+    )
     for _ in range(PAGES_LIMIT):
         page = await client.list_tasks(request)
         for task in filter(has_message, page.tasks):
