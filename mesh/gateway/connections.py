@@ -40,6 +40,7 @@ class LimitedConnection(HttpToolsProtocol):
         self._running: RequestResponseCycle | None = None
         self._due = self.loop.time() + limits.ARRIVAL_S
         """When more of a request must have arrived."""
+        self._is_stopping = False
         self._head_bytes = 0
         """What has arrived since the last complete head or piece of a body."""
         self._unsent, self._read_at = 0, self.loop.time()
@@ -56,6 +57,11 @@ class LimitedConnection(HttpToolsProtocol):
             self._running.disconnected = True
             self._running.message_event.set()
         super().connection_lost(exc)
+
+    def shutdown(self) -> None:
+        """Closes the connection once its request has been answered."""
+        self._is_stopping = True
+        super().shutdown()
 
     def _release(self) -> None:
         self._timer.cancel()
@@ -201,6 +207,11 @@ class LimitedConnection(HttpToolsProtocol):
         self._unsent = unsent
         if now - self._read_at > limits.STALL_S:
             self.transport.abort()
+        elif self.transport.is_closing():
+            if self._is_stopping and not unsent:
+                # An idle caller does not answer the closing message of TLS.
+                self._timer.cancel()
+                self._timer = self.loop.call_later(CHECK_S, self.transport.abort)
         elif self.flow.read_paused or (self._running and self._running.waiting_for_100_continue):
             self._due += CHECK_S  # The caller is waiting for the gateway.
         elif now > self._due:

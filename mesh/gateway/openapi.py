@@ -84,7 +84,9 @@ def document(offered: list[dict[str, Any]], public_url: str) -> dict[str, Any]:
 
 def _content(shape: Any, components: Components) -> dict[str, Any]:
     if shape == streams.EVENT_STREAM:
-        return {shape: {"schema": TEXT}}
+        # Some tools apply this schema to the whole body, and others to each event.
+        event = components.add(_schema_of(shapes.StreamEvent), "")
+        return {shape: {"schema": {"anyOf": [TEXT, event]}}}
     if isinstance(shape, str):
         return {shape: {"schema": {**TEXT, "format": "binary"}}}
     media_type = PROBLEM if shape is shapes.Problem else JSON

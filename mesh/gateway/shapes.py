@@ -67,6 +67,14 @@ class TaskPage(Struct):
     unanswered: list[str]
 
 
+class StreamEvent(Struct):
+    """A server-sent event. Its data is JSON."""
+
+    event: Literal["part", "rewind", "end", "problem"]
+    data: str
+    id: str = ""
+
+
 class Skill(Struct):
     """The highest version of a skill, with the JSON Schemas of its inputs and its result."""
 

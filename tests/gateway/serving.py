@@ -33,4 +33,5 @@ def served(folder: Path, *flags: str) -> Iterator[Served]:
             log.seek(0)
             logged = log.read()
             assert status in (0, -signal.SIGKILL), logged
+            assert "timeout graceful shutdown" not in logged, logged
             assert "Traceback" not in logged, logged

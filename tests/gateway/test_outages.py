@@ -1,0 +1,49 @@
+"""What callers are told when the gateway stops, or when the mesh behind it fails."""
+
+import signal
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.gateway import shop
+from tests.gateway.events import go, refusal, start, stream
+from tests.gateway.serving import served
+from tests.processes.rig import PATIENCE_S, local_mesh, until
+
+pytestmark = [pytest.mark.slow, pytest.mark.processes]
+
+
+def charge(http, key):
+    return http.post("/v1/skills/charge", headers={"idempotency-key": key}, timeout=2 * PATIENCE_S)
+
+
+def test_a_stopping_gateway_answers_every_open_request(mesh, mint, connect):
+    token = mint()
+    other = connect(token)
+    with served(mesh.path) as stopping, ThreadPoolExecutor() as threads:
+        http = connect(token, stopping.url)
+        calls = [threads.submit(http.post, "/v1/skills/hold") for _ in range(2)]
+        until(lambda: len(other.get("/v1/tasks").json()["tasks"]) == 2, "both calls")
+        short, long = (f"/v1/tasks/{row['task']}" for row in other.get("/v1/tasks").json()["tasks"])
+        with stream(http, start(http, "hold")) as events:
+            stopping.process.terminate()
+            assert list(events) == []
+        go(other, short)
+        assert sorted(call.result().status_code for call in calls) == [200, 202]
+    go(other, long)
+    assert other.get(f"{long}/result").json()["result"] == "go"
+
+
+def test_a_refusal_is_told_apart_from_an_unknown_outcome(tmp_path, connect):
+    with local_mesh(tmp_path, 1, [shop.__file__]) as mesh, served(mesh.path) as gateway:
+        with mesh.client() as operator:
+            http = connect(operator.tokens.create("alice").token, gateway.url)
+        charge(http, "before").raise_for_status()
+        mesh.signal("peer-1", signal.SIGSTOP)
+        assert refusal(charge(http, "sent")) == (504, "OutcomeUnknown")
+        refused = charge(http, "unsent")
+        assert (refusal(refused), refused.headers["retry-after"]) == ((503, "Unavailable"), "1")
+        assert refusal(http.get("/health")) == (503, "Unavailable")
+        mesh.signal("peer-1", signal.SIGCONT)
+        until(lambda: charge(http, "sent").status_code == 200, "the peer to be back")
+        assert [row["key"] for row in http.get("/v1/tasks").json()["tasks"]] == ["sent", "before"]
