@@ -3,10 +3,14 @@
 import pytest
 
 from protocols.effects import Emit
+from protocols.machine import MILLISECOND_NS
 from protocols.signals import RowsChanged
+from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import ResultsAck, SubmitAnswer
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.state.commit_outbox import POSTPONED_NS, CustodianOutbox
+from tests.protocols.tasks.mesh import raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded, id_of
 
 PEER, CHANGES = b"p" * 32, ((b"key", b"value"),)
 FIRST = Emit(RowsChanged(0, 1, CHANGES))
@@ -44,3 +48,26 @@ def test_it_is_dropped_with_its_acknowledgement_when_the_leadership_ends(outbox)
     outbox.lose(0, (), 1)
     assert outbox.due == NEVER
     assert outbox.end_step(POSTPONED_NS) == ()
+
+
+@pytest.mark.parametrize("after_ms", [0, 3, 9, 12])
+@pytest.mark.parametrize("fault", ["crash", "handover"])
+def test_a_caller_gets_its_result_if_the_leader_goes_while_its_call_is_postponed(fault, after_ms):
+    made = founded()
+    made.offer("b", spec(key="k", value=5, terms=Terms(delay_ms=100)), is_awaited=True)
+    made.run(after_ms * MILLISECOND_NS)
+    if fault == "crash":
+        made.crash("a")
+    else:
+        made.transfer(0, "c")
+    made.run_until(lambda: id_of("k") in made["b"].settled)
+    assert (made["b"].settled[id_of("k")].value, made.starts(id_of("k"))) == (raw(5), 1)
+
+
+def test_a_repeated_call_of_an_ended_task_gets_its_result_without_asking_again():
+    made = founded()
+    made.delay_ns = 0  # Messages stay in order, as on a real link.
+    for name in "bc":
+        made.offer(name, spec(key="k", value=5), is_awaited=True)
+        made.run(500 * MILLISECOND_NS)
+        assert made[name].settled[id_of("k")].value == raw(5)
