@@ -43,11 +43,15 @@ def host_of(listener: socket.socket) -> str:
     return f"[{address}]" if ":" in address else address
 
 
-def brings(request: HTTPConnection, token: str) -> bool:
-    """Whether it has the token in its header, or in its URL: some clients take nothing else."""
+def token_of(request: HTTPConnection) -> str:
+    """Returns the token in the header, or else in the URL: some clients take nothing else."""
     scheme, _, given = request.headers.get("authorization", "").partition(" ")
-    given = given.strip() if scheme.lower() == "bearer" else request.query_params.get("token", "")
-    return hmac.compare_digest(given.encode(), token.encode())
+    return given.strip() if scheme.lower() == "bearer" else request.query_params.get("token", "")
+
+
+def brings(request: HTTPConnection, token: str) -> bool:
+    """Whether a request has this token."""
+    return hmac.compare_digest(token_of(request).encode(), token.encode())
 
 
 async def serve(

@@ -6,6 +6,7 @@ import signal
 import socket
 
 from mesh.cli.output import USAGE, fail, print_json, say
+from mesh.local.grants import TOKEN_PREFIX
 
 TOKEN_LEAST = 16
 
@@ -15,6 +16,12 @@ def token_in(variable: str) -> str:
     given = os.environ.get(variable, "")
     if given and not re.fullmatch(rf"[!-~]{{{TOKEN_LEAST},}}", given):
         fail(f"{variable} needs {TOKEN_LEAST} or more ASCII characters, and no blanks", USAGE)
+    if given.startswith(TOKEN_PREFIX):
+        fail(
+            f"{variable} is the secret that gives full access, so it cannot be a token from `mesh "
+            "token create`. Set it to a random text: those tokens are accepted anyway",
+            USAGE,
+        )
     return given
 
 

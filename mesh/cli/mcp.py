@@ -1,5 +1,6 @@
 """The mcp command, which offers a mesh's skills to editors and assistants."""
 
+import contextlib
 import os
 import signal
 from collections.abc import Awaitable, Callable
@@ -84,6 +85,9 @@ def mcp(
 
     Over HTTP, clients need a token. It is taken from $MESH_MCP_TOKEN, or else generated and
     printed. A --budget applies to each call, or with --principal to all calls together.
+
+    Tokens from `mesh token create` are accepted too. Their holders get the skills, the principal
+    and the budget of the token, and see only their own runs.
     """
     import anyio
 
@@ -110,7 +114,9 @@ def mcp(
     offer = Offer(skills or (), long or ())
     transport: Transport = _over_stdio
     if http:
-        transport = _over_http(host or LOOPBACK, PORT if port is None else port, no_token, as_json)
+        transport = _over_http(
+            host or LOOPBACK, PORT if port is None else port, no_token, as_json, folder
+        )
 
     async def serve() -> None:
         async with AsyncClient(dir=folder) as client:
@@ -137,9 +143,10 @@ async def _over_stdio(server: "MeshServer") -> None:
     await server.serve_stdio()
 
 
-def _over_http(host: str, port: int, no_token: bool, as_json: bool) -> Transport:
+def _over_http(host: str, port: int, no_token: bool, as_json: bool, folder: DirOption) -> Transport:
     import secrets
 
+    from mesh.client.pool import ClientPool
     from mesh.integrations.mcp.http import serve_http
     from mesh.serving import is_loopback
 
@@ -152,6 +159,9 @@ def _over_http(host: str, port: int, no_token: bool, as_json: bool) -> Transport
 
     async def transport(server: "MeshServer") -> None:
         leave_signals_to_server()
-        await serve_http(server, listener, given or drawn, lambda at: announce(at, drawn, as_json))
+        async with contextlib.aclosing(ClientPool(folder)) as pool:
+            await serve_http(
+                server, listener, given or drawn, lambda at: announce(at, drawn, as_json), pool
+            )
 
     return transport

@@ -1,32 +1,60 @@
-"""Serves an MCP server over streamable HTTP, protected by a bearer token."""
+"""Serves an MCP server over streamable HTTP, to holders of its secret or of access tokens."""
 
+import contextlib
 import socket
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from mcp.server import Server
+from mcp.server.streamable_http_manager import DEFAULT_MAX_SESSIONS
 from mcp.server.transport_security import TransportSecuritySettings
+from starlette.applications import Starlette
 from starlette.requests import HTTPConnection
 from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from mesh.serving import brings, host_of, is_loopback, serve
+from mesh.client.pool import ClientPool
+from mesh.integrations.mcp.callers import Callers
+from mesh.integrations.mcp.server import MeshServer
+from mesh.local.grants import TOKEN_PREFIX
+from mesh.serving import brings, host_of, is_loopback, serve, token_of
 
 PATH = "/mcp"
 BODY_LIMIT = 4 * 1024 * 1024
 
 
 async def serve_http(
-    server: Server[Any], listener: socket.socket, token: str, serving: Callable[[str], None]
+    server: Server[Any],
+    listener: socket.socket,
+    token: str,
+    serving: Callable[[str], None],
+    pool: ClientPool | None = None,
 ) -> None:
     """Serves an MCP server over HTTP until the process gets SIGINT or SIGTERM.
 
     Args:
         server: The MCP server.
         listener: The listening socket to accept connections on.
-        token: The token that each request must present, or "" to allow all requests.
+        token: The secret that gives access to `server` itself, or "" if that needs none.
         serving: A function that is called with the URL once the server is ready.
+        pool: With this, a `MeshServer` also accepts the access tokens of its mesh.
     """
+    app: ASGIApp = application(listener, server)
+    app = _guarded(app, token) if token else app
+    async with contextlib.AsyncExitStack() as stack:
+        if pool is not None:
+            assert isinstance(server, MeshServer), "only a mesh has access tokens"
+            callers = Callers(server, pool, partial(application, listener))
+            stack.push_async_callback(callers.aclose)
+            app = _with_callers(app, callers)
+        await serve(app, listener, lambda url: serving(url + PATH))
+
+
+def application(
+    listener: socket.socket, server: Server[Any], sessions: int = DEFAULT_MAX_SESSIONS
+) -> Starlette:
+    """Returns the HTTP application of a server. It checks no token."""
     # Against web pages that reach for this port. Other hosts may know this one by any name.
     names = [name + ports for name in (host_of(listener), "localhost") for ports in ("", ":*")]
     security = TransportSecuritySettings(
@@ -34,15 +62,26 @@ async def serve_http(
         allowed_hosts=names,
         allowed_origins=[f"http://{name}" for name in names],
     )
-    app = server.streamable_http_app(
-        streamable_http_path=PATH, transport_security=security, max_request_body_size=BODY_LIMIT
+    return server.streamable_http_app(
+        streamable_http_path=PATH,
+        transport_security=security,
+        max_request_body_size=BODY_LIMIT,
+        max_sessions=sessions,
     )
-    await serve(_guarded(app, token) if token else app, listener, lambda url: serving(url + PATH))
+
+
+def _with_callers(app: ASGIApp, callers: Callers) -> ASGIApp:
+    async def route(scope: Scope, receive: Receive, send: Send) -> None:
+        token = "" if scope["type"] == "lifespan" else token_of(HTTPConnection(scope))
+        await (callers if token.startswith(TOKEN_PREFIX) else app)(scope, receive, send)
+
+    return route
 
 
 def _guarded(app: ASGIApp, token: str) -> ASGIApp:
     refusal = PlainTextResponse(
-        "this needs the token of `mesh mcp`: send `Authorization: Bearer TOKEN`\n",
+        "this needs the token of `mesh mcp`, or one from `mesh token create`: "
+        "send `Authorization: Bearer TOKEN`\n",
         status_code=401,
         headers={"WWW-Authenticate": "Bearer"},
     )

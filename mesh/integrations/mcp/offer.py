@@ -67,6 +67,8 @@ class Offer(NamedTuple):
     async def tools(self, client: AsyncClient) -> dict[str, Offered]:
         """Returns the highest hosted version of each offered skill, by the name of its tool."""
         tools: dict[str, Offered] = {}
+        if client.grant is not None and client.grant.read_only:
+            return tools
         # A skill whose name needs no change has the first claim to it.
         for name in sorted(await hosted(client), key=lambda name: _plain(name) != name):
             if not self.includes(name):

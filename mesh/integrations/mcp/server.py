@@ -85,9 +85,11 @@ class MeshServer(Server[Any]):
         self._offer = offer
         self._wait_s = wait_s
         self._runs = Runs(client, offer)
-        self._run_tools: dict[str, type[msgspec.Struct]] = {"status": _Status, "cancel": _Cancel}
-        if answers:
-            self._run_tools["answer"] = _Answer
+        self._run_tools: dict[str, type[msgspec.Struct]] = {"status": _Status}
+        if client.grant is None or not client.grant.read_only:
+            self._run_tools["cancel"] = _Cancel
+            if answers:
+                self._run_tools["answer"] = _Answer
         self._offered: dict[str, Offered] = {}
         self._changes = InMemorySubscriptionBus()
         self._listeners: deque[ServerSession] = deque(maxlen=LISTENERS_LIMIT)
@@ -100,6 +102,16 @@ class MeshServer(Server[Any]):
             on_call_tool=self._call,
             on_subscriptions_listen=ListenHandler(self._changes),
         )
+
+    @property
+    def offered(self) -> dict[str, Offered]:
+        """The skills that were found last, by the names of their tools."""
+        return self._offered
+
+    def for_caller(self, client: AsyncClient) -> "MeshServer":
+        """Returns a server with the same settings, which acts through a caller's client."""
+        answers = "answer" in self._run_tools
+        return MeshServer(client, self._offer, wait_s=self._wait_s, answers=answers)
 
     def create_initialization_options(
         self, notification_options: NotificationOptions | None = None, *more: Any, **named: Any
@@ -119,6 +131,16 @@ class MeshServer(Server[Any]):
             with contextlib.suppress(MeshError):  # calls say that no peer answers
                 await self._refresh()
             await anyio.sleep(WATCH_S)
+
+    async def follow(self, watching: "MeshServer") -> None:
+        """Does what `watch` does, but asks the mesh only after another server has seen a change."""
+        seen = watching.offered
+        while True:
+            await anyio.sleep(WATCH_S)
+            if (latest := watching.offered) is not seen:
+                with contextlib.suppress(MeshError):
+                    await self._refresh()
+                    seen = latest
 
     async def _refresh(self) -> None:
         offered = await self._offer.tools(self._client)
