@@ -6,7 +6,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import aclosing, contextmanager
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Annotated
@@ -41,6 +41,9 @@ def ui(
 
     On any address other than loopback, viewers need a token. It is taken from $MESH_UI_TOKEN, or
     else generated and printed. If that variable is set, the token is required on loopback too.
+
+    Tokens from `mesh token create` are accepted too. Their holders see and do only what the token
+    allows.
     """
     need_ui()
     import asyncio
@@ -58,6 +61,7 @@ def ui(
         say(f"mesh: {host} is open to other hosts without TLS: the token can be overheard")
 
     from mesh.web.app import application  # slow, so what cannot work is told before
+    from mesh.web.callers import Callers
     from mesh.web.guard import Guard
 
     def serving(url: str) -> None:
@@ -68,8 +72,13 @@ def ui(
     app = application(
         folder, folder.path / DECISIONS, lambda: msgspec.to_builtins(list(examine(folder.path)))
     )
+
+    async def serve_page() -> None:
+        async with aclosing(Callers(folder.path)) as callers:
+            await serve(Guard(app, given or drawn, callers), listener, serving, websockets=True)
+
     leave_signals_to_server()
-    asyncio.run(serve(Guard(app, given or drawn), listener, serving, websockets=True))
+    asyncio.run(serve_page())
 
 
 def need_ui() -> None:

@@ -2,11 +2,15 @@
 
 from pathlib import Path
 
-from fastapi import FastAPI, Request
+from fastapi import Depends, FastAPI, Request
+from fastapi.responses import PlainTextResponse
 from nicegui import app, ui
 
+from mesh.local.errors import Forbidden
 from mesh.storage.folder import MeshFolder
+from mesh.web.callers import Caller, sections_for
 from mesh.web.certificates import Certificates
+from mesh.web.guard import CALLER
 from mesh.web.viewer import Viewer
 from mesh.web.views.activity import ActivityView
 from mesh.web.views.actors import ActorsView, ActorView
@@ -29,7 +33,7 @@ RESENT_LIMIT = 100
 
 
 def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAPI:
-    """The page of a mesh; one in a process. It lets everybody in: see `guard.Guard`.
+    """The page of a mesh; one in a process. It needs a `guard.Guard` in front of it.
 
     Args:
         folder: the mesh folder.
@@ -38,15 +42,26 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
     """
     certificates = Certificates(folder, decisions)
 
-    def page(path: str) -> ui.page:
-        return ui.page(path, response_timeout=BUILD_S)
+    def page(path: str, under: str = "") -> ui.page:
+        """A view that is not a section's own names the path of the section that it is `under`."""
+
+        async def check_access(request: Request) -> None:
+            caller: Caller | None = request.scope[CALLER]
+            if caller is not None and (under or path) not in sections_for(caller.grant).values():
+                raise Forbidden("This view needs a token that was created with --all-runs.")
+
+        return ui.page(path, response_timeout=BUILD_S, dependencies=[Depends(check_access)])
+
+    @app.exception_handler(Forbidden)
+    async def forbidden(_: Request, error: Forbidden) -> PlainTextResponse:
+        return PlainTextResponse(error.message, 403)
 
     @page("/")
     async def runs(request: Request) -> None:
         viewer = Viewer(folder, "Runs")
         await viewer.show(RunsView(viewer, request.query_params).read)
 
-    @page("/runs/{task}")
+    @page("/runs/{task}", under="/")
     async def run(task: str, step: str = "") -> None:
         viewer = Viewer(folder, "Runs")
         view = RunView(viewer, task, step)
@@ -62,7 +77,7 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
         viewer = Viewer(folder, "Actors")
         await viewer.show(ActorsView(viewer, type, key).read)
 
-    @page("/actor")
+    @page("/actor", under="/actors")
     async def actor(type: str = "", key: str = "") -> None:
         viewer = Viewer(folder, "Actors")
         view = ActorView(viewer, type, key)
@@ -94,7 +109,7 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
         viewer = Viewer(folder, "Decisions")
         await viewer.show(DecisionsView(viewer, certificates).read)
 
-    @page("/decisions/{ballot}")
+    @page("/decisions/{ballot}", under="/decisions")
     async def decision(ballot: str) -> None:
         viewer = Viewer(folder, "Decisions")
         await viewer.show(DecisionView(viewer, certificates, ballot).read)

@@ -2,9 +2,13 @@
 
 All that changes the mesh comes over the page's socket, which a browser opens with its `Origin`.
 Without a token only loopback names are served, so that no site's name can be pointed at the port.
+
+The page's own token admits the operator. An access token of the mesh admits a `Caller`, and never
+falls back to the operator, even where the operator needs no token.
 """
 
 import hmac
+import html
 import ipaddress
 from urllib.parse import quote, urlsplit
 
@@ -14,7 +18,10 @@ from starlette.responses import HTMLResponse, PlainTextResponse, RedirectRespons
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from starlette.websockets import WebSocketClose
 
-from mesh.serving import brings
+from mesh.local.errors import MeshError, Unauthorized
+from mesh.local.grants import TOKEN_PREFIX
+from mesh.serving import brings, token_of
+from mesh.web.callers import Caller, Callers
 
 HEADERS = {
     # NiceGUI starts from inline scripts, and Vue compiles its templates in the browser.
@@ -27,9 +34,16 @@ HEADERS = {
 SIGN_IN = """<!doctype html><html lang="en"><title>stigmesh</title>
 <meta name="viewport" content="width=device-width"><meta name="color-scheme" content="light dark">
 <main style="font:16px/1.5 system-ui;max-width:22rem;margin:20vh auto;padding:1rem">
-<h1>stigmesh</h1><p>This page needs the token that <code>mesh ui</code> printed, or was given in
-<code>MESH_UI_TOKEN</code>.</p><form><label>Token <input name="token" type="password" autofocus>
-</label> <button>Open</button></form></main></html>"""
+<h1>stigmesh</h1><p role="alert"><b>{problem}</b></p>
+<p>This page needs a token from <code>mesh token create</code>, or the one that <code>mesh ui</code>
+printed or was given in <code>MESH_UI_TOKEN</code>.</p>
+<form><label>Token <input name="token" type="password" autofocus></label> <button>Open</button>
+</form>{more}</main></html>"""
+SIGN_OUT = "/sign-out"
+NO_TOKEN = f'<form method="post" action="{SIGN_OUT}"><p><button>Use no token</button></p></form>'
+UNCHECKED = "No peer can check your token now. This page tries again by itself.\n"
+CALLER = "mesh.caller"
+"""The key under which an admitted request's scope has its `Caller`, or None for the operator."""
 OTHER_SITE = "Requests from other sites are refused. A proxy has to pass the Host header on.\n"
 OTHER_NAME = "Open this page as localhost, or set MESH_UI_TOKEN to serve it under other names.\n"
 
@@ -37,10 +51,11 @@ OTHER_NAME = "Open this page as localhost, or set MESH_UI_TOKEN to serve it unde
 class Guard:
     """An ASGI application in front of another; `token` is "" for none."""
 
-    def __init__(self, app: ASGIApp, token: str) -> None:
+    def __init__(self, app: ASGIApp, token: str, callers: Callers) -> None:
         self._app = app
         self._token = token
-        digest = hmac.digest(token.encode(), b"mesh ui", "sha256").hex()
+        self._callers = callers
+        digest = hmac.digest(token.encode() or bytes(callers.folder), b"mesh ui", "sha256").hex()
         # Cookies know no ports: the pages of two meshes on one host need two names.
         self._cookie, self._proof = f"mesh-ui-{digest[:8]}", digest[8:]
 
@@ -53,33 +68,59 @@ class Guard:
             await send(message)
 
         app = self._app
-        if scope["type"] != "lifespan" and (own := self._answer(HTTPConnection(scope))):
+        if scope["type"] != "lifespan" and (own := await self._answer(HTTPConnection(scope))):
             app = own if scope["type"] == "http" else WebSocketClose()
         await app(scope, receive, send_with_headers)
 
-    def _answer(self, request: HTTPConnection) -> Response | None:
+    async def _answer(self, request: HTTPConnection) -> Response | None:
         if _is_from_another_site(request):
             return PlainTextResponse(OTHER_SITE, 403)
-        if not self._token:
-            is_ours = _is_loopback(request.headers.get("host", ""))
-            return None if is_ours else PlainTextResponse(OTHER_NAME, 403)
-        if brings(request, self._token):
-            is_browser = "text/html" in request.headers.get("accept", "")
-            return (
-                self._signed_in(request) if is_browser and "token" in request.query_params else None
-            )
-        cookie = request.cookies.get(self._cookie, "")
-        if hmac.compare_digest(cookie.encode(), self._proof.encode()):
-            return None
-        return HTMLResponse(SIGN_IN, 401, {"WWW-Authenticate": "Bearer"})
+        if not self._token and not _is_loopback(request.headers.get("host", "")):
+            return PlainTextResponse(OTHER_NAME, 403)
+        if (request.scope.get("method"), request.scope["path"]) == ("POST", SIGN_OUT):
+            response = RedirectResponse("/", 303)
+            response.delete_cookie(self._cookie)
+            return response
+        try:
+            return await self._admit(request)
+        except Unauthorized as error:
+            problem = html.escape(error.message[:1].upper() + error.message[1:])
+            page = SIGN_IN.format(problem=problem, more="" if self._token else NO_TOKEN)
+            return HTMLResponse(page, 401, {"WWW-Authenticate": "Bearer"})
+        except MeshError:
+            return PlainTextResponse(UNCHECKED, 503, {"Retry-After": "3", "Refresh": "3"})
 
-    def _signed_in(self, request: HTTPConnection) -> Response:
+    async def _admit(self, request: HTTPConnection) -> Response | None:
+        """Notes who has sent a request, or returns the answer to a browser that signs in."""
+        token, caller = token_of(request), None
+        is_browser = "text/html" in request.headers.get("accept", "")
+        signs_in = is_browser and "token" in request.query_params
+        if token.startswith(TOKEN_PREFIX):
+            caller = await self._callers.check(token)
+            if signs_in:
+                return self._signed_in(request, self._callers.sign_in(token))
+        elif self._token and brings(request, self._token):
+            if signs_in:
+                return self._signed_in(request, self._proof)
+        else:
+            caller = await self._owner_of(request.cookies.get(self._cookie, ""))
+        request.scope[CALLER] = caller
+        return None
+
+    async def _owner_of(self, cookie: str) -> Caller | None:
+        if not cookie and self._token:
+            raise Unauthorized("you are not signed in")
+        if not cookie or hmac.compare_digest(cookie.encode(), self._proof.encode()):
+            return None
+        return await self._callers.resume(cookie)
+
+    def _signed_in(self, request: HTTPConnection, cookie: str) -> Response:
         """Takes the token out of the address bar, and leaves a cookie for it."""
         query = request.url.remove_query_params("token").query
         path = "/" + quote(request.scope["path"].lstrip("/"))
         response = RedirectResponse(f"{path}?{query}" if query else path, 303)
         is_secure = request.headers.get("x-forwarded-proto") == "https"
-        response.set_cookie(self._cookie, self._proof, httponly=True, secure=is_secure)
+        response.set_cookie(self._cookie, cookie, httponly=True, secure=is_secure)
         return response
 
 

@@ -3,6 +3,8 @@
 A view is read again when a peer of this machine has written an event, which costs the mesh nothing
 to find out. What happens on other hosts leaves no such sign, so there it is asked for regularly.
 A tab that is hidden or closed has no connection, and asks nothing.
+
+Nothing that a view has read is shared with other tabs, which may belong to other callers.
 """
 
 import asyncio
@@ -18,11 +20,13 @@ from nicegui import background_tasks, ui
 
 from mesh.client import AsyncClient
 from mesh.local.ask import NoAnswer, QuestionRefused
-from mesh.local.errors import MeshError, Refused
+from mesh.local.errors import MeshError, Refused, Unauthorized
 from mesh.local.replication import unheard
 from mesh.runtime.local_server.views import masked
 from mesh.storage.folder import MeshFolder
 from mesh.telemetry.reading import sources
+from mesh.web.callers import Caller, sections_for, sees_everything
+from mesh.web.guard import CALLER, SIGN_OUT
 from mesh.web.hosting import hostless_warning
 from mesh.web.widgets import box, text
 from protocols.errors import ConfigurationError
@@ -37,11 +41,6 @@ AT_ONCE = 0.03
 FIRST_S = 0.4
 """How long the first picture waits for its data."""
 ANSWER_S = 15.0
-SECTIONS = {
-    "Runs": "/", "Questions": "/questions", "Actors": "/actors", "Topics": "/topics",
-    "Schedules": "/schedules", "Activity": "/activity",
-    "Mesh": "/mesh", "Decisions": "/decisions", "Blackboard": "/blackboard",
-}  # fmt: skip
 TROUBLES = (MeshError, ConfigurationError, NoAnswer, QuestionRefused, OSError)
 """What goes wrong without being a bug of the page; a timeout is an `OSError`."""
 TELL_VISIBILITY = """const tell = () => emitEvent('hidden', document.hidden);
@@ -57,12 +56,22 @@ class Viewer:
         main: where the view goes.
         skills: the names of those that are hosted.
         has_other_hosts: whether some peers of the mesh are on other machines.
+        grant: what the viewer's access token allows, or None for the operator.
+        may_act: whether to offer buttons that change the mesh. The peer refuses them otherwise.
+        may_operate: whether also to offer forks and the deletion of actors.
     """
 
     def __init__(self, folder: MeshFolder, section: str) -> None:
         self.folder = folder
         self.skills: list[str] = []
         self._tab = ui.context.client
+        self._caller: Caller | None = self._tab.request.scope[CALLER]
+        self.grant = self._caller.grant if self._caller else None
+        self.may_act = self.grant is None or not self.grant.read_only
+        self.may_operate = self.may_act and sees_everything(self.grant)
+        self._confirm_at = 0.0
+        self._has_ended = False
+        self._loan = contextlib.AsyncExitStack()
         self._client: AsyncClient | None = None
         self._connecting = asyncio.Lock()
         self._reads: tuple[Read, ...] = ()
@@ -83,13 +92,17 @@ class Viewer:
             text("Skip to the content", "skip button", "a").props("href=#content")
             text("stigmesh", "brand", "span")
             with box("", "nav").props("aria-label=Views"):
-                for name, path in SECTIONS.items():
+                for name, path in sections_for(self.grant).items():
                     with text(name, tag="a").props(f"href={path}") as link:
                         if name == section:
                             link.props("aria-current=page")
                         if name == "Questions":
                             self._questions = text("", "count", "span")
             self._health = text("", "health", "span").props("role=status")
+            if self.grant is not None:
+                with box("bar", "form").props(f"method=post action={SIGN_OUT}"):
+                    text(self.grant.person + ("" if self.may_act else " · read-only"), "person")
+                    text("Sign out", "button small", "button")
         with box("content stack").props("id=content tabindex=-1") as self.main:
             self._trouble = text(classes="notice bad").props("role=alert")
             self._hostless = text(classes="notice bad").props("role=status")
@@ -117,7 +130,9 @@ class Viewer:
         """The connection, which moves to another peer when its own is lost."""
         async with self._connecting:
             if self._client is None:
-                self._client = await AsyncClient(dir=self.folder.path).connect()
+                self._client = await self._loan.enter_async_context(
+                    self._caller.client() if self._caller else AsyncClient(dir=self.folder.path)
+                )
             return self._client
 
     async def ask(self, verb: str, **arguments: Any) -> Any:
@@ -170,13 +185,20 @@ class Viewer:
         self._tab.run_javascript(TELL_VISIBILITY)
 
     def _start(self) -> None:
-        if self._looking is None:
+        if self._looking is None and not self._has_ended:
             self._looking = background_tasks.create(self._look(), name="viewer")
 
     def _stop(self) -> None:
         if self._looking is not None:
             self._looking.cancel()
             self._looking = None
+
+    def _end(self) -> None:
+        """Stops for good, even if the browser does not load the sign-in page as it is told to."""
+        self._has_ended, self.main.visible = True, False
+        with self.main:
+            ui.navigate.reload()
+        self._stop()
 
     def _stop_unless_connected(self) -> None:
         if not self._tab.has_socket_connection:
@@ -194,9 +216,8 @@ class Viewer:
             await self._disconnect()
 
     async def _disconnect(self) -> None:
-        client, self._client = self._client, None
-        if client is not None:
-            await client.aclose()
+        self._client = None
+        await self._loan.pop_all().aclose()
 
     async def _repeat(self, read: Read) -> None:
         while True:
@@ -216,8 +237,11 @@ class Viewer:
     async def _once(self, read: Read) -> float | None:
         wanted, trouble = None, ""
         try:
+            await self._confirm_token()
             with self.main:
                 wanted = await read()
+        except Unauthorized:
+            self._end()
         except Refused as error:
             trouble = _reason(error)
         except TROUBLES as error:
@@ -234,10 +258,27 @@ class Viewer:
         self._trouble.text = next(filter(None, self._troubles.values()), "")
         return wanted
 
+    async def _confirm_token(self) -> None:
+        """Makes a request with the token, because a view that reads only files would make none."""
+        if self.grant is not None and time.monotonic() >= self._confirm_at:
+            hosted = await self.ask("skills")
+            self.skills = sorted({row["skill"].partition("@")[0] for row in hosted})
+            self._confirm_at = time.monotonic() + CALM_S / 2
+
     async def _read_frame(self) -> float | None:
         if time.monotonic() < self._frame_at:
             return PAUSE_S
         self._files = [str(each.event_files()[-1]) for each in sources(self.folder.path)]
+        if sees_everything(self.grant):
+            await self._read_peers()
+        else:
+            self._health.text = "connected"
+            self._health.classes(replace="health good")
+        self.count_questions(await self.ask("questions", limit=1))
+        self._frame_at = time.monotonic() + CALM_S / 2
+        return None
+
+    async def _read_peers(self) -> None:
         status = await self.ask("status")
         peers = [status, *(each for each in status["members"] if each["state"] != "left")]
         local = {entry.id for entry in self.folder.peers()}
@@ -248,9 +289,6 @@ class Viewer:
             replace=f"health {'good' if status['alive'] == len(peers) else 'warn'}"
         )
         self._hostless.text = hostless_warning([status, *status["members"]])
-        self.count_questions(await self.ask("questions", limit=1))
-        self._frame_at = time.monotonic() + CALM_S / 2
-        return None
 
 
 class Skill(msgspec.Struct):

@@ -1,17 +1,21 @@
 """Who is let in."""
 
+from pathlib import Path
+
 import httpx
 import pytest
 from starlette.responses import PlainTextResponse
 
+from mesh.web.callers import Callers
 from mesh.web.guard import Guard
 
 TOKEN = "a-token-for-this-test"
 INSIDE = PlainTextResponse("inside")
+NOBODY = Callers(Path("no-mesh"))
 
 
 def client_of(token=""):
-    transport = httpx.ASGITransport(Guard(INSIDE, token))
+    transport = httpx.ASGITransport(Guard(INSIDE, token, NOBODY))
     return httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1:7470")
 
 
@@ -69,5 +73,5 @@ async def test_the_socket_of_another_site_is_closed():
         sent.append(message["type"])
 
     headers = [(b"host", b"localhost"), (b"origin", b"https://other.example")]
-    await Guard(INSIDE, "")({"type": "websocket", "headers": headers}, None, send)
+    await Guard(INSIDE, "", NOBODY)({"type": "websocket", "headers": headers}, None, send)
     assert sent == ["websocket.close"]

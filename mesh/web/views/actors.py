@@ -103,7 +103,7 @@ class ActorView:
             self._present.visible = self._delete.visible = False
             self._absent.text = "This actor has no memory and no unfinished turn."
             return
-        self._present.visible = self._delete.visible = True
+        self._present.visible, self._delete.visible = True, self._viewer.may_operate
         self._absent.text = ""
         holder, following = actor["holder"], next(iter(actor["queue"]), None)
         self._facts.show(

@@ -59,7 +59,8 @@ class BlackboardView:
         with viewer.main:
             with box("bar"):
                 text("Blackboard", "grow", "h1")
-                button("New entry…", self._ask_for_new, "primary")
+                if viewer.grant is None:  # The peer lets no token write here.
+                    button("New entry…", self._ask_for_new, "primary")
             with box("filters").props("role=search"):
                 self._text = search_field("Search keys and values", wanted, self._changed)
                 self._prefix = search_field("Prefix", prefix, self._changed, KEY_BYTES_LIMIT)
@@ -129,13 +130,14 @@ class BlackboardView:
                 "bar": round(entry["value"] / (self._strongest or 1), 3),
                 "note": f"halves in {duration(entry.get('half_life_ms', 0) / 1000)}",
             }
+        may_write = self._viewer.grant is None
         return entry["key"], (
-            {"text": entry["key"], "act": "Edit"},
+            {"text": entry["key"], "act": "Edit"} if may_write else entry["key"],
             {"text": "mark" if entry["type"] == PHEROMONE else entry["type"], "tone": "plain"},
             value,
             entry["writer"],
             {"time": entry["updated_ms"] / 1000},
-            {"acts": ["Edit", "Delete"]},
+            {"acts": ["Edit", "Delete"]} if may_write else "",
         )
 
     async def _acted(self, action: str, key: str) -> None:

@@ -58,7 +58,9 @@ class PeersView:
                 self._findings.show(())
             with card("Peers"):
                 columns = ("Peer", "State", "Load", "Skills", "Version", "Links", "Actions")
-                self._peers = Table("List of peers", columns, self._acted)
+                # No peer checks these actions, so a token's page must not listen for them at all.
+                acted = self._acted if viewer.grant is None else None
+                self._peers = Table("List of peers", columns, acted)
             with box("halves"):
                 with card("Partitions"):
                     self._partitions = Table(
@@ -106,7 +108,7 @@ class PeersView:
         if states != self._states:
             self._states, self._examine_at = states, 0
         away = {peer["name"] for peer in peers if peer["state"] in AWAY}
-        self._peers.show(map(_peer, peers))
+        self._peers.show(_peer(peer, self._viewer.grant is None) for peer in peers)
         answering = [peer["name"] for peer in local if peer["state"] in ("alive", "draining")]
         partitions = await asyncio.to_thread(self._ask_partitions, answering[:1])
         self._partitions.show(map(_partition, partitions), "No peer has reported any partitions.")
@@ -169,7 +171,7 @@ class PeersView:
         return f"{action}d {name}"
 
 
-def _peer(peer: Peer) -> Row:
+def _peer(peer: Peer, may_manage: bool) -> Row:
     is_local = peer.get("is_local", False)
     ailing = "; ".join(f"{each['agent']}: {each['reason']}" for each in peer.get("ailing", ()))
     skills = peer.get("skills", ())
@@ -182,7 +184,9 @@ def _peer(peer: Peer) -> Row:
         if "python" in peer
         else "",
         _links(peer),
-        {"acts": ACTIONS.get(peer["state"])} if is_local else {"note": "manage it on its own host"},
+        {"acts": ACTIONS.get(peer["state"])}
+        if is_local and may_manage
+        else {"note": "manage it on its own host"},
     )
 
 

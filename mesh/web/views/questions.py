@@ -73,6 +73,8 @@ class QuestionsView:
         )
         if question["about"] is not None:
             code(whole(question["about"]))
+        if not self._viewer.may_act:
+            return
         fields = fields_of(question["schema"] or {"type": "string"}, "Your answer")
         choices = question["options"] or [
             choice for field in fields if field.name is None for choice in field.choices

@@ -10,6 +10,7 @@ from mesh.limits import DRAWN_MARK
 from mesh.local.errors import Refused
 from mesh.telemetry.costs import DEPTH_LIMIT
 from mesh.telemetry.run_events import LOG_LIMIT, RunEvents
+from mesh.web.callers import sees_everything
 from mesh.web.timeline import lane_key, tree_of
 from mesh.web.viewer import AT_ONCE, Viewer
 from mesh.web.views.chart import Chart
@@ -123,7 +124,7 @@ class RunView:
         self._steering.show(top)
         self._notices.show(top, self._tasks.values())
         self._answer.props["href"] = f"/questions?{urlencode({'run': self._top})}"
-        self._answer.visible = any(
+        self._answer.visible = self._viewer.may_act and any(
             (step["kind"], step["state"]) == ("ask", "open")
             for task in self._tasks.values()
             if not task["settled"]
@@ -160,6 +161,10 @@ class RunView:
         """Follows each `read`, apart from it: long files must not hold the first picture up."""
         await self._listed.wait()
         self._listed.clear()
+        if not sees_everything(self._viewer.grant):
+            self._log.show((), "Your token does not give access to logs.")
+            self._draw()
+            return AT_ONCE
         self._log.show(
             await asyncio.to_thread(self._lines, self._tasks, self._listed_at),
             "Nothing was logged.",

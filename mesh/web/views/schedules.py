@@ -31,7 +31,8 @@ class SchedulesView:
         page = {"limit": PAGE, "only": {"before": self._pager.cursor}}
         told = await self._viewer.ask("tasks", **(LISTED | page))
         self._viewer.tell_silent(told)
-        rows = [_row(schedule_row(task)) for task in told["tasks"] if task["schedule"]]
+        schedules = [schedule_row(task) for task in told["tasks"] if task["schedule"]]
+        rows = [_row(each, self._viewer.may_act) for each in schedules]
         self._table.show(rows, NOTHING)
         self._pager.show(counted(len(rows), "schedule") if rows else "", told["next"])
 
@@ -53,7 +54,7 @@ class SchedulesView:
         return f"{done} {line(name)}"
 
 
-def _row(schedule: dict[str, Any]) -> Row:
+def _row(schedule: dict[str, Any], may_act: bool) -> Row:
     skill = "@".join(filter(None, (schedule["skill"], schedule["version"])))
     behind = [f"{schedule[what]:,} {what}" for what in ("queued", "skipped") if schedule[what]]
     waits = f"waits for {schedule['waits_for']}" if schedule["waits_for"] else ""
@@ -65,5 +66,5 @@ def _row(schedule: dict[str, Any]) -> Row:
         {"time": schedule["next"]} if schedule["next"] else "",
         {"text": f"{schedule['fired']:,}", "note": ", ".join(behind)},
         {"text": last, "href": run_url(last)} if last else "",
-        {"acts": ["Resume" if schedule["paused"] else "Pause", "Trigger"]},
+        {"acts": ["Resume" if schedule["paused"] else "Pause", "Trigger"]} if may_act else "",
     )

@@ -38,7 +38,9 @@ class StepCard:
         if place and shown != self._ended:
             self._ended = shown if await self._read(task["task"], place) else None
         self._picked = (task, place)
-        self._forking.visible = is_workflow(task) and not is_undo(place)
+        self._forking.visible = (
+            self._viewer.may_operate and is_workflow(task) and not is_undo(place)
+        )
         self._card.visible = bool(place)
 
     async def _read(self, task: str, place: str) -> bool:

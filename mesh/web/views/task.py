@@ -66,9 +66,10 @@ class Steering:
         self._task = task["task"]
         if self._shown != (task["task"], task["settled"]):
             self._shown, self.refusal.text = (task["task"], task["settled"]), ""
-        self._cancel.visible = not task["settled"] and not task.get("ends_as")
-        self._redrive.visible = may_redrive(task)
-        self._again.visible = not task["schedule"]
+        may_act = self._viewer.may_act
+        self._cancel.visible = may_act and not task["settled"] and not task.get("ends_as")
+        self._redrive.visible = may_act and may_redrive(task)
+        self._again.visible = may_act and not task["schedule"]
         self._send.visible = self._cancel.visible and is_workflow(task)
         waits = (it for it in task["journal"] if (it["kind"], it["state"]) == ("receive", "open"))
         self._awaited = next((step["label"] for step in waits), "")
@@ -115,15 +116,17 @@ class Steering:
             if not isinstance(inputs, dict):
                 raise ValueError('The inputs must be a JSON object, such as {"text": "hello"}')
             client = (await self._viewer.client()).options(
-                budget=task["budget"] or None,
-                principal=task["principal"],
                 requires=task["requires"] or None,
                 exclusive=task["exclusive"],
             )
+            if self._viewer.grant is None:
+                client = client.options(budget=task["budget"] or None, principal=task["principal"])
             ui.navigate.to(run_url((await client.submit(name, **inputs)).id))
             return "Started"
 
         said = "This runs the newest version, with the same principal, budget and labels."
+        if self._viewer.grant is not None:
+            said = "This runs the newest version, with your token's principal and budget."
         given = None if task["input"] == MASK else task["input"]
         with dialog(f"Run {name} again", said) as opened:
             form(self._viewer, fields_of(skill.input_schema, "Inputs", given), "Run", start, opened)
@@ -161,7 +164,7 @@ class TaskCard:
         calls = parent["journal"] if parent is not None and is_workflow(parent) else ()
         places = (it["place"] for it in calls if it["task"] == task["task"] and not it["role"])
         self._call = (parent or {}, next(places, ""))
-        self._fork.visible = bool(self._call[1])
+        self._fork.visible = self._viewer.may_operate and bool(self._call[1])
         self._skill = await self._viewer.skill(task["skill"])
         actor, real = task.get("actor"), task.get("stands_for")
         self._facts.show(
