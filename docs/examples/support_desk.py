@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal
 
 from mesh import Agent, Client, Context, Model
 from mesh.client import Handle
@@ -26,10 +26,27 @@ class Route:
     order: int
 
 
+def account(customer: str) -> dict[str, Any]:
+    """Return the principal that is charged for a customer this month, and its budget."""
+    principal = f"{customer}.{datetime.now(UTC):%Y-%m}"
+    return {"principal": principal, "budget": {"tokens": MONTHLY_TOKENS}}
+
+
+def sign_in(client: Client, customer: str) -> str:
+    """Return a token for the chat page. It reaches one customer's conversation for an hour."""
+    return client.tokens.create(
+        customer,
+        skills=["chat", "conversation"],
+        actors=[f"support:{customer}"],
+        rate="60/min",
+        expires=3600,
+        **account(customer),
+    ).token
+
+
 def say(client: Client, customer: str, text: str, message_id: str) -> Handle[list[str]]:
     """Pass on a customer's message. One that is sent twice is answered once."""
-    principal, budget = f"{customer}/{datetime.now(UTC):%Y-%m}", {"tokens": MONTHLY_TOKENS}
-    view = client.options(key=message_id, principal=principal, budget=budget)
+    view = client.options(key=message_id, **account(customer))
     return view.submit("chat", customer=customer, text=text)
 
 
@@ -39,7 +56,8 @@ async def chat(ctx: Context, customer: str, text: str) -> AsyncIterator[str]:
     messages, reply = await ctx.memory.tail("messages", 20), ""
     route = await model.ask(messages, system="Route the last message.", type=Route)
     if route.to == "refund":
-        # Unlike a call, an event does not depend on what is left of the customer's budget.
+        # Unlike a call, an event starts a run that is not the customer's. So it does not depend
+        # on what is left of their budget, and they can neither see nor answer its question.
         await ctx.publish("refund.requested", {"customer": customer, "order": route.order})
         yield (reply := "A colleague will look at your refund.")
     elif route.to == "close":
@@ -60,6 +78,11 @@ async def chat(ctx: Context, customer: str, text: str) -> AsyncIterator[str]:
 @support.query
 async def transcript(ctx: Context, customer: str) -> list[str]:
     return [message["content"] for message in await ctx.memory.tail("messages", 100)]
+
+
+@support.query
+async def conversation(ctx: Context, customer: str) -> list[dict[str, str]]:
+    return await ctx.memory.tail("messages", 100)
 
 
 @support.query

@@ -1,6 +1,7 @@
 """Makes the pictures of the manual; with --all FOLDER each view, in each size and scheme."""
 
 import argparse
+import contextlib
 import itertools
 import tempfile
 import time
@@ -9,6 +10,7 @@ from pathlib import Path
 from playwright.sync_api import Browser
 
 from mesh import Client
+from tests.browser.chat_desk import Desk, conversation, send
 from tests.browser.chromium import chromium, visit
 from tests.processes.rig import ROOT, local_mesh, until
 from tests.web.serving import NEWSROOM, served
@@ -57,6 +59,21 @@ def shoot(browser: Browser, url: str, file: Path, size: tuple[int, int], scheme:
     print(file, flush=True)
 
 
+def shoot_chat(browser: Browser, file: Path) -> None:
+    with contextlib.ExitStack() as stack:
+        desk = Desk(Path(stack.enter_context(tempfile.TemporaryDirectory())), stack)
+        page = stack.enter_context(browser.new_page(viewport={"width": 720, "height": 560}))
+        desk.replies = [
+            "You can reset your password under Settings. We will then send you a link by email.",
+            "I am sorry about that. You can track the parcel under Orders.",
+        ]
+        desk.open(page, "ada")
+        for text in ("I cannot log in", "My delivery is late, too", "Please refund order 7"):
+            send(page, text)
+            conversation(page)
+        page.screenshot(path=file)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--all", type=Path, metavar="FOLDER")
@@ -81,6 +98,7 @@ def main() -> None:
             images = ROOT / "docs" / "images"
             shoot(browser, url + crowd(client)["run"], images / "run.png", (1440, 940), "light")
             shoot(browser, url, images / "runs.png", (1440, 940), "dark")
+            shoot_chat(browser, images / "chat.png")
         for task in client.tasks("running"):
             client.cancel(task["task"])
 
