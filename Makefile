@@ -58,7 +58,7 @@ browser: $(STAMP) ## the page in a headless Chromium, which has to be installed
 
 .PHONY: pictures
 pictures: $(STAMP) ## make the manual's screenshots anew; PICTURES_ARGS="--all FOLDER" for all views
-	$(BIN)/python -m tests.browser.screenshots $(PICTURES_ARGS)
+	PYTHONPATH=docs/examples $(BIN)/python -m tests.browser.screenshots $(PICTURES_ARGS)
 
 .PHONY: lint
 lint: $(STAMP) ## style, types and who may import whom
