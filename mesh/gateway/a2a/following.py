@@ -67,7 +67,7 @@ class Follower:
                 handle.give_up()
             if result is not None:
                 self._apply(self._reader.end(result if task.is_stream else [result]))
-        elif task.is_stream and task.row["attempts"] and not task.has_ended:
+        elif task.is_stream and task.has_started and not task.has_ended:
             # A request for parts after the last one would wait, so this starts from the first.
             cursor = Cursor(task.id, None)
             while page := await client.ask(PARTS, cursor.wanted):

@@ -41,8 +41,9 @@ async def list_tasks(tasks: Tasks, request: ListTasksRequest) -> ListTasksRespon
     since_us = request.status_timestamp_after.ToMicroseconds()
     matching = []
     for row in filter(tasks.includes, window):
-        may_ask = row["state"] in UNSETTLED and row["attempts"]
-        task = await tasks.read(row["task"]) if may_ask else Snapshot(row)
+        task = Snapshot(row)
+        if task.has_started and not task.has_ended:
+            task = await tasks.read(task.id)  # A list does not show questions.
         if request.status in (0, task.state) and task.changed_us >= since_us:
             matching.append(task)
     rest = [task for task in matching if token.last is None or _order(task) < token.last]

@@ -20,7 +20,7 @@ from mesh.gateway.a2a.skills import CONTEXT_ID, MESSAGE_ID, Skill, allows
 from mesh.gateway.a2a.tasks import CONTEXT_TAG, MARK, MESSAGE_TAG, STREAM_TAG, Snapshot, Tasks
 from mesh.gateway.json_bodies import decode
 from mesh.limits import TAG_VALUE_LIMIT
-from mesh.local.errors import Refused
+from mesh.local.errors import Forbidden, Refused
 from mesh.local.grants import Grant
 
 BINDING = "mesh.a2a.answer"
@@ -50,6 +50,8 @@ async def _skill_for(tasks: Tasks, request: SendMessageRequest) -> Skill:
         raise InvalidParamsError(f"metadata.skill must be one of: {', '.join(tasks.skills)}")
     skill = await Skill.named(tasks.client, name)
     if not skill.is_known:
+        if not tasks.grant.may_call(name):  # The peer hides such a skill, and no retry would help.
+            raise Forbidden(f"this token may not call {name}: name another in metadata.skill")
         raise Refused("Unavailable", f"no peer hosts {name} now: try again later", retry_after=1)
     return skill
 

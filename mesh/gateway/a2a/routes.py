@@ -9,6 +9,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
+from a2a.server.jsonrpc_models import JSONParseError
 from a2a.server.request_handlers.response_helpers import build_error_response
 from a2a.server.routes import create_jsonrpc_routes, create_rest_routes
 from a2a.types import AgentCard
@@ -18,7 +19,6 @@ from a2a.utils.errors import (
     A2AError,
     ContentTypeNotSupportedError,
     InvalidRequestError,
-    JSONParseError,
 )
 from google.protobuf.json_format import MessageToDict
 from starlette.requests import ClientDisconnect, Request
@@ -108,21 +108,22 @@ def _refuse_body(request: Request, body: bytes) -> Response | None:
     media_type = request.headers.get("content-type", JSON).partition(";")[0].strip().lower()
     if media_type not in (JSON, A2A_JSON_MEDIA_TYPE):
         error = ContentTypeNotSupportedError(f"send the body with `Content-Type: {JSON}`")
-        return _error_response(error, HTTPStatus.UNSUPPORTED_MEDIA_TYPE, is_rest=is_rest)
+        if is_rest:
+            return _rest_error(error, HTTPStatus.UNSUPPORTED_MEDIA_TYPE)
+        return JSONResponse(build_error_response(None, error))
     try:
         value = decode(body)
     except Refused as refused:
         if refused.kind != "Malformed":
             raise
-        kind = InvalidRequestError if is_rest else JSONParseError
-        return _error_response(kind(refused.message), HTTPStatus.BAD_REQUEST, is_rest=is_rest)
+        if is_rest:
+            return _rest_error(InvalidRequestError(refused.message), HTTPStatus.BAD_REQUEST)
+        return JSONResponse(build_error_response(None, JSONParseError(message=refused.message)))
     _check_shape(value)
     return None
 
 
-def _error_response(error: A2AError, status: int, *, is_rest: bool) -> Response:
-    if not is_rest:
-        return JSONResponse(build_error_response(None, error))
+def _rest_error(error: A2AError, status: int) -> Response:
     payload = build_rest_error_payload(error)
     payload["error"]["code"] = status
     return JSONResponse(payload, status)

@@ -14,6 +14,7 @@ from mesh.client.async_moves import UNSETTLED
 from mesh.client.pool import PooledClient
 from mesh.gateway.a2a.parts import as_metadata, message_in, part_of
 from mesh.gateway.a2a.questions import open_question
+from mesh.gateway.a2a.skills import CONTEXT_ID, MESSAGE_ID
 from mesh.gateway.shapes import task_error
 from mesh.local.errors import Refused
 
@@ -41,6 +42,7 @@ class Snapshot:
         self.id: str = row["task"]
         self.context: str = row["tags"].get(CONTEXT_TAG, self.id)
         self.is_stream = STREAM_TAG in row["tags"]
+        self.has_started = bool(row["state"] != "accepted" or row["attempts"] or row["steps"])
         self.has_ended = row["state"] not in UNSETTLED
 
     @property
@@ -57,7 +59,7 @@ class Snapshot:
             return ENDS[self.row["state"]]
         if self.question:
             return TaskState.TASK_STATE_INPUT_REQUIRED
-        if self.row["attempts"]:
+        if self.has_started:
             return TaskState.TASK_STATE_WORKING
         return TaskState.TASK_STATE_SUBMITTED
 
@@ -117,7 +119,8 @@ class Tasks:
 
     def includes(self, row: dict[str, Any]) -> bool:
         """Return whether a task is one of them. Children inherit tags, but are not included."""
-        is_offered = row["skill"].partition("@")[0] in self.skills
+        skill = row["skill"].partition("@")[0]
+        is_offered = skill in self.skills and (self.grant.all_runs or self.grant.may_call(skill))
         return is_offered and not row["parent"] and MARK.items() <= row["tags"].items()
 
     async def read(self, task: str, earlier: Snapshot | None = None) -> Snapshot:
@@ -140,9 +143,10 @@ class Tasks:
         if length == 0:
             return []
         row, messages = task.row, []
-        if row["input"] is not None:
+        if isinstance(row["input"], dict):
+            sent = {name: it for name, it in row["input"].items() if name not in (MESSAGE_ID, CONTEXT_ID)}
             first = row["tags"].get(MESSAGE_TAG, task.id)
-            messages.append(task.message(first, Role.ROLE_USER, row["input"]))
+            messages.append(task.message(first, Role.ROLE_USER, sent))
         answered = [
             step["place"]
             for step in row["journal"]
