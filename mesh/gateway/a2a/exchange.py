@@ -15,6 +15,7 @@ from a2a.utils.errors import A2AError, InternalError, InvalidParamsError, Unsupp
 
 from mesh.gateway.a2a.tasks import Tasks
 from mesh.gateway.auth import Caller
+from mesh.gateway.json_bodies import decode
 from mesh.gateway.operations import client_with_headers
 from mesh.gateway.problems import as_refusal, problem_of
 from mesh.local.errors import UNREACHABLE, MeshError, Refused, Unauthorized
@@ -35,12 +36,22 @@ class Exchange:
         refusal: The failure to report as an HTTP error, unless a stream has already begun.
     """
 
-    def __init__(self, caller: Caller) -> None:
+    def __init__(self, caller: Caller, body: bytes) -> None:
+        self._body = body
         self.caller = caller
         self.tasks = Tasks(client_with_headers(caller), caller.gateway.settings.a2a_skills)
         self.may_have_acted = False
         self.delivered_to = ""
         self.refusal: Refused | None = None
+
+    def parameter(self, name: str) -> object:
+        """Return a parameter of a GET or a JSON-RPC request as the caller wrote it, or None."""
+        if self.caller.request.method != "POST":
+            return self.caller.request.query_params.get(name)
+        match decode(self._body):
+            case {"params": dict(parameters)}:
+                return parameters.get(name)
+        return None
 
     def closing(self, events: AsyncGenerator[T]) -> AsyncGenerator[T]:
         """Close a generator when the response ends, which the SDK does not do."""

@@ -22,6 +22,8 @@ from mesh.local.streams import PARTS, Cursor
 
 FIRST_POLL_S, LAST_POLL_S = 0.02, 1.0
 """The pause between two polls doubles from the first to the last while the status is unchanged."""
+REST_FACTOR, REST_LIMIT_S = 20, 10.0
+"""The pause is at least this multiple of a poll's duration, so that a busy peer is asked less."""
 OUTAGE_LIMIT_S = 60.0
 """How long a task is still followed while the mesh cannot say how it is."""
 SHORT_PAGE_PARTS, SHORT_PAGE_BYTES = 1024, 256 * 1024
@@ -89,7 +91,7 @@ class Follower:
         ending = asyncio.ensure_future(handle.outcome())
         waits: set[asyncio.Future[Any]] = {ending}
         reading = None
-        pause = FIRST_POLL_S
+        pause = LAST_POLL_S if self.task.question else FIRST_POLL_S
         due = time.monotonic() + pause
         try:
             while not (self.task.has_ended or (until_question and self.task.question)):
@@ -104,11 +106,12 @@ class Follower:
                         yield chunk
                 if ending not in done and time.monotonic() < due:
                     continue
-                before = self.task.status()
+                before, begun = self.task.status(), time.monotonic()
                 await self._poll()
                 status = self.task.status()
                 pause = min(2 * pause, LAST_POLL_S) if status == before else FIRST_POLL_S
-                due = time.monotonic() + pause
+                now = time.monotonic()
+                due = now + max(pause, min(REST_FACTOR * (now - begun), REST_LIMIT_S))
                 if status == before:
                     continue
                 if live and (self.task.has_ended or self.task.question):

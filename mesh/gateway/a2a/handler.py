@@ -20,6 +20,7 @@ from mesh.gateway.a2a.listing import list_tasks
 from mesh.gateway.a2a.messages import deliver
 from mesh.gateway.a2a.parts import message_in
 
+ANY_STATUS = (None, "", 0, "0", "TASK_STATE_UNSPECIFIED")
 NO_PUSH = "this agent sends no push notifications: subscribe to the task, or poll it"
 
 
@@ -92,6 +93,9 @@ class MeshHandler(RequestHandler):
         """Return a page of the caller's tasks."""
         validate_history_length(params)
         async with _answering(context) as exchange:
+            # The SDK drops a state that it does not know, which would list all tasks.
+            if not params.status and exchange.parameter("status") not in ANY_STATUS:
+                raise errors.InvalidParamsError("status must be a state such as TASK_STATE_WORKING")
             return await list_tasks(exchange.tasks, params)
 
     @validate_request_params

@@ -7,17 +7,23 @@ entry in the task's mailbox, and is then only ever applied to that question.
 """
 
 import contextlib
-import hashlib
 import re
 from typing import Any
 
-import msgspec
 from a2a.types import Message, SendMessageRequest
 from a2a.utils.errors import InvalidParamsError, UnsupportedOperationError
 
 from mesh.gateway.a2a.parts import Content, content_of
 from mesh.gateway.a2a.skills import CONTEXT_ID, MESSAGE_ID, Skill, allows
-from mesh.gateway.a2a.tasks import CONTEXT_TAG, MARK, MESSAGE_TAG, STREAM_TAG, Snapshot, Tasks
+from mesh.gateway.a2a.tasks import (
+    CONTEXT_TAG,
+    MARK,
+    MESSAGE_TAG,
+    STREAM_TAG,
+    Snapshot,
+    Tasks,
+    key_for,
+)
 from mesh.gateway.json_bodies import decode
 from mesh.limits import TAG_VALUE_LIMIT
 from mesh.local.errors import Forbidden, Refused
@@ -60,7 +66,7 @@ async def _start(tasks: Tasks, skill: Skill, message: Message, content: Content)
     inputs = skill.inputs_from(content)
     given_key = str(inputs.get(skill.key_input, ""))
     # A generated context depends only on the message, so that a retry reaches the same actor.
-    context = message.context_id or given_key or _digest(tasks.grant.principal, message.message_id)
+    context = message.context_id or given_key or key_for(tasks.grant.principal, message.message_id)
     if skill.key_input:
         key = inputs[skill.key_input] = _actor_key(tasks.grant, skill, context)
         if given_key not in ("", context, str(key)):
@@ -72,7 +78,7 @@ async def _start(tasks: Tasks, skill: Skill, message: Message, content: Content)
     if skill.is_stream:
         tags[STREAM_TAG] = "1"
     try:
-        keyed = tasks.client.options(key=f"a2a-{_digest(context, message.message_id)}", tags=tags)
+        keyed = tasks.client.options(key=key_for(context, message.message_id), tags=tags)
         with keyed.starting(skill.name, inputs) as call:
             await call.accepted()
             return call.id
@@ -96,7 +102,7 @@ def _actor_key(grant: Grant, skill: Skill, context: str) -> str | int:
 
 
 async def _answer(tasks: Tasks, task: Snapshot, message: Message, content: Content) -> None:
-    key, question = f"a2a-{_digest(message.message_id)}", task.question
+    key, question = key_for(message.message_id), task.question
     if (
         question
         and dict(message.metadata.items()).get("question", question["id"]) != question["id"]
@@ -137,7 +143,3 @@ def _answer_in(content: Content, question: dict[str, Any]) -> Any:
         with contextlib.suppress(Refused):
             return decode(content.text.encode())
     return values[0]
-
-
-def _digest(*texts: str) -> str:
-    return hashlib.blake2b(msgspec.msgpack.encode(texts), digest_size=16).hexdigest()

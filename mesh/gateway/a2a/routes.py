@@ -82,8 +82,8 @@ def _card_response(request: Request, card: AgentCard) -> Response:
 
 
 async def _serve(endpoint: Endpoint, caller: Caller) -> Response:
-    request, exchange = caller.request, Exchange(caller)
-    body = await caller.body()
+    request, body = caller.request, await caller.body()
+    exchange = Exchange(caller, body)
 
     async def receive() -> Message:
         return {"type": "http.request", "body": body}

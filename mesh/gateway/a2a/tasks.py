@@ -3,9 +3,11 @@
 All that A2A needs beyond the task itself is in its tags, so every gateway shows the same.
 """
 
+import hashlib
 from collections.abc import Sequence
 from typing import Any
 
+import msgspec
 from a2a.types import Artifact, Message, Part, Role, Task, TaskState, TaskStatus
 from a2a.utils.errors import TaskNotFoundError
 
@@ -33,6 +35,11 @@ ENDS = {
 }
 
 
+def key_for(*ids: str) -> str:
+    """Return a short key that depends only on a caller's ids, whatever characters they have."""
+    return "a2a-" + hashlib.blake2b(msgspec.msgpack.encode(ids), digest_size=16).hexdigest()
+
+
 class Snapshot:
     """A task at one moment, with the question that its caller is to answer, if there is one."""
 
@@ -40,7 +47,7 @@ class Snapshot:
         self.row = row
         self.question = question
         self.id: str = row["task"]
-        self.context: str = row["tags"].get(CONTEXT_TAG, self.id)
+        self.context: str = row["tags"][CONTEXT_TAG]
         self.is_stream = STREAM_TAG in row["tags"]
         self.has_started = bool(row["state"] != "accepted" or row["attempts"] or row["steps"])
         self.has_ended = row["state"] not in UNSETTLED
@@ -118,10 +125,11 @@ class Tasks:
         self.skills = skills
 
     def includes(self, row: dict[str, Any]) -> bool:
-        """Return whether a task is one of them. Children inherit tags, but are not included."""
+        """Return whether a task is one of them. Other tasks inherit its tags, but not its key."""
         skill = row["skill"].partition("@")[0]
         is_offered = skill in self.skills and (self.grant.all_runs or self.grant.may_call(skill))
-        return is_offered and not row["parent"] and MARK.items() <= row["tags"].items()
+        ids = [row["tags"].get(tag) for tag in (CONTEXT_TAG, MESSAGE_TAG)]
+        return is_offered and all(ids) and (row["key"] or "").endswith(key_for(*ids))
 
     async def read(self, task: str, earlier: Snapshot | None = None) -> Snapshot:
         """Read a task. With an `earlier` snapshot, the same question is not fetched again.
@@ -144,8 +152,12 @@ class Tasks:
             return []
         row, messages = task.row, []
         if isinstance(row["input"], dict):
-            sent = {name: it for name, it in row["input"].items() if name not in (MESSAGE_ID, CONTEXT_ID)}
-            first = row["tags"].get(MESSAGE_TAG, task.id)
+            sent = {
+                name: it
+                for name, it in row["input"].items()
+                if name not in (MESSAGE_ID, CONTEXT_ID)
+            }
+            first = row["tags"][MESSAGE_TAG]
             messages.append(task.message(first, Role.ROLE_USER, sent))
         answered = [
             step["place"]
