@@ -4,6 +4,8 @@ from contextlib import suppress
 
 import pytest
 
+from mesh import Agent
+from mesh.testing import LocalMesh
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.tasks.tokens.requests import REPORTS_REMEMBERED, CheckTokens, Usage
@@ -20,7 +22,9 @@ def accepted(holder):
 
 def test_uses_share_the_burst_and_the_retry_time_is_enough(mesh):
     made = mesh.client.tokens.create("anna", rate="7/min")
-    first, second = mesh.hold(made), mesh.hold(made)
+    ahead = mesh.leader_first(made)[1]
+    mesh.peer(ahead).clocks.jump(60 * SECOND_NS)
+    first, second = mesh.hold(made, ahead), mesh.hold(made, ahead)
     with pytest.raises(Refused, match="send fewer") as never:
         first.use.charge(8)
     assert never.value.retry_after_ns is None
@@ -58,7 +62,7 @@ def test_a_repeated_report_counts_once_and_a_clock_that_is_set_back_adds_nothing
     made, hour_ns = mesh.client.tokens.create("anna", rate="24/day"), 3600 * SECOND_NS
 
     def hours_after(report):
-        request = CheckTokens({made.grant.id: Usage(bytes([report]), 2**62, hour_ns)})
+        request = CheckTokens({made.grant.id: Usage(bytes([report]), 2**62, 0, hour_ns)})
         return round(mesh.ask_leader(made, request).refill_ns / hour_ns)
 
     for report in range(REPORTS_REMEMBERED + 1):
@@ -67,3 +71,18 @@ def test_a_repeated_report_counts_once_and_a_clock_that_is_set_back_adds_nothing
     clocks.jump(-2 * hour_ns)
     assert hours_after(1) == REPORTS_REMEMBERED + 1
     clocks.jump(2 * hour_ns)
+
+
+def test_a_client_splits_a_batch_that_is_over_the_burst():
+    agent = Agent("doubling")
+
+    @agent.skill
+    async def double(n: int) -> int:
+        return 2 * n
+
+    inputs, doubled = [{"n": n} for n in range(40)], list(range(0, 80, 2))
+    with LocalMesh(agents=agent) as mesh:
+        token = mesh.client.tokens.create("anna", rate="7/s").token
+        handles = mesh.connect(token=token).submit_many("double", inputs)
+        assert [each.result() for each in handles] == doubled
+        assert list(mesh.connect(token=token).map("double", inputs)) == doubled

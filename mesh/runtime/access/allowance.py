@@ -23,7 +23,8 @@ class Allowance:
         self._text = rate
         self._rate = None if rate is None else rate_of(rate)
         self._refilled_ns = 0
-        self._unreported_ns = self._since_wall_ns = 0
+        self._unreported_ns = 0
+        self._since = Now(0, 0)
         self._report: Usage | None = None
 
     @property
@@ -50,14 +51,15 @@ class Allowance:
             text = f"the token is over its rate of {self._text}; "
             raise Refused(RATE_LIMITED, f"{text}try again in {wait_ns / SECOND_NS:.3f} s", wait_ns)
         if not self._unreported_ns:
-            self._since_wall_ns = now.wall_ns
+            self._since = now
         self._refilled_ns = refilled_ns
         self._unreported_ns += cost_ns
 
-    def report(self, entropy: Callable[[int], bytes]) -> Usage | None:
+    def report(self, entropy: Callable[[int], bytes], now_ns: int) -> Usage | None:
         """Return what to tell the partition. It stays the same until the leader has answered."""
         if self._report is None and self._unreported_ns:
-            self._report = Usage(entropy(REPORT_ID_BYTES), self._since_wall_ns, self._unreported_ns)
+            key, age_ns = entropy(REPORT_ID_BYTES), now_ns - self._since.monotonic_ns
+            self._report = Usage(key, self._since.wall_ns, age_ns, self._unreported_ns)
             self._unreported_ns = 0
         return self._report
 

@@ -193,8 +193,8 @@ class TokenService:
 
     async def _check(self, partition: int, leases: list[_Lease]) -> None:
         host = self.host
-        usage = {each.token.id: each.allowance.report(host.entropy) for each in leases}
         asked_ns = host.clock().monotonic_ns
+        usage = {each.token.id: each.allowance.report(host.entropy, asked_ns) for each in leases}
         answer = await host.leaders.ask(partition, CheckTokens(usage), Standings, is_write=False)
         now = host.clock()
         for key, lease in zip(usage, leases, strict=True):

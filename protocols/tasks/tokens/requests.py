@@ -66,11 +66,14 @@ class Usage(msgspec.Struct, frozen=True, array_like=True):
 
     Attributes:
         since_ns: The wall-clock time of the first of them.
+        age_ns: How long ago that was when this was sent. The leader takes the earlier of the two
+            times, because a clock may be ahead, and a request may wait for an election.
         cost_ns: How long the rate takes to allow so many.
     """
 
     report: Annotated[bytes, msgspec.Meta(max_length=REPORT_ID_BYTES)]
     since_ns: Nanoseconds
+    age_ns: Nanoseconds
     cost_ns: Nanoseconds
 
 
@@ -181,7 +184,7 @@ def _charge(status: Status, usage: Usage | None, wall_ns: int) -> bool:
     status.charged_ns = wall_ns
     if usage is None or usage.report in status.reports:
         return set_back_ns > 0
-    start_ns = max(status.refilled_ns, min(usage.since_ns, wall_ns))
+    start_ns = max(status.refilled_ns, min(usage.since_ns, wall_ns - usage.age_ns))
     status.refilled_ns = min(start_ns + usage.cost_ns, TIME_LIMIT_NS)
     status.reports = (*status.reports, usage.report)[-REPORTS_REMEMBERED:]
     return True
