@@ -78,6 +78,7 @@ def _row(story: Any, depth: int, begin: int, lots: Any, names: Any) -> dict[str,
         "trace": story.trace,
         "parent": story.parent or None,
         "depth": depth,
+        "submitted_by": story.submitted_by or None,
         "custodian": story.leader,
         "state": story.state,
         "at_ms": (story.begin_us - begin) / 1000,
@@ -119,6 +120,8 @@ def drawn(trace_id: str, rows: list[dict[str, Any]], columns: int, full: bool) -
     skills = len({row["skill"] for row in rows})
     plural = "" if len(rows) == 1 else "s"
     lines = [f"trace {trace_id}: {len(rows)} task{plural}, {skills} skill{'s'[: skills > 1]}"]
+    callers = dict.fromkeys([row.get("submitted_by") for row in rows])
+    lines += [f"submitted by {caller}"[:columns] for caller in callers if caller]
     width = min(LABEL_LIMIT, columns - FIGURES)
     bar = columns - width - FIGURES - 1 if columns >= BAR_FROM else 0
     lines.append(f"{'':{width}} {'at':>11} {'took':>11}")

@@ -132,6 +132,8 @@ def _accepted(event: TasksAccepted) -> Event:
         row["sampled"] = False
     if event.tracestate:
         row["tracestate"] = event.tracestate
+    if event.submitted_by:
+        row["submitted_by"] = event.submitted_by
     if event.copies > 1:
         row["copies"] = event.copies
     return {**row, "count": len(event.tasks), "tasks": tasks}

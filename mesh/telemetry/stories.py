@@ -109,6 +109,7 @@ class TaskStory(msgspec.Struct):
     is_sampled: bool = True
     """Whether the caller that started the trace asked for its spans to be exported."""
     tracestate: str = ""
+    submitted_by: str = ""
     not_before_us: int = 0
     """The earliest time at which a delayed task may start."""
     limited: list[tuple[int, int]] = []
@@ -192,6 +193,7 @@ class Stories:
                 writer,
                 at,
                 is_sampled=event.get("sampled", True),
+                submitted_by=event.get("submitted_by", ""),
                 tracestate=event.get("tracestate", ""),
             )
             while len(self.tasks) > self._limit:

@@ -38,6 +38,8 @@ class TasksAccepted(msgspec.Struct, frozen=True, tag="tasks.accepted"):
     tracestate: str = ""
     copies: int = 1
     """The number of disks that store them."""
+    submitted_by: str = ""
+    """The person and the token that started their run, if a token did."""
 
 
 class SubmissionRefused(msgspec.Struct, frozen=True, tag="tasks.submission-refused"):

@@ -1,5 +1,6 @@
 """A token reaches only the actors that it names, whether by a call, a list or a topic."""
 
+from protocols.tasks.tasks import Tasks
 from tests.access.refusals import kind
 
 KEYS = ["al", "alice", "alice/1", "alice/2", "alice2", "bob"]
@@ -32,6 +33,17 @@ def test_a_turn_that_a_run_has_caused_does_not_show_another_actors_memory(mesh, 
     (turn,) = mesh.client.tasks(skill="score", principal="alice")
     assert alice.tasks(skill="score") == []
     assert kind(alice.steps, turn["task"]) == "UnknownTask"
+
+
+def test_an_event_does_not_reach_anothers_actor_that_subscribes_later(mesh, connect, monkeypatch):
+    monkeypatch.setattr(Tasks, "subscribers", lambda *_: [])
+    connect("eve", topics=["paid"]).publish("paid", {"customer": "bob"})
+    mesh.run(2)
+    mesh.client.redrive(all=True)
+    mesh.run(2)
+    (dead,) = mesh.client.tasks("dead")
+    assert "token" in dead["error"]["message"]
+    assert mesh.client.call("note", customer="bob") == [""]
 
 
 def test_events_have_their_principals_ids_and_reach_only_its_actors(mesh, connect):

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesh import AsyncClient, Client, Unauthorized
+from mesh.cli.trace import trace
 from mesh.client.homes import Introduction
 from mesh.limits import ITEMS_LIMIT
 from mesh.local.codec import for_local, pack
@@ -62,6 +63,15 @@ def test_the_items_of_a_message_are_counted_before_it_is_decoded(folder, tokens)
         sock.connect(str(member_sockets(folder)[0][1]))
         sock.sendall(pack(hello) + pack(Submit(1, "echo", [NIL] * (ITEMS_LIMIT + 1))))
         assert list(for_local().feed(heard.read()))[-1].kind == "Malformed"
+
+
+def test_a_trace_names_its_caller(folder, tokens, capsys):
+    with Client(folder, token=tokens.create("tracy", all_runs=True).token) as tracy:
+        run = tracy.submit("echo")
+        run.result()
+        tracy.board.sql("select count(*) from events")  # This has the peer write its events.
+        trace(run.id, folder=folder)
+        assert f"submitted by tracy (token {tracy.grant.id})" in capsys.readouterr().out
 
 
 def test_large_values_reach_a_client_that_reads_late(folder, tokens):

@@ -34,7 +34,7 @@ FROZEN = [
     ),
     (
         requests.Publish("t", (requests.NewEvent("i", "k", DATA),), "p", is_from_handler=True),
-        "96ae746f706963732e7075626c697368a1749193a169a16b80a170c3c2",
+        "97ae746f706963732e7075626c697368a1749193a169a16b80a170c3c2c0",
     ),
     (requests.Published((1, 2)), "91920102"),
     (requests.ListTopics("t"), "92ab746f706963732e6c697374a174"),
@@ -54,11 +54,11 @@ ROWS = {
     b"K/101180eb604ee6630e68e8cc2d11580d": "9201c40164",
     b"K/20663fa1c9145bedc4ea6a776b843572": "9202c40164",
     b"K/7145d1b34fe2d5050169c01116be01fa": "9200c40164",
-    b"L/t\x000000000000000000": "96a161a16b0780a17007",
-    b"L/t\x000000000000000001": "96a162a16b0780a17007",
-    b"L/t\x000000000000000002": "96a163a16b0780a17007",
+    b"L/t\x000000000000000000": "97a161a16b0780a17007c0",
+    b"L/t\x000000000000000001": "97a162a16b0780a17007c0",
+    b"L/t\x000000000000000002": "97a163a16b0780a17007c0",
     b"S/t\x00s": "9b01a462696c6c03000101000100c0c0",
-    b"T/t": "9800031e07ce240c8400ce3b9aca000007",
+    b"T/t": "9800032107ce240c8400ce3b9aca000007",
     b"W/0000000000000001h0000000000000002": "90",
     b"W/0000000000000001k61f5dc14830084d8dc2d1ebc02ef3dec": "920202",
     b"W/0000000000000001r0000000000000001": "",
@@ -88,3 +88,7 @@ def test_a_topic_has_its_frozen_rows_and_partition():
     rows = {key: value.hex() for key, value in log.rows.changes.items() if value is not None}
     assert rows == ROWS
     assert [partition_of_topic(name, 16) for name in "abc"] == [15, 0, 3]
+
+
+def test_an_event_without_its_publishers_actors_is_read():
+    assert msgspec.msgpack.decode(encode(("i", "k", 7, DATA, "p", 7)), type=Event).actors is None

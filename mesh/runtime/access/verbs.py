@@ -52,6 +52,7 @@ async def _publish(request: Request) -> Any:
     asked, grant = checked(request.arguments, Publish), request.grant
     if not grant.may_publish(asked.topic):
         raise forbidden(f"publish to {asked.topic!r}", "use a token that names this topic")
+    # This gives the publisher an error. Deliveries check again, for subscribers that come later.
     tasks = request.access.core.tasks
     actors = list(filter(None, map(tasks.actor_of, tasks.subscribers(asked.topic))))
     for event in asked.events:
@@ -61,7 +62,7 @@ async def _publish(request: Request) -> Any:
                 raise forbidden(f"publish an event for the actor {actor.type}({str(key)[:64]!r})")
         event.id = scoped(grant.principal, event.id, LABEL_LIMIT)
     request.caller.use.charge(len(asked.events))
-    return await request.pass_on(events=asked.events)
+    return await request.pass_on(events=asked.events, actors=request.caller.link.actors)
 
 
 async def _actor_types(request: Request) -> list[str]:

@@ -10,7 +10,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.topic_format import BATCH_EVENTS, Count, EventId, EventKey, Name
 from protocols.errors import Refused
-from protocols.tasks.bounds import Duration
+from protocols.tasks.bounds import ActorPrefixes, Duration
 from protocols.tasks.topics import requests
 from protocols.tasks.topics.log import partition_of_topic
 from protocols.tasks.topics.requests import SubscriptionView, TopicList, TopicView
@@ -35,6 +35,7 @@ class Publish(msgspec.Struct, forbid_unknown_fields=True):
     traceparent: str = ""
     from_handler: bool = False
     may_differ: bool = False
+    actors: ActorPrefixes | None = None
 
 
 class _List(msgspec.Struct, forbid_unknown_fields=True):
@@ -76,7 +77,7 @@ class TopicService:
         events = [requests.NewEvent(e.id, e.key, msgspec.Raw(encode(e.data))) for e in asked.events]
         request = requests.Publish(
             asked.topic, tuple(events), continued(asked.traceparent), asked.from_handler,
-            asked.may_differ,
+            asked.may_differ, asked.actors,
         )  # fmt: skip
         try:
             return {"offsets": (await self._ask(asked.topic, request, requests.Published)).offsets}

@@ -65,7 +65,7 @@ class StepCard:
                 "Started": step["begun"] and {"time": step["begun"]},
                 "Took": None if step["seconds"] is None else duration(step["seconds"]),
                 "Until": step["until"] and {"time": step["until"]},
-                "Answered by": step["by"],
+                "Sent by" if step["kind"] == "receive" else "Answered by": step["by"],
             }
         )
         self._error.text = whole(error_of(step))

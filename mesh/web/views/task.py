@@ -178,6 +178,7 @@ class TaskCard:
                 "Ends as": task.get("ends_as") and f"{task['ends_as']}, after its undo steps",
                 "Holds the exclusive key": task["exclusive"] if task.get("holds_key") else None,
                 "Redriven by": task["redriven_by"],
+                "Submitted by": task.get("submitted_by"),
                 "Cancelled by": task["cancelled_by"],
             }
         )

@@ -413,7 +413,7 @@ def _accepted(
         trace = first.traceparent
         yield TasksAccepted(
             request, tuple(ids[done : done + count]), first.skill, trace[3:35], first.parent,
-            trace[36:52], is_sampled(trace), first.tracestate, copies,
+            trace[36:52], is_sampled(trace), first.tracestate, copies, first.submitted_by,
         )  # fmt: skip
         done += count
 

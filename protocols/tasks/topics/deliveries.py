@@ -208,9 +208,11 @@ class Deliveries:
         turn, stands_for = None, ""
         if template.known is not None and (actor := template.known.actor) is not None:
             spec = TaskSpec("", _inputs_in(spec.input, template.known))
-            with suppress(Refused):  # Without a key it becomes a dead letter at the gate.
-                turn = Turn(address_of(spec, actor), expire_ms=actor.expire_ms)
-                stands_for = ids.next(hint_of(turn.address))
+            with suppress(Refused):  # Without a turn it becomes a dead letter at the gate.
+                address = address_of(spec, actor)
+                if event.actors is None or address.is_among(event.actors):
+                    turn = Turn(address, expire_ms=actor.expire_ms)
+                    stands_for = ids.next(hint_of(address))
         envelope = replace(
             envelope, bounds=replace(envelope.bounds or UNBOUND, turn=turn, event=about),
             stands_for=stands_for, is_version_open=True, traceparent=event.traceparent,
@@ -317,4 +319,7 @@ def _inputs_in(data: msgspec.Raw, known: KnownSkill) -> msgspec.Raw:
 def _fault_of_key(task: Task, known: KnownSkill) -> str:
     if known.actor is None or task.bounds.turn is not None:
         return ""
-    return f"its field {known.actor.key!r} was not a valid key of the actor {known.actor.type!r}"
+    return (
+        f"its field {known.actor.key!r} was not a valid key of the actor {known.actor.type!r}, or "
+        "not one that its publisher's token names"
+    )

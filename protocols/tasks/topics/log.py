@@ -13,6 +13,7 @@ from hashlib import blake2b
 
 import msgspec
 
+from protocols.tasks.bounds import ActorPrefixes
 from protocols.tasks.ids import partition_of_name
 from protocols.tasks.replication.index import number_key
 from protocols.tasks.replication.rows import PartitionRows
@@ -51,6 +52,7 @@ class Event(msgspec.Struct, frozen=True, array_like=True):
 
     Attributes:
         latest_ms: The highest time up to this event. Unlike `time_ms`, it never decreases.
+        actors: The only actors that it may reach, if its publisher had a token.
     """
 
     id: str
@@ -59,6 +61,7 @@ class Event(msgspec.Struct, frozen=True, array_like=True):
     data: msgspec.Raw
     traceparent: str = ""
     latest_ms: int = 0
+    actors: ActorPrefixes | None = None
 
 
 _event = msgspec.msgpack.Decoder(Event)

@@ -7,7 +7,7 @@ import msgspec
 from mesh.topic_format import BATCH_BYTES, BATCH_EVENTS, EVENT_BYTES, Count, EventId, EventKey, Name
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.bounds import Duration
+from protocols.tasks.bounds import ActorPrefixes, Duration
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.options import TRACE_LIMIT
 from protocols.tasks.replication.partition import Partition
@@ -19,6 +19,7 @@ from protocols.tasks.topics.log import DAY_MS, Event, LogHead, hash_of
 from protocols.tasks.topics.retention import expiry_of
 from protocols.tasks.topics.subscription import Progress
 from protocols.trace_context import continued
+from protocols.wire import TEXT_LIMIT, encode
 
 if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
@@ -41,6 +42,7 @@ class Publish(msgspec.Struct, frozen=True, array_like=True, tag="topics.publish"
     Attributes:
         is_from_handler: Running work publishes them, which a full quota does not stop.
         may_differ: The ids name steps, whose retries may compute other data. The first data stay.
+        actors: See `Event`.
     """
 
     topic: Name
@@ -48,6 +50,7 @@ class Publish(msgspec.Struct, frozen=True, array_like=True, tag="topics.publish"
     traceparent: Annotated[str, msgspec.Meta(max_length=TRACE_LIMIT)] = ""
     is_from_handler: bool = False
     may_differ: bool = False
+    actors: ActorPrefixes | None = None
 
 
 class Published(msgspec.Struct, frozen=True, array_like=True):
@@ -112,6 +115,8 @@ def publish(custodian: "Custodian", partition: Partition, request: Publish, now:
     """Append the new events of a request."""
     topic = _topic_of(custodian, partition, request.topic)
     _check(request.events)
+    if len(encode(request.actors)) > TEXT_LIMIT:
+        raise Refused("TooLarge", f"the actors of a publisher can take {TEXT_LIMIT} bytes")
     log, time_ms = topic.log, now.wall_ns // MILLISECOND_NS
     new: list[tuple[Event, bytes]] = []
     known: dict[str, tuple[int, bytes]] = {}
@@ -121,7 +126,8 @@ def publish(custodian: "Custodian", partition: Partition, request: Publish, now:
         known[event.id] = found or (log.head.end + len(new), digest)
         if found is None:
             trace = continued(request.traceparent) or _new_trace(request.topic, event.id, time_ms)
-            new.append((Event(event.id, event.key, time_ms, event.data, trace), digest))
+            stored = Event(event.id, event.key, time_ms, event.data, trace, actors=request.actors)
+            new.append((stored, digest))
         elif found[1] != digest and not request.may_differ:
             raise Refused(
                 "KeyConflict",
