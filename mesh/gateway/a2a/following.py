@@ -114,7 +114,7 @@ class Follower:
                 due = now + max(pause, min(REST_FACTOR * (now - begun), REST_LIMIT_S))
                 if status == before:
                     continue
-                if live and (self.task.has_ended or self.task.question):
+                if live and self.task.is_at_rest:
                     if reading is not None:  # Its page could be older than what is read now.
                         waits.remove(reading)
                         reading.cancel()

@@ -60,7 +60,7 @@ class Snapshot:
         return round(float(latest or row["redriven"] or row["accepted"]) * 1_000_000)
 
     @property
-    def state(self) -> "TaskState.ValueType":
+    def state(self) -> "TaskState":
         """Its state in A2A."""
         if self.has_ended:
             return ENDS[self.row["state"]]
@@ -69,6 +69,11 @@ class Snapshot:
         if self.has_started:
             return TaskState.TASK_STATE_WORKING
         return TaskState.TASK_STATE_SUBMITTED
+
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether it has ended or requires input."""
+        return self.has_ended or self.question is not None
 
     def status(self) -> TaskStatus:
         """Return its state, with its question or its error."""
@@ -89,7 +94,7 @@ class Snapshot:
         status.timestamp.FromMicroseconds(self.changed_us)
         return status
 
-    def message(self, id: str, role: "Role.ValueType", value: Any) -> Message:
+    def message(self, id: str, role: "Role", value: Any) -> Message:
         """Return a message of this task with one part."""
         parts = [part_of(value)]
         return Message(
