@@ -179,7 +179,7 @@ def test_wrong_questions_have_clear_answers_in_the_shell(mesh: LocalMesh) -> Non
     wrong = mesh.cli("board", "put", "v", "text", "--embedding", "[]", expect=2)
     assert "an embedding must have 1 to 4096 numbers" in wrong.err
     wrong = mesh.cli("board", "events", "--kind", "nonsense", expect=2)
-    assert "the groups are: agent, auction" in wrong.err
+    assert "the groups are: access, agent, auction" in wrong.err
     wrong = mesh.cli("board", "put", "v", "text", "--type", "foo", expect=2)
     assert "register or a multivalue, not 'foo'" in wrong.err
     assert "counter by increment" in wrong.err

@@ -22,7 +22,7 @@ def test_every_event_of_the_reference_may_be_asked_for() -> None:
 @pytest.mark.parametrize(
     ("kind", "told"),
     [
-        ("nonsense", "the groups are: agent, auction"),
+        ("nonsense", "the groups are: access, agent, auction"),
         ("tasks.acepted", "the events in the group tasks are: tasks.accepted"),
         ("", "the groups are"),
         ("tasks.", "the events in the group tasks are"),
