@@ -1,6 +1,8 @@
 """Gives each request a client that acts with the caller's token, and reads its body."""
 
+import asyncio
 import contextlib
+import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -10,7 +12,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from mesh.client.pool import PooledClient
 from mesh.gateway import limits
-from mesh.gateway.json_bodies import decode
+from mesh.gateway.json_bodies import SMALL_BYTES, decode
 from mesh.gateway.problems import as_refusal, response_for
 from mesh.gateway.state import gateway_of
 from mesh.local.errors import MeshError, Refused, Unauthorized
@@ -78,10 +80,27 @@ class Caller:
         Raises:
             Refused: ``Malformed``, ``InvalidInput``, or as for `body`.
         """
+        value = await self.decode(await self.body() or b"{}")
         try:
-            return msgspec.convert(decode(await self.body() or b"{}"), shape)
+            return msgspec.convert(value, shape)
         except msgspec.ValidationError as error:
             raise Refused("InvalidInput", f"the body is not valid: {error}") from None
+
+    async def decode(self, body: bytes) -> Any:
+        """Decodes JSON. Large bodies take turns, and leave as much time to other requests."""
+        if len(body) <= SMALL_BYTES:
+            return decode(body)
+        gateway, loop = self.gateway, asyncio.get_running_loop()
+        await gateway.decoding.acquire()
+        began = time.monotonic()
+        try:
+            return decode(body, self._reserve)
+        finally:
+            loop.call_later(time.monotonic() - began, gateway.decoding.release)
+
+    def _reserve(self, size: int) -> None:
+        self.gateway.bodies.take(self.token, size)
+        self.stack.callback(self.gateway.bodies.give_back, self.token, size)
 
 
 def _check_size(size: float, limit: int) -> None:
@@ -112,6 +131,8 @@ class Authenticated:
                 client = await stack.enter_async_context(gateway.pool.client(token))
                 stack.enter_context(gateway.requests.hold(token))
                 may_have_acted = scope["method"] not in ("GET", "HEAD")
+                if not may_have_acted:
+                    gateway.reads.charge(token)
                 response = await self._handler(Caller(request, token, client, stack))
             except ClientDisconnect:
                 return

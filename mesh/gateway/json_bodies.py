@@ -1,5 +1,6 @@
 """Decodes JSON from outside, within limits that keep one body from holding up other callers."""
 
+from collections.abc import Callable
 from typing import Any
 
 import msgspec
@@ -9,17 +10,24 @@ from mesh.local.errors import Refused
 
 JSON_ITEMS_LIMIT = 200_000
 """Values in one body, counted as the commas and opening brackets outside its strings."""
+VALUE_BYTES = 100
+"""About how much memory a decoded value takes, which is far more than its text."""
+SMALL_BYTES = 4096
+"""A body of up to this size is decoded without being measured or waiting for its turn."""
 
 
-def decode(body: bytes) -> Any:
+def decode(body: bytes, reserve: Callable[[int], object] = lambda size: None) -> Any:
     """Returns the value of a JSON text.
+
+    Args:
+        body: The text.
+        reserve: Is first told how much memory the value of a large text will take.
 
     Raises:
         Refused: ``Malformed``, ``TooLarge``, or ``InvalidInput`` if it cannot travel in a mesh.
     """
-    if len(body) > JSON_ITEMS_LIMIT and _has_too_many_items(body):
-        text = f"a body can have at most {JSON_ITEMS_LIMIT} JSON values: pass more as a blob"
-        raise Refused("TooLarge", text)
+    if len(body) > SMALL_BYTES:
+        reserve(_decoded_bytes(body))
     try:
         value = msgspec.json.decode(body)
         check_value(msgspec.msgpack.encode(value))
@@ -34,10 +42,18 @@ def decode(body: bytes) -> Any:
     return value
 
 
-def _has_too_many_items(body: bytes) -> bool:
-    """Counts without decoding, because decoded values take up to 25 times the size of the text."""
+def _decoded_bytes(body: bytes) -> int:
+    """Estimates the memory that the values of a JSON text will take, without decoding it.
+
+    Raises:
+        Refused: ``TooLarge``.
+    """
     unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")
-    if unescaped.count(b'"') > 4 * JSON_ITEMS_LIMIT:  # A value may have a name and be a string.
-        return True
-    structure = b"".join(unescaped.split(b'"')[::2])
-    return sum(map(structure.count, b",[{")) > JSON_ITEMS_LIMIT
+    count = unescaped.count(b'"') // 4  # A value may have a name and be a string.
+    if count <= JSON_ITEMS_LIMIT:
+        structure = b"".join(unescaped.split(b'"')[::2])
+        count = sum(map(structure.count, b",[{"))
+    if count > JSON_ITEMS_LIMIT:
+        text = f"a body can have at most {JSON_ITEMS_LIMIT} JSON values: pass more as a blob"
+        raise Refused("TooLarge", text)
+    return count * VALUE_BYTES

@@ -16,6 +16,8 @@ KEY_LIMIT = 128
 
 REQUESTS_LIMIT, TOKEN_REQUESTS_LIMIT = 4096, 1024
 """Open requests, including streams: of all callers, and of one token."""
+TOKEN_READS_PER_S = 1000
+"""The rate of GET requests. A token's own rate counts only writes."""
 STREAMS_LIMIT, TOKEN_STREAMS_LIMIT = 2048, 256
 BODIES_BYTES_LIMIT, TOKEN_BODIES_BYTES_LIMIT = 512 * MIB, 128 * MIB
 """Bytes in the bodies of open requests."""

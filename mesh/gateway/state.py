@@ -1,6 +1,9 @@
 """What the requests of one gateway share: its settings, its clients and its quotas."""
 
+import asyncio
 import contextlib
+import time
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,7 +12,7 @@ from starlette.requests import HTTPConnection
 
 from mesh.client.pool import ClientPool
 from mesh.gateway import limits
-from mesh.local.errors import Refused
+from mesh.local.errors import RateLimited, Refused
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
@@ -71,10 +74,28 @@ class Quota:
             self.give_back(token)
 
 
+class ReadRate:
+    """Counts the reads of each token in the current second."""
+
+    def __init__(self) -> None:
+        self._second = 0
+        self._counts: Counter[str] = Counter()
+
+    def charge(self, token: str) -> None:
+        """Counts a read, and raises `RateLimited` if it is one too many."""
+        if (second := int(time.monotonic())) != self._second:
+            self._second, self._counts = second, Counter()
+        self._counts[token] += 1
+        if self._counts[token] > limits.TOKEN_READS_PER_S:
+            text = f"one token can read {limits.TOKEN_READS_PER_S} times a second at a gateway"
+            raise RateLimited(f"{text}: use `Prefer: wait` or a stream instead of polling")
+
+
 class Gateway:
     """One running gateway. Nothing in it needs to survive a restart.
 
     Attributes:
+        decoding: Makes large JSON bodies take turns.
         stopping_since: The monotonic time at which it was told to stop, or None.
     """
 
@@ -86,6 +107,8 @@ class Gateway:
         self.bodies = Quota(
             "bytes in open requests", limits.BODIES_BYTES_LIMIT, limits.TOKEN_BODIES_BYTES_LIMIT
         )
+        self.reads = ReadRate()
+        self.decoding = asyncio.Lock()
         self.stopping_since: float | None = None
 
 

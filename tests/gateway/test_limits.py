@@ -19,7 +19,7 @@ from mesh.gateway.server import Server
 from mesh.gateway.state import Gateway, Quota, Settings
 from mesh.local.errors import Refused
 from mesh.serving import listen
-from tests.gateway.events import go, parsed, refusal, start, stream
+from tests.gateway.events import ASYNC, go, parsed, refusal, start, stream
 from tests.gateway.serving import served
 from tests.processes.rig import PATIENCE_S, until
 
@@ -197,6 +197,22 @@ def test_the_bodies_of_open_requests_are_limited(run, connect):
     http = connect(running.token, running.url)
     sizes = (100, 101, 100)
     assert [http.post("/v1/blobs", content=b"x" * n).status_code for n in sizes] == [201, 429, 201]
+
+
+def test_a_body_counts_with_the_memory_of_its_values(run, connect):
+    running = run(TOKEN_BODIES_BYTES_LIMIT=50_000)
+    http = connect(running.token, running.url)
+    for words, expected in [([""] * 2000, 429), *[(["x" * 20] * 300, 202)] * 2]:
+        response = http.post("/v1/skills/recite?delay=600", json={"words": words}, headers=ASYNC)
+        assert response.status_code == expected
+
+
+def test_the_reads_of_a_token_have_a_rate(run, connect, mint):
+    running = run(TOKEN_READS_PER_S=1)
+    http, other = (connect(token, running.url) for token in (running.token, mint()))
+    until(lambda: http.get("/v1/tasks").status_code == 429, "a refusal")
+    assert other.get("/v1/tasks").status_code == 200
+    until(lambda: http.get("/v1/tasks").status_code == 200, "the next second")
 
 
 def test_a_quota_also_limits_all_tokens_together():
