@@ -408,12 +408,13 @@ class Transport:
         """Connects. The peer has time until `latest`, and the caller until `until`."""
         attempt, self._unfinished = self._unfinished, None
         is_remote = self._homes.is_remote
+        introduction: Introduction | None = None
         if attempt is None:
             sock = self._homes.tunnel(address) or connected(address, min(latest, until))
         else:
             sock, introduction, latest = attempt
         try:
-            if attempt is None:
+            if introduction is None:
                 introduction = Introduction(sock, self._core.token, is_remote=is_remote)
             while not introduction.is_over:
                 if not _is_ready(sock, select.POLLIN, min(latest, until) - time.monotonic()):

@@ -13,7 +13,7 @@ from mesh.gateway import limits
 from mesh.gateway.app import application
 from mesh.gateway.connections import LimitedConnection
 from mesh.gateway.state import Gateway
-from mesh.gateway.websocket_guard import GuardedWebSocket
+from mesh.gateway.websocket_guard import PONG_S, GuardedWebSocket
 from mesh.local.tunnel import PIECE_LIMIT
 
 
@@ -42,6 +42,7 @@ class Server(uvicorn.Server):
             http=LimitedConnection,
             loop="uvloop",
             ws=GuardedWebSocket,
+            ws_ping_timeout=PONG_S,
             ws_max_size=PIECE_LIMIT,
             ws_per_message_deflate=False,
             lifespan="off",

@@ -11,6 +11,8 @@ FRAGMENTS_LIMIT = 1024
 """Frames in one message. Empty ones do not count towards its size."""
 UNSENT_BYTES_LIMIT = 2 * MIB
 """Only the answers to pings can pile up this far, because data waits for the reader."""
+PONG_S = 120.0
+"""How long a ping may go unanswered. On a slow link, it waits behind megabytes in buffers."""
 CLOSE_S = 5.0
 """How long a client may take to read the last bytes of a tunnel that has ended."""
 
