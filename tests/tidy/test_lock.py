@@ -14,6 +14,9 @@ from tests.tidy.tree import PACKAGES, ROOT, modules, parsed
 NEEDS = {
     "mesh/integrations/a2a/": "a2a",
     "mesh/archive/": "archive",
+    "mesh/client/remote/": "remote",
+    "mesh/gateway/": "gateway",
+    "mesh/gateway/a2a/": "a2a",
     "mesh/integrations/durable/": "langgraph",
     "mesh/integrations/langgraph": "langgraph",
     "mesh/integrations/mcp": "mcp",
