@@ -93,7 +93,8 @@ def test_a_question_is_answered_at_any_peer_and_its_workflow_goes_on(mesh: Local
         until(lambda: "when" in str(client.task(task)["waits_for"]), "it to wait for a message")
         mesh.cli("send", task, "when", "today")
         assert until_done(client, task)["result"] == "Faust: yes, today"
-        assert [step["by"] for step in client.why(task)["journal"]] == [answer["by"], None]
+        sender = answer["by"].replace("@peer-3", "@peer-1")
+        assert [step["by"] for step in client.why(task)["journal"]] == [answer["by"], sender]
         refused = mesh.cli("send", task, "when", "today", expect=1)
         assert "has ended" in refused.err
 
