@@ -408,6 +408,8 @@ class TaskView(msgspec.Struct, frozen=True):
     """The type and key of the actor that it is a call of."""
     submitted_by: str = ""
     """The person and the token that started its run, if a token did."""
+    called_by: str = ""
+    """For an actor's turn that a handler has called, the stand-in in that handler's run."""
 
 
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):

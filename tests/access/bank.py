@@ -80,3 +80,9 @@ async def score(ctx: Context, customer: str) -> None:
 @account.handler
 async def receipt(ctx: Context, customer: str) -> None:
     await ctx.memory.append("notes", ctx.event.id)
+
+
+@account.handler(retries=1)
+async def debit(ctx: Context, customer: str) -> None:
+    await ctx.receive("go")
+    raise OSError("down")

@@ -55,3 +55,16 @@ def test_events_have_their_principals_ids_and_reach_only_its_actors(mesh, connec
             assert client.publish("paid", {"customer": name}, id="1")["id"] == "1"
         mesh.run(2)
         assert client.call("note", customer=name) == [f"~{name}/1", ""]
+
+
+def test_a_turn_that_a_run_has_called_is_steered_only_with_that_run(mesh, alice):
+    run = alice.submit("delegate", skill="debit", inputs={"customer": "alice"})
+    mesh.run(120)
+    turn = alice.task(alice.why(run.id)["children"][0])["stands_for"]
+    assert kind(alice.cancel, turn) == "Forbidden"
+    alice.send(turn, "go")
+    run.outcome()
+    mesh.run(120)
+    assert (alice.task(turn)["state"], kind(alice.redrive, turn)) == ("dead", "Forbidden")
+    assert alice.redrive(skill="debit")["redriven"] == []
+    assert alice.submit("debit", customer="alice").cancel() == "cancelled"

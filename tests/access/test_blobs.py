@@ -79,3 +79,12 @@ def test_only_the_newest_blobs_are_remembered_until_a_result_is_read_again(alice
         alice.blobs.put(content)
     assert kind(alice.blobs.get, made) == "NoHolder"
     assert alice.blobs.get(alice.task(run.id)["result"]) == b"A"
+
+
+def test_two_texts_in_a_result_are_not_a_reference(alice, bob):
+    put = alice.blobs.put(b"mine")
+    bob.call("note", customer="bob", text="blob")
+    run = bob.submit("note", customer="bob", text=put.blob)
+    assert run.result() == bob.task(run.id)["result"] == ["blob", put.blob]
+    assert bob.ask("outcome", {"task": run.id})["state"] == "done"
+    assert kind(bob.blobs.get, put) == "NoHolder"

@@ -145,3 +145,27 @@ def test_connections_are_limited_and_local_users_have_a_reserve(mesh, talk, monk
     assert mesh.connect().call("echo", value=1) == 1
     held.close()
     assert talk(token=second) == []
+
+
+def test_answers_do_not_pile_up_on_their_way_through_the_guard(mesh, alice, talk, monkeypatch):
+    monkeypatch.setattr(requests, "OUTGOING_LIMIT", 50_000)
+    run = alice.submit("listen")
+    waits = [Ask(number + 1, "outcome", encode_value(run.id)) for number in range(20)]
+    talk(*waits)
+    alice.send(run.id, "go", [alice.blobs.put(b"x"), "x" * 10_000])
+    mesh.run(1)
+    assert talk.link.is_broken
+    heard = talk()
+    for wait in waits:
+        talk.link.write(pack(wait))
+        mesh.run(0.1)
+    assert kinds(heard) == ["Answer"] * 20
+
+
+def test_a_repeated_submission_is_not_sent_on_whatever_its_size(talk):
+    wordy = submit(keys=["k"], again=True, version="1" * submissions.OPTIONS_BYTES)
+    many = Submit(1, "echo", wordy.inputs * 1000, "1" * 10_000, ["k"] * 1000, again=True)
+    assert kinds(talk(wordy, many)) == ["TooLarge"] * 2
+    inputs = {"value": "x" * 2 * messages.INPUT_LIMIT}
+    for key in "abcd":  # Some of these have another leader.
+        assert kinds(talk(submit(inputs=inputs, keys=[key], again=True))) == ["TooLarge"]

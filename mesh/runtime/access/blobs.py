@@ -11,6 +11,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any
 
+import msgpack
 import msgspec
 
 from mesh.runtime.access.requests import Caller, Request, Upload, busy
@@ -36,9 +37,27 @@ _REFERENCE = re.compile(
 
 
 def references_in(values: Iterable[msgspec.Raw]) -> list[str]:
-    """Return the blobs to which encoded values refer, up to one more than the limit."""
+    """Return the blobs to which encoded values may refer, up to one more than the limit."""
     found = (each for value in values for each in _REFERENCE.finditer(memoryview(value)))
     return [each[1].decode().lower() for each in islice(found, REFERENCES_LIMIT + 1)]
+
+
+def _references_given(values: Iterable[msgspec.Raw]) -> list[str]:
+    """Return the blobs to which encoded values do refer, up to the limit.
+
+    `references_in` also matches two neighbours in a list, which may be a caller's own texts.
+    """
+    found: list[str] = []
+
+    def note(fields: dict[Any, Any]) -> None:
+        if isinstance(name := fields.get("blob"), str) and _NAME.fullmatch(name.lower()):
+            found.append(name.lower())
+
+    for value in [memoryview(each) for each in values]:
+        if _REFERENCE.search(value):
+            with suppress(ValueError, TypeError):  # A worker may return any bytes.
+                msgpack.unpackb(value, object_hook=note, strict_map_key=False, use_list=False)
+    return found[:REFERENCES_LIMIT]
 
 
 async def require_readable(caller: Caller, blobs: Sequence[str], kind: str = "UnknownBlob") -> None:
@@ -53,11 +72,11 @@ async def require_readable(caller: Caller, blobs: Sequence[str], kind: str = "Un
         raise Refused(kind, text)
 
 
-async def hand_over(caller: Caller, blobs: Sequence[str]) -> None:
-    """Let a caller read the blobs in a value that it is about to get."""
+async def hand_over(caller: Caller, *values: msgspec.Raw) -> None:
+    """Let a caller read the blobs in values that it is about to get."""
     if not caller.grant.all_runs:
         with suppress(Refused):  # The value is still delivered, and reading it again retries this.
-            await _ask_leader(caller, "allow", blobs)
+            await _ask_leader(caller, "allow", _references_given(values))
 
 
 async def _ask_leader(caller: Caller, action: Action, blobs: Sequence[str]) -> list[str]:

@@ -209,6 +209,7 @@ class Guard:
                 self._refuse(number, Refused("OutcomeUnknown", text))
             finally:
                 self._release(size)
+                request.release_answer()
                 self._reading.pop(number, None)
 
         self._spawn(answer)
@@ -297,8 +298,7 @@ class Guard:
 
     async def _settle(self, caller: Caller, settled: Settled, size: int) -> None:
         """Report results once their blobs can be read at every peer."""
-        found = [blob for each in settled.tasks for blob in blobs.references_in([each.value])]
-        await blobs.hand_over(caller, found)
+        await blobs.hand_over(caller, *[each.value for each in settled.tasks])
         caller.link.withheld -= size
         caller.link.tasks.pop(settled.tasks[0].task, None)
         self._connection.send(settled)

@@ -3,7 +3,7 @@
 from typing import Any
 
 from mesh.local.codec import encode_value
-from mesh.runtime.access.blobs import hand_over, references_in
+from mesh.runtime.access.blobs import hand_over
 from mesh.runtime.access.requests import Request, forbidden
 from mesh.runtime.access.runs import Row, sees
 from mesh.runtime.access.scopes import scoped
@@ -27,7 +27,7 @@ async def listed(request: Request) -> Any:
     """Answer ``questions``."""
     told = await _visible(request, request.argument("id", str, ""), request.arguments)
     about = encode_value([row["about"] for row in told["questions"]])
-    await hand_over(request.caller, references_in([about]))
+    await hand_over(request.caller, about)
     return told
 
 

@@ -16,6 +16,7 @@ from mesh.local.codec import encode_value, withdrawal
 from mesh.local.messages import Answer, Ask, Attach, Cancel, LocalMessage, Submit, Watch
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.runtime.access.tokens import TokenService, TokenUse
+from mesh.runtime.local_server.connection import OUTGOING_LIMIT
 from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.waits import Happening, Waits
 from protocols.errors import Refused
@@ -171,7 +172,7 @@ class Request:
         self.verb = ""
         self.arguments: dict[str, Any] = {}
         self.outlives_caller = self._is_withdrawn = False
-        self._forwarded = 0
+        self._forwarded = self._answer_bytes = 0
 
     def argument(self, name: str, kind: type[T], default: T | None = None) -> T:
         """Return an argument, after checking its type."""
@@ -186,6 +187,20 @@ class Request:
         self._is_withdrawn = True
         if self._forwarded in self.caller.replies:
             self.caller.forward(withdrawal(0, self._forwarded), lambda _: None)
+
+    def release_answer(self) -> None:
+        """Stop counting the services' latest answer as unsent."""
+        self.caller.link.withheld -= self._answer_bytes
+        self._answer_bytes = 0
+
+    def _hold_answer(self, answer: Answer) -> None:
+        """Count an answer as unsent, because thousands of waits may end at the same moment."""
+        link = self.caller.link
+        self.release_answer()
+        self._answer_bytes = len(answer.value)
+        link.withheld += self._answer_bytes
+        if link.unsent > OUTGOING_LIMIT and not link.closed:
+            link.close()
 
     async def pass_on(self, **changes: Any) -> Any:
         """Ask the services this request with some arguments replaced, and return the answer."""
@@ -214,6 +229,8 @@ class Request:
         arrived, replies = self.access.waits.event(), list[Any]()
 
         def take(reply: LocalMessage) -> None:
+            if isinstance(reply, Answer):
+                self._hold_answer(reply)
             replies.append(reply)
             arrived.set()
 

@@ -11,7 +11,7 @@ import msgspec
 from mesh.local.codec import encode_value
 from mesh.local.grants import Grant
 from mesh.local.messages import Answer, Attach, Attached, Cancel
-from mesh.runtime.access.blobs import hand_over, references_in
+from mesh.runtime.access.blobs import hand_over
 from mesh.runtime.access.requests import KnownTask, Request, forbidden
 from mesh.runtime.access.scopes import prefix_of, scoped
 from mesh.runtime.access.submissions import require_few, require_skill, require_writer
@@ -53,7 +53,7 @@ def _shown(grant: Grant, row: Row) -> Row:
 def _known(request: Request, row: Row) -> KnownTask:
     key = row["key"] or ""
     is_private = not key or drawn_hint(key) or key.startswith(prefix_of(request.grant.principal))
-    is_child = bool(row["parent"])
+    is_child = bool(row["parent"] or row["called_by"])
     is_shared = is_child and bool(key or (row["stands_for"] and not row["actor"]))
     known = KnownTask(row["skill"].rpartition("@")[0], is_child, is_shared)
     if is_private:  # Another principal may use any other key once this task is forgotten.
@@ -101,7 +101,7 @@ async def look_up(request: Request) -> Any:
     if not sees(grant, row):
         raise unknown_task(task)
     if grant.may_call(_known(request, row).skill):
-        await hand_over(request.caller, references_in([encode_value(row["result"])]))
+        await hand_over(request.caller, encode_value(row["result"]))
     return _shown(grant, row)
 
 
@@ -126,7 +126,7 @@ async def results(request: Request) -> Any:
                 raise
         await waits.sleep(RETRY_S)
     value = await request.ask_raw(request.verb, request.arguments)
-    await hand_over(request.caller, references_in([value]))
+    await hand_over(request.caller, value)
     return value
 
 
@@ -263,4 +263,6 @@ async def _dead_letters(request: Request, skill: str, told: Row) -> list[str]:
         told["more"] |= bool(page["next"])
         for name in ("silent", "unavailable"):
             told[name] = sorted({*told[name], *page[name]})
-    return [row["task"] for row in rows if request.grant.may_call(_known(request, row).skill)]
+    known = {row["task"]: _known(request, row) for row in rows}
+    may_call = request.grant.may_call
+    return [task for task, each in known.items() if may_call(each.skill) and not each.is_child]

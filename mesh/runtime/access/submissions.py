@@ -4,20 +4,23 @@ import msgspec
 from msgspec.structs import replace
 
 from mesh.local.grants import Grant
+from mesh.local.messages import INPUT_LIMIT, Submit
 from mesh.local.messages import Refused as RefusedMessage
-from mesh.local.messages import Submit
 from mesh.runtime.access.requests import forbidden
 from mesh.runtime.access.scopes import prefix_of, scoped
 from protocols.errors import Refused
-from protocols.tasks.lifecycle.submission import KEY_LIMIT
+from protocols.tasks.lifecycle.submission import KEY_LIMIT, InputRefused
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.schedule import SCHEDULE
+from protocols.wire import encode
 
 INPUTS_LIMIT = 1024
 """The tasks in one submission, or in one request to attach or to redrive."""
 RETRIES_LIMIT = 25
 """The retries that a token may ask for. Its rate counts tasks, and not attempts."""
+OPTIONS_BYTES, ALL_OPTIONS_BYTES = 32 * 1024, 6 * 1024 * 1024
+"""The options of one submission, and all the copies that its tasks take to their leaders."""
 
 FREE_FIELDS = frozenset({
     "request", "version", "weights_us", "strategy", "timeout_ms", "deadline_ms", "budget",
@@ -62,6 +65,7 @@ def restricted(grant: Grant, submit: Submit) -> Submit:
     if submit.retries > RETRIES_LIMIT:
         raise forbidden(f"ask for more than {RETRIES_LIMIT} retries", "ask for fewer")
     require_few(max(len(submit.inputs), len(submit.keys)))
+    _require_small(submit)
     return replace(
         submit,
         principal=principal,
@@ -72,6 +76,21 @@ def restricted(grant: Grant, submit: Submit) -> Submit:
         # The core takes a call that is both for a vote, and accepts it even on a full disk.
         awaited=submit.awaited and not submit.local,
     )
+
+
+def _require_small(submit: Submit) -> None:
+    """Check sizes here, because the core may forward a submission with keys without a check."""
+    size = len(encode(replace(submit, inputs=[], keys=[], weights_us=[])))
+    if size > OPTIONS_BYTES or size * len(submit.inputs) > ALL_OPTIONS_BYTES:
+        raise Refused(
+            "TooLarge",
+            f"the options take {size} bytes for each task, and the limits are {OPTIONS_BYTES} for "
+            f"one task and {ALL_OPTIONS_BYTES} for all: shorten them, or submit fewer together",
+        )
+    for index, each in enumerate(submit.inputs):
+        if len(each) > INPUT_LIMIT:
+            text = f"an input can have {INPUT_LIMIT} bytes: put a blob, and pass its reference"
+            raise InputRefused(index, "TooLarge", text)
 
 
 def require_few(count: int) -> None:

@@ -510,8 +510,16 @@ class LocalServer:
         self, link: Link, question: trio.CancelScope, request: int, answer: Answerer, arguments: Any
     ) -> None:
         """Answers a question that changes nothing, unless whoever asked it goes or withdraws it."""
+
+        async def answer_unless_gone(arguments: Any) -> Any:
+            value = answer(arguments)
+            if isawaitable(value):
+                value = await value
+            # One result may end thousands of waits, and each answer would be a copy of it.
+            return None if link.closed else value
+
         with question:
-            await self._answer(link, request, answer, arguments)
+            await self._answer(link, request, answer_unless_gone, arguments)
         self._reading.get(link, {}).pop(question, None)
         if question.cancelled_caught:
             text = "the client withdrew the request or disconnected"

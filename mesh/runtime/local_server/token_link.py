@@ -57,6 +57,7 @@ class TokenLink:
 
     def close(self) -> None:
         """Close the client's connection."""
+        self.closed = True
         self._outer.hang_up()
 
 

@@ -224,6 +224,7 @@ def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool =
         tags=envelope.tags,
         actor=actor_of(task),
         submitted_by=envelope.submitted_by,
+        called_by=task.turn.payer,
         redriven_by=task.account.redriven_by,
     )
 
