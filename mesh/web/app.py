@@ -2,13 +2,13 @@
 
 from pathlib import Path
 
-from fastapi import Depends, FastAPI, Request
+from fastapi import Depends, FastAPI, HTTPException, Request
 from fastapi.responses import PlainTextResponse
-from nicegui import app, ui
+from nicegui import Client, app, ui
 
 from mesh.local.errors import Forbidden
 from mesh.storage.folder import MeshFolder
-from mesh.web.callers import Caller, sections_for
+from mesh.web.callers import TABS_LIMIT, Caller, sections_for
 from mesh.web.certificates import Certificates
 from mesh.web.guard import CALLER
 from mesh.web.viewer import Viewer
@@ -32,6 +32,12 @@ RESENT_LIMIT = 100
 """Updates that such a tab can catch up on; with more it loads anew."""
 
 
+def _tabs_of(caller: Caller) -> int:
+    """Counts the pages that are kept for a token, including those that were left just now."""
+    owners = [tab.request.scope.get(CALLER) for tab in Client.instances.values()]
+    return sum(owner is not None and owner.grant.id == caller.grant.id for owner in owners)
+
+
 def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAPI:
     """The page of a mesh; one in a process. It needs a `guard.Guard` in front of it.
 
@@ -49,6 +55,9 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
             caller: Caller | None = request.scope[CALLER]
             if caller is not None and (under or path) not in sections_for(caller.grant).values():
                 raise Forbidden("This view needs a token that was created with --all-runs.")
+            if caller is not None and _tabs_of(caller) >= TABS_LIMIT:
+                text = f"This token has {TABS_LIMIT} open tabs. Close some, and try again."
+                raise HTTPException(429, text, {"Retry-After": "60"})
 
         return ui.page(path, response_timeout=BUILD_S, dependencies=[Depends(check_access)])
 

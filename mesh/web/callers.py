@@ -17,6 +17,8 @@ from mesh.local.grants import Grant
 
 SESSIONS_LIMIT = 10_000
 """Tokens that browsers are signed in with. The one that was used longest ago makes room."""
+TABS_LIMIT = 64
+"""The pages of one token that the server keeps at once."""
 SECTIONS = {
     "Runs": "/", "Questions": "/questions", "Actors": "/actors", "Topics": "/topics",
     "Schedules": "/schedules", "Activity": "/activity",

@@ -117,3 +117,11 @@ def test_a_token_that_no_peer_can_check_is_not_admitted(tmp_path):
             return await browser().get(f"/?token={TOKEN_PREFIX}any")
 
     assert asyncio.run(browse()).status_code == 503
+
+
+@pytest.mark.slow
+def test_one_token_cannot_open_tabs_without_end(operator, get):
+    busy, other = (operator.tokens.create(name).token for name in ("busy", "calm"))
+    assert {get("/questions", busy).status_code for _ in range(callers.TABS_LIMIT)} == {200}
+    until(lambda: get("/questions", busy).status_code == 429, "the limit")
+    assert get("/questions", other).status_code == 200
