@@ -10,7 +10,7 @@ from mesh.client.core import OUTCOME_UNKNOWN, Awaited, ClientCore, Question
 from mesh.limits import DRAWN_MARK
 from mesh.local.codec import encode_arguments
 from mesh.local.durations import retention_ms_of
-from mesh.local.errors import NoPeer, Refused
+from mesh.local.errors import NoPeer, RateLimited, Refused
 from mesh.local.messages import Ask, LocalMessage
 from mesh.local.options import Options
 from mesh.local.replication import unheard
@@ -75,7 +75,8 @@ class AsyncTopicCalls(ABC):
         """Appends several events in order, which is much faster than calling `publish` for each.
 
         They are sent in batches of up to 1000 events and 4 MiB. Each batch is published whole or
-        not at all. With ids, repeating the whole call is always safe.
+        not at all. With ids, repeating the whole call is always safe. With a token that has a rate,
+        the batches are made to fit, and each waits for up to a minute or the option ``patience``.
 
         Args:
             topic: The topic's name.
@@ -104,7 +105,7 @@ class AsyncTopicCalls(ABC):
         receipts: list[dict[str, Any]] = []
         try:
             for batch in batches_of(made):
-                receipts += await self._publish(topic, batch, advice)
+                await self._publish_at_rate(topic, batch, advice, receipts)
         except Refused as refused:
             refused.index = len(receipts)
             if receipts:
@@ -171,6 +172,32 @@ class AsyncTopicCalls(ABC):
     def _new_event_id(self) -> str:
         return self._transport.usable().core.new_key().partition(DRAWN_MARK)[0]
 
+    async def _publish_at_rate(
+        self,
+        topic: str,
+        events: Sequence[dict[str, Any]],
+        advice: str,
+        receipts: list[dict[str, Any]],
+    ) -> None:
+        """Publishes events in batches that the token's rate allows, and adds their receipts."""
+        size, waited = len(events), 0.0
+        while events:
+            try:
+                receipts += await self._publish(topic, events[:size], advice)
+                events, waited = events[size:], 0.0
+            except RateLimited as limited:
+                pause = limited.retry_after
+                if pause is not None and waited + pause <= self._publishing_patience():
+                    waited += pause
+                    await self._transport.wait(Awaited(Question(None), lambda: False), pause)
+                elif size > 1:
+                    size //= 2
+                else:
+                    raise
+
+    def _publishing_patience(self) -> float:
+        return self._options.patience or self._options.deadline or PATIENCE_S
+
     async def _publish(
         self, topic: str, events: Sequence[dict[str, Any]], advice: str
     ) -> list[dict[str, Any]]:
@@ -178,7 +205,7 @@ class AsyncTopicCalls(ABC):
         options, clock = self._options, self._core.clock
         wanted = {"topic": topic, "events": events, "traceparent": options.traceparent}
         ask, is_in_doubt = _ask("publish", wanted), False
-        until = clock() + (options.patience or options.deadline or PATIENCE_S)
+        until = clock() + self._publishing_patience()
         while True:
             try:
                 return receipts_of(topic, events, await self._request(ask, is_repeatable=False))

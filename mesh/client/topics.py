@@ -11,7 +11,7 @@ from mesh.client.waiting import Carrier
 from mesh.limits import DRAWN_MARK
 from mesh.local.codec import encode_arguments
 from mesh.local.durations import retention_ms_of
-from mesh.local.errors import NoPeer, Refused
+from mesh.local.errors import NoPeer, RateLimited, Refused
 from mesh.local.messages import Ask, LocalMessage
 from mesh.local.options import Options
 from mesh.local.replication import unheard
@@ -76,7 +76,8 @@ class TopicCalls(ABC):
         """Appends several events in order, which is much faster than calling `publish` for each.
 
         They are sent in batches of up to 1000 events and 4 MiB. Each batch is published whole or
-        not at all. With ids, repeating the whole call is always safe.
+        not at all. With ids, repeating the whole call is always safe. With a token that has a rate,
+        the batches are made to fit, and each waits for up to a minute or the option ``patience``.
 
         Args:
             topic: The topic's name.
@@ -105,7 +106,7 @@ class TopicCalls(ABC):
         receipts: list[dict[str, Any]] = []
         try:
             for batch in batches_of(made):
-                receipts += self._publish(topic, batch, advice)
+                self._publish_at_rate(topic, batch, advice, receipts)
         except Refused as refused:
             refused.index = len(receipts)
             if receipts:
@@ -172,6 +173,32 @@ class TopicCalls(ABC):
     def _new_event_id(self) -> str:
         return self._transport.usable().core.new_key().partition(DRAWN_MARK)[0]
 
+    def _publish_at_rate(
+        self,
+        topic: str,
+        events: Sequence[dict[str, Any]],
+        advice: str,
+        receipts: list[dict[str, Any]],
+    ) -> None:
+        """Publishes events in batches that the token's rate allows, and adds their receipts."""
+        size, waited = len(events), 0.0
+        while events:
+            try:
+                receipts += self._publish(topic, events[:size], advice)
+                events, waited = events[size:], 0.0
+            except RateLimited as limited:
+                pause = limited.retry_after
+                if pause is not None and waited + pause <= self._publishing_patience():
+                    waited += pause
+                    self._transport.wait(Awaited(Question(None), lambda: False), pause)
+                elif size > 1:
+                    size //= 2
+                else:
+                    raise
+
+    def _publishing_patience(self) -> float:
+        return self._options.patience or self._options.deadline or PATIENCE_S
+
     def _publish(
         self, topic: str, events: Sequence[dict[str, Any]], advice: str
     ) -> list[dict[str, Any]]:
@@ -179,7 +206,7 @@ class TopicCalls(ABC):
         options, clock = self._options, self._core.clock
         wanted = {"topic": topic, "events": events, "traceparent": options.traceparent}
         ask, is_in_doubt = _ask("publish", wanted), False
-        until = clock() + (options.patience or options.deadline or PATIENCE_S)
+        until = clock() + self._publishing_patience()
         while True:
             try:
                 return receipts_of(topic, events, self._request(ask, is_repeatable=False))

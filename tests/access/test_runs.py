@@ -174,6 +174,13 @@ def test_a_call_over_the_rate_is_refused_and_a_map_waits(connect):
     assert len(client.tasks()) == 4
 
 
+def test_many_events_are_published_at_the_rate_of_their_token(connect):
+    receipts = connect("alice", topics=["t"], rate="4/min").publish_many("t", [{}] * 11)
+    assert [each["offset"] for each in receipts] == list(range(11))
+    refused = refusal(connect("bob", topics=["t"], rate="3/h").publish_many, "t", [{}] * 11)
+    assert (refused.kind, refused.index) == ("RateLimited", 3)
+
+
 def test_a_used_up_rate_does_not_hold_back_a_result_after_a_failover(mesh, connect):
     run = connect("alice", "peer-2", rate="1/h").submit("listen")
     mesh.run(5)
