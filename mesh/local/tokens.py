@@ -108,7 +108,7 @@ class Tokens:
         Repeating this is safe. If it raises, some of the tokens may have been revoked.
 
         Returns:
-            The tokens as `list` returns them, once their revocation is committed.
+            The tokens as `list` returns them but without ``revoked_by``, once this is committed.
 
         Raises:
             Refused: ``UnknownToken``, ``Unavailable`` or ``OutcomeUnknown``.
@@ -146,6 +146,7 @@ class Tokens:
             states = self._request(verb, {"ids": [row["id"] for row in batch]})
             for row in batch:
                 row["state"] = states[row["id"]]
+                del row["revoked_by"]  # It was read before the change.
         return rows
 
     def _request(self, verb: str, arguments: dict[str, Any]) -> Any:

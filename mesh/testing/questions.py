@@ -76,9 +76,10 @@ class VirtualQuestions:
         )  # fmt: skip
         signer = (world.issuer, decode_chain(peer.credential)[0].issuer)
         self._people = QuestionService(driver, views, lambda: peer.credential, waits)
+        admin = TokenAdmin(self.tokens, lambda: signer, views.name_of(core.peer))
+        self._personal = self._people.verbs() | admin.verbs()
         self._verbs: dict[str, Callable[[Any], Any]] = {
             **TopicService(core, leaders).verbs(),
-            **TokenAdmin(self.tokens, lambda: signer).verbs(),
             **ActorService(leaders).verbs(),
             WITHDRAW: lambda _: {"withdrawn": False},
         }
@@ -142,14 +143,14 @@ class VirtualQuestions:
 
     def knows(self, verb: str) -> bool:
         """Returns whether this peer answers the command named `verb`."""
-        return verb in self._verbs or verb in self._people.verbs()
+        return verb in self._verbs or verb in self._personal
 
     def answer(self, link: Link, request: int, verb: str, arguments: Any) -> None:
         """Answers a question, at once or when what it waits for has happened."""
 
         async def ask() -> Any:
-            if verb in (personal := self._people.verbs()):
-                return await personal[verb](arguments, user_of(link))
+            if verb in self._personal:
+                return await self._personal[verb](arguments, user_of(link))
             answer = self._verbs[verb](arguments)
             return await answer if hasattr(answer, "__await__") else answer
 

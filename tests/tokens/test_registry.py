@@ -3,6 +3,7 @@
 import pytest
 
 from mesh.local import errors
+from mesh.testing.questions import TESTER
 from protocols.credentials import CLOCK_TOLERANCE_S
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
@@ -36,6 +37,15 @@ def test_an_id_or_a_text_revokes_one_token_and_a_name_all_of_that_name(mesh):
     for nothing in ("", None):
         with pytest.raises(ValueError, match="give the id"):
             tokens.revoke(nothing)
+
+
+def test_the_registry_says_who_created_a_token_and_who_revoked_it_first(mesh):
+    mesh.connect("peer-1").tokens.create("web")
+    assert mesh.client.tokens.list()[0]["revoked_by"] is None
+    for home in ("peer-2", "peer-3"):
+        mesh.connect(home).tokens.revoke("web")
+    (row,) = mesh.client.tokens.list()
+    assert (row["created_by"], row["revoked_by"]) == (f"{TESTER}@peer-1", f"{TESTER}@peer-2")
 
 
 def test_more_tokens_than_one_batch_are_listed_checked_and_revoked(mesh):

@@ -20,7 +20,7 @@ from protocols.tasks.tokens import requests
 from protocols.tasks.tokens.proofs import Description, read_description, sign_proof
 from protocols.tasks.tokens.requests import ResumeTokens, RevokeTokens, Standings, TokenPage
 from protocols.tasks.tokens.rows import ID_PATTERN, REVOKED, partition_of_token, prefix_of_name
-from protocols.wire import NameField, encode
+from protocols.wire import NAME_LIMIT, NameField, encode
 
 Signer = Callable[[], tuple[Keyring, SignedCredential] | None]
 """Returns an issuer's key and its credential, or None if this peer is not an issuer."""
@@ -43,22 +43,26 @@ class _Change(msgspec.Struct, forbid_unknown_fields=True):
 class TokenAdmin:
     """Signs tokens, and passes requests about them to the leaders of their partitions."""
 
-    def __init__(self, tokens: TokenService, signer: Signer) -> None:
+    def __init__(self, tokens: TokenService, signer: Signer, peer_name: str) -> None:
+        self._peer_name = peer_name
         self._tokens = tokens
         self._host = tokens.host
         self._leaders = tokens.host.leaders
         self._signer = signer
 
-    def verbs(self) -> dict[str, Callable[[Any], Any]]:
-        """Return the verbs of this service."""
+    def verbs(self) -> dict[str, Callable[[Any, str], Any]]:
+        """Return the verbs of this service, which are also told the system user who asks."""
         return {
             "token-create": self._create,
-            "token-list": self._list,
-            "token-revoke": partial(self._change, RevokeTokens),
-            "token-resume": partial(self._change, ResumeTokens),
+            "token-list": lambda arguments, _: self._list(arguments),
+            "token-revoke": self._revoke,
+            "token-resume": lambda arguments, _: self._change(ResumeTokens, arguments),
         }
 
-    async def _create(self, arguments: Any) -> dict[str, Any]:
+    def _person(self, user: str) -> str:
+        return f"{user[:NAME_LIMIT]}@{self._peer_name}"
+
+    async def _create(self, arguments: Any, user: str) -> dict[str, Any]:
         """Sign a token, and return it once its partition has recorded it."""
         asked, host = checked(arguments, _Create), self._host
         wall_s = host.clock().wall_ns / SECOND_NS
@@ -67,7 +71,7 @@ class TokenAdmin:
         token, grant, proof = verify_text(text, host.trust, host.keyring)
         if reason := token.why_ended(host.trust, int(wall_s) * SECOND_NS):
             raise _no_issuer(f"this peer's issuer key is no longer valid ({reason})")
-        request = requests.RegisterToken(proof)
+        request = requests.RegisterToken(proof, self._person(user))
         partition = partition_of_token(token.id, await self._leaders.count())
         # If the outcome is unknown, nobody gets the text, so no usable token has been created.
         await self._leaders.ask(partition, request, Standings, is_write=False)
@@ -106,7 +110,7 @@ class TokenAdmin:
             pages, missing = await self._leaders.ask_each(request, TokenPage)
         rows, more = list[dict[str, Any]](), list[str]()
         for page in pages.values():
-            rows += filter(None, (self._row(state, body) for _, state, body in page.tokens))
+            rows += filter(None, (self._row(*each[1:]) for each in page.tokens))
             more += [page.tokens[-1][0]] if len(page.tokens) >= requests.BATCH_TOKENS else []
             await self._host.sleep(0)
         return {"tokens": rows, "more": more, "unavailable": missing}
@@ -118,7 +122,9 @@ class TokenAdmin:
             return verify_text(which, self._host.trust, self._host.keyring).grant.id
         return which if re.match(ID_PATTERN, which) else prefix_of_name(which)
 
-    def _row(self, state: str, description: bytes) -> dict[str, Any] | None:
+    def _row(
+        self, state: str, description: bytes, created_by: str, revoked_by: str
+    ) -> dict[str, Any] | None:
         token = read_description(description)
         if token is None or (grant := grant_of(token)) is None:
             return None
@@ -128,10 +134,15 @@ class TokenAdmin:
             "state": state if state == REVOKED else reason or state,
             "created": token.description.created_s,
             "issuer": text_id(token.issuer.subject),
+            "created_by": created_by or None,
+            "revoked_by": revoked_by or None,
         }
 
+    async def _revoke(self, arguments: Any, user: str) -> dict[str, str]:
+        return await self._change(partial(RevokeTokens, by=self._person(user)), arguments)
+
     async def _change(
-        self, kind: type[RevokeTokens | ResumeTokens], arguments: Any
+        self, kind: Callable[[tuple[str, ...]], msgspec.Struct], arguments: Any
     ) -> dict[str, str]:
         """Revoke or resume tokens, and return the state of each afterwards."""
         count, by_partition = await self._leaders.count(), dict[int, list[str]]()

@@ -606,7 +606,6 @@ class PeerProcess:
                 **self._reports.verbs(),
                 **self._ended_runs.verbs(),
                 **TopicService(self._core, self._leaders).verbs(),
-                **TokenAdmin(self._tokens, self._issuer.signer).verbs(),
                 **ActorService(self._leaders).verbs(),
                 "renew": lambda arguments: self._renewal.renew(arguments),
                 replication.VERB: lambda _: replication.describe_replication(
@@ -619,7 +618,12 @@ class PeerProcess:
                 "reach": self._addresses.reach,
                 "connect": self._addresses.connect,
             },
-            people=self._questions.verbs(),
+            people={
+                **self._questions.verbs(),
+                **TokenAdmin(
+                    self._tokens, self._issuer.signer, self._views.name_of(self._core.peer)
+                ).verbs(),
+            },
             lookups={
                 "task": self._views.task,
                 "tasks": self._views.listed,

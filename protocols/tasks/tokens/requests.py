@@ -29,7 +29,7 @@ from protocols.tasks.tokens.rows import (
     partition_of_token,
     status_of,
 )
-from protocols.wire import NameField, encode
+from protocols.wire import NAME_LIMIT, NameField, encode
 
 if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
@@ -40,6 +40,8 @@ REPORTS_REMEMBERED, REPORT_ID_BYTES = 16, 8
 TIME_LIMIT_NS = 2**63 - 1
 
 Nanoseconds = Annotated[int, msgspec.Meta(ge=0, le=TIME_LIMIT_NS)]
+Person = Annotated[str, msgspec.Meta(max_length=2 * NAME_LIMIT + 1)]
+"""``USER@PEER``, which rests on the sender's word."""
 TokenIds = Annotated[tuple[TokenId, ...], msgspec.Meta(max_length=BATCH_TOKENS)]
 
 
@@ -47,12 +49,14 @@ class RegisterToken(msgspec.Struct, frozen=True, array_like=True, tag="tokens.re
     """Record a new token, which is answered with `Standings`."""
 
     proof: ProofField
+    by: Person = ""
 
 
 class RevokeTokens(msgspec.Struct, frozen=True, array_like=True, tag="tokens.revoke"):
     """End tokens for good, which is answered with `Standings`."""
 
     tokens: TokenIds
+    by: Person = ""
 
 
 class ResumeTokens(msgspec.Struct, frozen=True, array_like=True, tag="tokens.resume"):
@@ -104,9 +108,9 @@ class Standings(msgspec.Struct, frozen=True, array_like=True):
 
 
 class TokenPage(msgspec.Struct, frozen=True, array_like=True):
-    """The id, state and description of some tokens. If there are `BATCH_TOKENS`, more may exist."""
+    """The id, state, description, creator and revoker of tokens. A full page may have a next."""
 
-    tokens: list[tuple[TokenId, NameField, bytes]]
+    tokens: list[tuple[TokenId, NameField, bytes, Person, Person]]
 
 
 ADMINISTRATION = (ListTokens, RevokeTokens, ResumeTokens)
@@ -132,7 +136,7 @@ def register(
         raise unauthorized(reason)
     if status_of(partition.rows, token.id) is None:
         custodian.leaders.require_space((partition.number,))
-        _save(partition, token.id, Status(partition.generation))
+        _save(partition, token.id, Status(partition.generation, created_by=request.by))
         partition.rows.changes[DESCRIPTIONS + token.id.encode()] = request.proof[:-SIGNATURE_BYTES]
         custodian.token_expiry.add(partition.number, token.id, token.claims.expiry, now)
     return Standings({token.id: Standing(_state_of(partition, token.id))})
@@ -145,7 +149,8 @@ def change(
     for token in request.tokens:
         status = status_of(partition.rows, token)
         if status is not None and not status.is_revoked:
-            status.is_revoked = isinstance(request, RevokeTokens)
+            if isinstance(request, RevokeTokens):
+                status.is_revoked, status.revoked_by = True, request.by
             status.generation = partition.generation
             _save(partition, token, status)
     return Standings({token: Standing(_state_of(partition, token)) for token in request.tokens})
@@ -172,8 +177,14 @@ def list_tokens(
     prefix = DESCRIPTIONS + request.prefix.encode()
     start = max(prefix, DESCRIPTIONS + request.after.encode() + b"\0")
     rows = partition.rows.scan(start, end_of(prefix), BATCH_TOKENS)
-    found = {key.removeprefix(DESCRIPTIONS).decode(): value for key, value in rows}
-    return TokenPage([(token, _state_of(partition, token), found[token]) for token in found])
+    page = TokenPage([])
+    for key, description in rows:
+        token = key.removeprefix(DESCRIPTIONS).decode()
+        status = status_of(partition.rows, token)
+        assert status is not None, "a token's rows are written and deleted together"
+        state = status.state_in(partition.generation)
+        page.tokens.append((token, state, description, status.created_by, status.revoked_by))
+    return page
 
 
 def _charge(status: Status, usage: Usage | None, wall_ns: int) -> bool:

@@ -39,6 +39,8 @@ class Status(msgspec.Struct, array_like=True):
     refilled_ns: int = 0
     charged_ns: int = 0
     reports: tuple[bytes, ...] = ()
+    created_by: str = ""
+    revoked_by: str = ""
 
     def state_in(self, generation: int) -> str:
         """Return the token's state. A recovery suspends it, as it may have lost a revocation."""
