@@ -236,6 +236,7 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
         turn: The actor whose key it needs.
         chain: The actors whose keys are held by the tasks that wait for it, outermost first.
         event: The event of a topic that it delivers.
+        inside: The actor of the nearest turn above it. Only a principal's tasks record that.
     """
 
     skill: SkillTerms = NO_SKILL_TERMS
@@ -247,12 +248,18 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
     turn: Turn | None = None
     chain: tuple[Address, ...] = ()
     event: TopicEvent | None = None
+    inside: Address | None = None
 
     def below(self, task: str) -> "Bounds":
         """What the children of a task with these bounds inherit."""
         budgets = [msgspec.structs.replace(each, payer=each.payer or task) for each in self.budgets]
         run = (self.run or task) if self.repeats else ""
         return Bounds(budgets=tuple(budgets), repeats=self.repeats, run=run, deepest=self.deepest)
+
+    @property
+    def actor(self) -> Address | None:
+        """The actor whose memory its values may show."""
+        return self.inside if self.turn is None else self.turn.address
 
     @property
     def limits(self) -> Amounts | None:

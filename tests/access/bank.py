@@ -86,3 +86,8 @@ async def receipt(ctx: Context, customer: str) -> None:
 async def debit(ctx: Context, customer: str) -> None:
     await ctx.receive("go")
     raise OSError("down")
+
+
+@account.handler
+async def review(ctx: Context, customer: str) -> object:
+    return await (await ctx.submit("delegate", skill="approve", inputs={}))

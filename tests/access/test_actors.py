@@ -68,3 +68,16 @@ def test_a_turn_that_a_run_has_called_is_steered_only_with_that_run(mesh, alice)
     assert (alice.task(turn)["state"], kind(alice.redrive, turn)) == ("dead", "Forbidden")
     assert alice.redrive(skill="debit")["redriven"] == []
     assert alice.submit("debit", customer="alice").cancel() == "cancelled"
+
+
+def test_the_tasks_below_anothers_actor_are_hidden_like_its_turn(mesh, alice, connect):
+    for customer in ("bob", "alice"):
+        alice.submit("delegate", skill="review", inputs={"customer": customer})
+        mesh.run(1)
+    for seconds in (1, 120):
+        mesh.run(seconds)
+        theirs, mine = mesh.client.questions()
+        assert [row["task"] for row in alice.tasks(skill="approve")] == [mine["task"]]
+        assert [row["id"] for row in alice.questions()] == [mine["id"]]
+        assert kind(alice.why, theirs["task"]) == "UnknownTask"
+        assert kind(alice.answer, theirs["id"], "yes") == "UnknownQuestion"

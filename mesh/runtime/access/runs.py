@@ -34,9 +34,9 @@ def sees(grant: Grant, row: Row) -> bool:
     """Return whether a token may see a task or a question.
 
     A run can call an actor that its caller may not address. That turn has the run's principal, but
-    its steps show the actor's memory.
+    its steps and its descendants show the actor's memory.
     """
-    actor = row["actor"]
+    actor = row["actor"] or row.get("inside")  # A question's `actor` covers both.
     is_own = row["principal"] == grant.principal
     return grant.all_runs or (is_own and (not actor or grant.may_address(*actor.values())))
 

@@ -356,6 +356,7 @@ class Views:
             "undo_left": view.has_undo_left,
             "actor": view.actor and {"type": view.actor[0], "key": view.actor[1]},
             "stands_for": view.stands_for or None,
+            "inside": view.inside and {"type": view.inside[0], "key": view.inside[1]},
             "called_by": view.called_by or None,
         }
 

@@ -41,7 +41,7 @@ from protocols.tasks.replication.index import PagedOut
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.questions import question_id
 from protocols.tasks.state.schedule import current_schedule, is_schedule, state_of
-from protocols.tasks.state.selection import actor_of
+from protocols.tasks.state.selection import actor_around, actor_of
 from protocols.tasks.state.steps import size_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, DONE, UNDECIDED, Attempt, Task
@@ -224,6 +224,7 @@ def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool =
         tags=envelope.tags,
         actor=actor_of(task),
         submitted_by=envelope.submitted_by,
+        inside=actor_around(task),
         called_by=task.turn.payer,
         redriven_by=task.account.redriven_by,
     )

@@ -697,14 +697,16 @@ class Checks:
 
     def _bounds(self, spec: TaskSpec, known: KnownSkill, now: Now) -> Bounds | None:
         """Return a task's limits, or None if it has none; the gatekeeper then never sees it."""
-        if spec.skill in (PEOPLE, SCHEDULE):
-            return UNBOUND
         parent = self._store.tasks.get(spec.parent)
         above = UNBOUND
         if parent is not None and parent.envelope.bounds is not None:
             above = parent.bounds.below(parent.id)
             if not spec.is_one_way:
                 above = msgspec.structs.replace(above, chain=chain_below(parent))
+            if spec.principal:
+                above = msgspec.structs.replace(above, inside=parent.bounds.actor)
+        if spec.skill in (PEOPLE, SCHEDULE):
+            return Bounds(inside=above.inside)
         if spec.token_budget is not None:
             above = Bounds(budgets=(spec.token_budget,))
         if spec.terms is None and known.terms == NO_SKILL_TERMS and above == UNBOUND:
@@ -725,6 +727,7 @@ class Checks:
             above.run,
             _least(above.deepest, terms.depth and spec.depth + terms.depth),
             chain=above.chain,
+            inside=above.inside,
         )
 
 

@@ -28,7 +28,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.records import KeptStep, QuestionsToldRecorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.selection import actor_of
+from protocols.tasks.state.selection import actor_around
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.wire import NAME_LIMIT, encode
@@ -265,7 +265,7 @@ class Questions:
             question_id(task, step), task.id, step.place, question,
             f"{task.envelope.skill}@{task.envelope.version}"[:NAME_LIMIT],
             self._run_of(task), step.begun_wall_ns, step.due_wall_ns, size, state, step.value,
-            step.by, step.signature, task.envelope.principal, actor_of(task),
+            step.by, step.signature, task.envelope.principal, actor_around(task),
         )  # fmt: skip
 
     def check(self) -> None:

@@ -10,6 +10,12 @@ def actor_of(task: Task) -> tuple[str, str] | None:
     return None if turn is None else turn.address[:2]
 
 
+def actor_around(task: Task) -> tuple[str, str] | None:
+    """Return the same for a task that is a call of an actor, or a descendant of one."""
+    actor = task.bounds.actor
+    return None if actor is None else actor[:2]
+
+
 def selected(tasks: list[Task], only: Selection) -> list[Task]:
     """Return the tasks that match. There may be 100,000, so the cheap filters run first."""
     if since := only.since_ns:
