@@ -13,6 +13,8 @@ from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, ParamSpec, Self, TypeVar, overload
 
+import anyio.lowlevel
+
 from mesh import local
 from mesh.client.async_batches import submit_all
 from mesh.client.async_moves import UNSETTLED, AsyncMove, Progress
@@ -1074,7 +1076,8 @@ class AsyncCalls(AsyncTopicCalls):
             that did not answer, and ``unavailable`` the partitions for which no leader answered.
 
         Raises:
-            Refused: Not exactly one of `tasks`, `skill` and `all` was given.
+            Refused: Not exactly one of `tasks`, `skill` and `all` was given. With a token, the
+                kind is ``OutcomeUnknown`` if the connection broke before the answer came.
         """
         wanted = {"tasks": tasks, "skill": skill, "all": all, "everywhere": everywhere}
         wanted |= {"failed": failed, "raise_budget": raise_budget}
@@ -1177,9 +1180,11 @@ class AsyncCalls(AsyncTopicCalls):
         try:
             return dict(await self.ask("fork", wanted))
         except Refused as refused:
-            if refused.kind != OUTCOME_UNKNOWN or self._options.key:
+            if not refused.outcome_unknown or self._options.key:
                 raise
-            raise with_unknown_outcome(refused, f"{refused.message} with the key {key!r}") from None
+            advice = "" if refused.kind == OUTCOME_UNKNOWN else "; a retry is safe"
+            text = f"{refused.message}{advice} with the key {key!r}"
+            raise with_unknown_outcome(refused, text) from None
 
     async def erase(self, task: str, *, dry_run: bool = False) -> dict[str, Any]:
         """Erases an ended run and its descendants from all replicas. This cannot be undone.
@@ -1401,7 +1406,9 @@ class AsyncCalls(AsyncTopicCalls):
             TimeoutError: The peer did not reply within 30 seconds. Only the synchronous `Client`
                 has this timeout.
         """
-        return await self._request(Ask(request=0, verb=verb, arguments=encode_arguments(arguments)))
+        ask = Ask(request=0, verb=verb, arguments=encode_arguments(arguments))
+        # A redrive has no key. Programs without a token rely on its being sent again.
+        return await self._request(ask, is_repeatable=verb != "redrive" or not self._core.token)
 
     # Inside.
 
@@ -1446,12 +1453,15 @@ class AsyncCalls(AsyncTopicCalls):
                 yield event
         except TaskFailed as failed:
             # The leader has the parts of a workflow. If it was stopped, the live ones are newer.
-            with contextlib.suppress(Refused):
+            try:
                 is_late = not reader.is_live or failed.state in ("failed", "dead")
                 reader.advance(None)  # The peer that has answered so far need not be the leader.
                 while is_late and (told := await self._next_parts(reader)):
                     for event in reader.take(told):
                         yield event
+            except Refused as refused:
+                if self._core.token and (refused.retry_after is not None or self._core.denial):
+                    raise refused from None  # The stream is not complete, and can be resumed.
             raise
 
     async def _next_parts(self, cursor: Cursor, ends_with: ClientTask | None = None) -> Any:
@@ -1471,8 +1481,11 @@ class AsyncCalls(AsyncTopicCalls):
         while is_open():
             try:
                 told = await self._next_parts(reader, entry)
-            except Refused:
-                break  # its home has no room, or is older: the result has them all
+            except Refused as refused:
+                if refused.retry_after is None:
+                    break  # The peer is older, for example. The result has all parts.
+                await wait_for_end(self._transport.usable(), entry, refused.retry_after)
+                continue
             if told is None and not is_open():
                 break  # The stream has not paused.
             for part in reader.take(told):
@@ -1480,8 +1493,15 @@ class AsyncCalls(AsyncTopicCalls):
         result = value_of(await self.wait_for(entry, until and max(0, until - clock())))
         if isinstance(result, Exception):
             raise result
-        for part in reader.end(result):
-            yield part
+        pages: Iterable[list[Any]]
+        if isinstance(reader, ResumingReader):
+            pages = reader.last_pages(result)
+        else:
+            pages = [reader.end(result)]
+        for page in pages:
+            await anyio.lowlevel.checkpoint()  # async only
+            for part in page:
+                yield part
 
     def attach(self, entry: ClientTask) -> None:
         """Asks the peer to report a task's end, if it is detached. Used by `Handle`."""

@@ -1067,7 +1067,8 @@ class Calls(TopicCalls):
             that did not answer, and ``unavailable`` the partitions for which no leader answered.
 
         Raises:
-            Refused: Not exactly one of `tasks`, `skill` and `all` was given.
+            Refused: Not exactly one of `tasks`, `skill` and `all` was given. With a token, the
+                kind is ``OutcomeUnknown`` if the connection broke before the answer came.
         """
         wanted = {"tasks": tasks, "skill": skill, "all": all, "everywhere": everywhere}
         wanted |= {"failed": failed, "raise_budget": raise_budget}
@@ -1170,9 +1171,11 @@ class Calls(TopicCalls):
         try:
             return dict(self.ask("fork", wanted))
         except Refused as refused:
-            if refused.kind != OUTCOME_UNKNOWN or self._options.key:
+            if not refused.outcome_unknown or self._options.key:
                 raise
-            raise with_unknown_outcome(refused, f"{refused.message} with the key {key!r}") from None
+            advice = "" if refused.kind == OUTCOME_UNKNOWN else "; a retry is safe"
+            text = f"{refused.message}{advice} with the key {key!r}"
+            raise with_unknown_outcome(refused, text) from None
 
     def erase(self, task: str, *, dry_run: bool = False) -> dict[str, Any]:
         """Erases an ended run and its descendants from all replicas. This cannot be undone.
@@ -1392,7 +1395,9 @@ class Calls(TopicCalls):
             TimeoutError: The peer did not reply within 30 seconds. Only the synchronous `Client`
                 has this timeout.
         """
-        return self._request(Ask(request=0, verb=verb, arguments=encode_arguments(arguments)))
+        ask = Ask(request=0, verb=verb, arguments=encode_arguments(arguments))
+        # A redrive has no key. Programs without a token rely on its being sent again.
+        return self._request(ask, is_repeatable=verb != "redrive" or not self._core.token)
 
     # Inside.
 
@@ -1432,12 +1437,15 @@ class Calls(TopicCalls):
                 yield event
         except TaskFailed as failed:
             # The leader has the parts of a workflow. If it was stopped, the live ones are newer.
-            with contextlib.suppress(Refused):
+            try:
                 is_late = not reader.is_live or failed.state in ("failed", "dead")
                 reader.advance(None)  # The peer that has answered so far need not be the leader.
                 while is_late and (told := self._next_parts(reader)):
                     for event in reader.take(told):
                         yield event
+            except Refused as refused:
+                if self._core.token and (refused.retry_after is not None or self._core.denial):
+                    raise refused from None  # The stream is not complete, and can be resumed.
             raise
 
     def _next_parts(self, cursor: Cursor, ends_with: ClientTask | None = None) -> Any:
@@ -1457,8 +1465,11 @@ class Calls(TopicCalls):
         while is_open():
             try:
                 told = self._next_parts(reader, entry)
-            except Refused:
-                break  # its home has no room, or is older: the result has them all
+            except Refused as refused:
+                if refused.retry_after is None:
+                    break  # The peer is older, for example. The result has all parts.
+                wait_for_end(self._transport.usable(), entry, refused.retry_after)
+                continue
             if told is None and not is_open():
                 break  # The stream has not paused.
             for part in reader.take(told):
@@ -1466,8 +1477,14 @@ class Calls(TopicCalls):
         result = value_of(self.wait_for(entry, until and max(0, until - clock())))
         if isinstance(result, Exception):
             raise result
-        for part in reader.end(result):
-            yield part
+        pages: Iterable[list[Any]]
+        if isinstance(reader, ResumingReader):
+            pages = reader.last_pages(result)
+        else:
+            pages = [reader.end(result)]
+        for page in pages:
+            for part in page:
+                yield part
 
     def attach(self, entry: ClientTask) -> None:
         """Asks the peer to report a task's end, if it is detached. Used by `Handle`."""

@@ -33,7 +33,7 @@ import msgspec
 from mesh.client.outcome import PresumedExpired
 from mesh.limits import DRAWN_MARK, NUMBER_MARK
 from mesh.local.codec import ProtocolError, encode_value, pack, withdrawal
-from mesh.local.errors import RateLimited, Refused, Unauthorized, refusal_of
+from mesh.local.errors import RateLimited, Refused, Unauthorized, refusal_of, with_unknown_outcome
 from mesh.local.messages import (
     NIL,
     Accepted,
@@ -70,6 +70,8 @@ UNKNOWN = (
     "the connection broke before the answer came, so the request may or may not have taken "
     "effect; check the current state before you repeat it"
 )
+KEYED_WRITES = ("answer", "fork", "send")
+"""Commands that change something, and are sent again under their key after a broken connection."""
 DRAINING = "Draining"
 """Why a peer that is being replaced refuses tasks: another one takes them."""
 BUSY = "Busy"
@@ -234,12 +236,12 @@ class ClientTask:
 class Question:
     """A request that wants one answer; asked again after a fail-over, where it may be."""
 
-    __slots__ = ("answer", "bell", "is_repeatable", "is_sent", "message", "request")
+    __slots__ = ("answer", "bell", "is_repeatable", "is_sent", "message", "request", "was_resent")
 
     def __init__(self, message: Any, is_repeatable: bool = True) -> None:
         self.message = message
         self.is_repeatable = is_repeatable
-        self.is_sent = False
+        self.is_sent = self.was_resent = False
         self.request = 0
         self.answer: Answer | Refused | None = None
         self.bell: Bell | None = None
@@ -248,6 +250,17 @@ class Question:
         """Takes the answer."""
         self.answer = answer
         ring(self)
+
+    def refuse(self, error: Refused) -> None:
+        """Takes a refusal. A temporary one says nothing about an earlier try of a write."""
+        is_write = isinstance(self.message, Cancel) or (
+            isinstance(self.message, Ask) and self.message.verb in KEYED_WRITES
+        )
+        is_temporary = error.retry_after is not None or error.kind in (BUSY, UNAVAILABLE)
+        if self.was_resent and is_write and is_temporary:
+            text = f"{error.message}; an earlier try, whose connection broke, may have taken effect"
+            error = with_unknown_outcome(error, text)
+        self.take(error)
 
 
 class Awaited:
@@ -297,9 +310,9 @@ class ClientCore:
         self._run = run
         self.clock = clock
         self.token = token
+        """The access token that each of its connections presents."""
         self._chunk_limit = CHUNK
         """The most tasks in one message. It shrinks until it fits the rate of the token."""
-        """The access token that each of its connections presents."""
         self.denial = ""
         """Why the token is no longer valid. Every request is then refused."""
         self._requests = itertools.count(1)
@@ -529,9 +542,12 @@ class ClientCore:
                     "wait for it again",
                 )
                 self._live.pop(entry.number, None)
-                others = [e for e in self._by_id.pop(entry.id, ()) if e is not entry]
-                if others:
-                    self._by_id[entry.id] = others
+                self._unlist(entry)
+
+    def _unlist(self, entry: ClientTask) -> None:
+        """Stops passing a task's end to this entry, but not to others that have the same key."""
+        if others := [each for each in self._by_id.pop(entry.id, ()) if each is not entry]:
+            self._by_id[entry.id] = others
 
     def give_up(self, entry: ClientTask, reason: str = "its caller no longer waits") -> None:
         """Nobody will know how this one ends: it is stopped, unless its key is the caller's."""
@@ -596,7 +612,7 @@ class ClientCore:
                 kind, what = SettledTask, "no peer has accepted it"
             text = f"its deadline passed, and {what}"
             end = kind(entry.id, "expired", error_kind="Expired", error_message=text)
-            self._by_id.pop(entry.id, None)
+            self._unlist(entry)
             self._end(entry, end)
 
     def forked(self, run: str) -> None:
@@ -655,6 +671,7 @@ class ClientCore:
         asked, self._asked = self._asked, {}
         for question in asked.values():
             if question.is_repeatable or not question.is_sent:
+                question.was_resent = question.is_sent
                 self._send_question(question)
             else:
                 question.take(Refused(OUTCOME_UNKNOWN, UNKNOWN))
@@ -777,7 +794,7 @@ class ClientCore:
             return
         question = self._asked.pop(message.request, None)
         if question is not None:
-            question.take(error)
+            question.refuse(error)
         elif message.request in self._attaching:
             self._attach_refused(self._attaching.pop(message.request), error)
         elif message.request in self._followed:

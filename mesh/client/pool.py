@@ -13,7 +13,7 @@ from typing import Any
 from mesh.client.async_client import AsyncClient
 from mesh.client.homes import PathLike
 from mesh.client.served_calls import ServedCall
-from mesh.local.errors import MeshError, Refused, Unauthorized
+from mesh.local.errors import MeshError, Refused, Unauthorized, with_unknown_outcome
 from mesh.local.messages import Ask
 
 CLIENTS_LIMIT = 384
@@ -46,6 +46,17 @@ class PooledClient(AsyncClient):
         entry = self._entry(carrier.core, skill, inputs, awaited=waits)
         entry.order.is_bulk = not waits  # The peer does not follow such a task either.
         return ServedCall(carrier, entry)
+
+    async def cancel(
+        self, task: str, reason: str = "cancelled by the caller", *, force: bool = False
+    ) -> str:
+        """Cancels a task. A leader that does not answer may have got the request all the same."""
+        try:
+            return await super().cancel(task, reason, force=force)
+        except Refused as refused:
+            if refused.kind == "Unavailable":
+                raise with_unknown_outcome(refused) from None
+            raise
 
     async def _request_patiently(
         self, ask: Ask, busy_s: float, kind: str = "", *, is_repeatable: bool

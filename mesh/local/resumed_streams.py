@@ -8,6 +8,7 @@ Invariant: a caller who applies every event to the parts of its position ends up
 
 import hashlib
 import re
+from collections.abc import Iterator
 from typing import Any
 
 import msgspec
@@ -16,6 +17,8 @@ from mesh.local.options import ReadValue
 from mesh.local.streams import Cursor
 
 DIGEST_BYTES = 12
+PAGE_PARTS = 1024
+"""How many parts of a result are digested at once."""
 _START = re.compile(rf"([0-9]{{1,10}})(?:-([0-9a-f]{{{2 * DIGEST_BYTES}}}))?")
 
 
@@ -88,28 +91,40 @@ class ResumingReader(Cursor):
 
     def end(self, result: Any) -> list[StreamEvent]:
         """Returns the last events. A result that is not a list is the only part."""
+        return [event for page in self.last_pages(result) for event in page]
+
+    def last_pages(self, result: Any) -> Iterator[list[StreamEvent]]:
+        """Yields the last events in pages that each take little time, and may be empty."""
         if not isinstance(result, list):
             result, read = [result], self._read
             self._read = lambda parts: map(read, parts)
-        if self._held is not None:
-            return self._resume(result)
-        return [*self._merge(0, result), *self._rewind(len(result))]
+        yield from self._pages(0, result) if self._held is None else self._resumed_pages(result)
+        yield self._rewind(len(result))
 
     def _resume(self, parts: list[Any]) -> list[StreamEvent]:
+        return [event for page in self._resumed_pages(parts) for event in page]
+
+    def _resumed_pages(self, parts: list[Any]) -> Iterator[list[StreamEvent]]:
         self._held = None
-        for part in parts[: self._start]:
+        for count, part in enumerate(parts[: self._start], 1):
             self._digests.append(_chained(self._digests[-1], part))
-        if len(parts) >= self._start and self._expected in (b"", self._digests[-1]):
-            return self._merge(self._start, parts[self._start :])
-        # A digest does not tell where the difference begins.
-        del self._digests[1:]
-        return [Rewind(0, self._position), *self._merge(0, parts)]
+            if not count % PAGE_PARTS:
+                yield []
+        if len(parts) < self._start or self._expected not in (b"", self._digests[-1]):
+            # A digest does not tell where the difference begins.
+            del self._digests[1:]
+            yield [Rewind(0, self._position)]
+        yield from self._pages(len(self._digests) - 1, parts)
+
+    def _pages(self, start: int, parts: list[Any]) -> Iterator[list[StreamEvent]]:
+        for first in range(start, len(parts), PAGE_PARTS):
+            yield self._merge(first, parts[first : first + PAGE_PARTS])
 
     def _merge(self, first: int, parts: list[Any]) -> list[StreamEvent]:
         digests, number = self._digests, first
         if first >= len(digests):
             return []  # Only a faulty peer leaves a gap, and the result fills it.
-        for part, known in zip(parts, digests[first + 1 :], strict=False):
+        for part, known in zip(parts, digests[first + 1 : first + 1 + len(parts)], strict=False):
             if _chained(digests[number], part) != known:
                 break
             number += 1

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from mesh import Agent, Context, NoRetry, Refused, Restart, Rewind, TaskFailed
 from mesh.agent import current_context
-from mesh.local.resumed_streams import ResumingReader
+from mesh.local.resumed_streams import PAGE_PARTS, ResumingReader
 from mesh.testing import LocalMesh
 
 agent, relays = Agent("writers"), Agent("relays")
@@ -220,6 +220,20 @@ def test_a_shorter_answer_that_pauses_is_not_held_back():
 
 def test_a_result_that_is_no_list_is_the_only_part():
     assert shown(ResumingReader("task", str.upper, 0).end("all")) == ["ALL"]
+
+
+@pytest.mark.parametrize("changed", [None, 5, PAGE_PARTS + 5])
+def test_a_long_result_is_read_in_small_pages(changed):
+    result, known = [str(n) for n in range(4 * PAGE_PARTS)], 2 * PAGE_PARTS + 1
+    live = ResumingReader("task", None, 0)
+    resumed = ResumingReader("task", None, live.take(told(0, result[:known]))[-1].position)
+    if changed:
+        result[changed] = "other"
+    for reader, kept in ((live, changed), (resumed, 0)):
+        pages = list(reader.last_pages(result))
+        assert max(map(len, pages)) <= PAGE_PARTS
+        events = shown([event for page in pages for event in page])
+        assert events == ([kept, *result[kept:]] if changed else result[known:])
 
 
 texts = st.lists(st.sampled_from("ab"), max_size=5)

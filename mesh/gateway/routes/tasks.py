@@ -23,7 +23,7 @@ from mesh.gateway.operations import (
 )
 from mesh.gateway.problems import json_response
 from mesh.gateway.waiting import outcome_response, outcome_within, wait_of
-from mesh.local.errors import Refused, with_unknown_outcome
+from mesh.local.errors import Refused
 
 PAGE_LIMIT = 1000
 REASON_LIMIT = 1000
@@ -133,12 +133,7 @@ async def get_result(caller: Caller, task: str) -> Response:
 
 async def cancel_task(caller: Caller, task: str, body: Cancellation) -> Response:
     """Cancels a task. If it has already ended, the state says how."""
-    try:
-        state = await caller.client.cancel(_checked(task), body.reason)
-    except Refused as refused:
-        if refused.kind == "Unavailable":  # Its leader may have got the request before it failed.
-            raise with_unknown_outcome(refused) from None
-        raise
+    state = await caller.client.cancel(_checked(task), body.reason)
     if not state:
         raise _unknown(task)
     return json_response({"task": task, "state": state})
