@@ -50,8 +50,9 @@ async def hold(ctx: Context) -> str:
 
 
 @agent.workflow
-async def approve(ctx: Context) -> str:
-    return await ctx.ask("Refund?", options=["yes", "no"])
+async def approve(ctx: Context, then: str = "") -> str:
+    answer = await ctx.ask("Refund?", options=["yes", "no"])
+    return await ctx.ask(then) if then else answer
 
 
 @agent.workflow

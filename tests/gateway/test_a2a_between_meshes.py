@@ -76,3 +76,22 @@ def test_a_message_whose_reply_is_lost_takes_effect_once(near, operator, monkeyp
     key = {"user": "ann"} if skill == "my_charge" else {}
     assert len(near.client.call(skill, data={"cents": 5}, **key)) == 1
     assert len(operator.tasks(skill="charge")) == before + 1
+
+
+def test_a_late_answer_does_not_approve_the_next_question(near, operator, monkeypatch):
+    check = exchanges.Exchanges._before_answer  # noqa: SLF001
+
+    def overtaken(self, outgoing):
+        monkeypatch.setattr(exchanges.Exchanges, "_before_answer", check)
+        seen = check(self, outgoing)
+        operator.answer(seen.details[-1]["question"], "no")
+        until(lambda: "5000" in check(self, outgoing).text, "the next question")
+        return seen
+
+    monkeypatch.setattr(exchanges.Exchanges, "_before_answer", overtaken)
+    handle = near.client.submit("far_approve", data={"then": "Pay 5000?"})
+    for answer in ("yes", "no"):
+        near.run_until(lambda: near.questions() or handle.state == "done")
+        for asked in near.questions():
+            near.answer(asked["id"], answer)
+    assert handle.result() == ["no"]

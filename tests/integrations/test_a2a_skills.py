@@ -310,3 +310,10 @@ def test_mistaken_arguments_are_explained(server):
             Agent("far").add_a2a(server.url, **how)
     with pytest.raises(ValueError, match="no credentials"):
         Agent("far").add_a2a(server.url.replace("//", "//user:password@"))
+
+
+def test_json_text_is_read_as_data(server, start):
+    texts = ('{"cents": 9007199254740993}', '{"cut', str(2**70))
+    parts = [{"text": text, "mediaType": "application/json"} for text in texts]
+    server.before["SendMessage"] = [reply(*parts)]
+    assert start().client.call("far_reply", text="hi") == [{"cents": 2**53 + 1}, *texts[1:]]

@@ -186,6 +186,8 @@ class Exchanges:
             parts=map(values.part_of, outgoing.parts),
             metadata={"skill": self._remote.id},
         )
+        if outgoing.question and outgoing.question.id:
+            message.metadata["question"] = outgoing.question.id
         how = types.SendMessageConfiguration(return_immediately=True, history_length=0)
         request = types.SendMessageRequest(message=message, configuration=how)
         (reply,) = [each async for each in client.send_message(request)]

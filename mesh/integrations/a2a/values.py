@@ -1,5 +1,6 @@
 """Converts between A2A's messages and tasks, and the plain values that a history records."""
 
+import contextlib
 import hashlib
 import json
 import math
@@ -37,10 +38,15 @@ ENDED = (COMPLETED, "failed", "rejected", "cancelled")
 
 
 class Question(msgspec.Struct, frozen=True):
-    """Identifies a request for input, by a digest of its message and by the time of its status."""
+    """Identifies a request for input, by a digest of its message and by the time of its status.
+
+    Attributes:
+        id: The ``metadata.question`` by which a mesh gateway keeps a late answer from the next one.
+    """
 
     digest: str
     time: str
+    id: str = ""
 
     def repeats(self, earlier: "Question | None") -> bool:
         """Whether it is the earlier one. A server may drop the message once it is answered."""
@@ -100,7 +106,9 @@ def snapshot_of(seen: Task | Message) -> Snapshot:
         details = values_of(others, DETAILS_LIMIT)
         whole = json.dumps([message.message_id, *map(MessageToDict, message.parts)], sort_keys=True)
         digest = hashlib.sha256(whole.encode()).hexdigest()[:32] if message.parts else ""
-        question = Question(digest, seen.status.timestamp.ToJsonString())
+        named = details[-1].get("question") if message.metadata else None
+        id = named if isinstance(named, str) and len(named) <= ID_LIMIT else ""
+        question = Question(digest, seen.status.timestamp.ToJsonString(), id)
     return Snapshot(_checked_id(seen.id), context, state, text, details, question, values_of(parts))
 
 
@@ -153,6 +161,11 @@ def _check_sendable(value: Any, depth: int) -> None:
 
 def _value_of(part: Part) -> Any:
     if part.HasField("text"):
+        if part.media_type == "application/json":  # A gateway sends large or exact data like this.
+            with contextlib.suppress(msgspec.DecodeError, OverflowError, RecursionError, OverLimit):
+                value = _plain(msgspec.json.decode(part.text), DEPTH_LIMIT)
+                msgspec.msgpack.encode(value)  # It raises for an integer of more than 64 bits.
+                return value
         return part.text
     return MessageToDict(part.data if part.HasField("data") else part)
 
