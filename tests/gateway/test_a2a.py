@@ -431,3 +431,16 @@ def test_a_task_outlives_its_gateway_and_its_leader(partner, tmp_path):
         assert said(after.send("yes", taskId=task, messageId="first")) == "Pay 5000?"
         after.send("no", taskId=task)
         assert assembled([*events, *subscription]) == "start 5:True 5000:False "
+
+
+def test_an_answer_gets_through_a_rate_that_allows_one_request_at_a_time(partner, mint, connect):
+    task = partner(mint("frugal")).send("go", "pay")
+    http, answer = connect(mint("frugal", rate="1/s")), request_of("yes", taskId=task.id)
+    assert "Pay 5000?" in http.post("/a2a/rest/message:send", json=answer, headers=VERSION).text
+
+
+def test_a_refused_answer_is_told_to_wait_for_both_of_its_requests(partner, mint, connect):
+    token = mint(rate="2/h")
+    answer = request_of("yes", taskId=partner(token).send("go", "pay").id)
+    refused = connect(token).post("/a2a/rest/message:send", json=answer, headers=VERSION)
+    assert (refused.status_code, round(int(refused.headers["retry-after"]) / 1800)) == (429, 2)

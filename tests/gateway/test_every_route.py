@@ -5,16 +5,25 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from mesh.gateway.a2a.routes import a2a_routes
 from mesh.gateway.app import application
 from mesh.gateway.openapi import OPERATIONS
 from mesh.gateway.state import Gateway, Settings
 from tests.gateway.events import ASYNC, go, open_question, refusal, start, stream
+from tests.gateway.remote.test_tunnel import status_of
+from tests.gateway.serving import served
 from tests.processes.rig import until
 
 OF_NOBODY = {
     "task": "a" * 20, "question": "a" * 12, "blob": "a" * 64,
     "name": "go", "skill": "charge", "topic": "orders",
 }  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def gateway(mesh):
+    with served(mesh.path, "--a2a", "approve") as made:
+        yield made
 
 
 def request(http, operation, names):
@@ -36,7 +45,7 @@ def test_these_are_all_routes(tmp_path):
 
 
 @pytest.mark.parametrize("fault", ["missing", "forged", "expired", "revoked"])
-def test_no_route_works_without_a_valid_token(connect, mint, operator, fault):
+def test_no_route_works_without_a_valid_token(gateway, connect, mint, operator, fault):
     owner = connect(mint(f"owner-{fault}"))
     names = belongings(owner)
     expires = 2 if fault == "expired" else 600
@@ -44,12 +53,19 @@ def test_no_route_works_without_a_valid_token(connect, mint, operator, fault):
     connect(token).get("/v1/tasks")  # The gateway has a connection for it now.
     if fault == "revoked":
         operator.tokens.revoke(fault)
-    http = connect({"missing": "", "forged": token[:40] + token[:39:-1]}.get(fault, token))
+    token = {"missing": "", "forged": token[:40] + token[:39:-1]}.get(fault, token)
+    http = connect(token)
     until(lambda: http.get("/v1/tasks").status_code != 200, "the token to end")
     for operation in OPERATIONS:
         response = request(http, operation, names)
         assert refusal(response) == (401, "Unauthorized"), operation.path
         assert response.headers["www-authenticate"] == "Bearer"
+    card, *others = a2a_routes()
+    assert http.get(card.path).status_code == (401 if token else 200)
+    for route in others:
+        for method in route.methods:
+            assert http.request(method, route.path).status_code == 401, route.path
+    assert status_of(gateway, token) == 401
     assert [each["settled"] for each in owner.get("/v1/tasks").json()["tasks"]] == [None]
     assert http.get("/health").json() == {"status": "ok"}
 

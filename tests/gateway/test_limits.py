@@ -2,6 +2,7 @@
 
 import contextlib
 import gc
+import json
 import shutil
 import socket
 import ssl
@@ -35,7 +36,7 @@ class Running:
         self.token, self.stack, self.address = token, stack, listener.getsockname()
         self.tls = ssl.create_default_context(cafile=pem) if pem else False
         self.url = f"http{'s' if pem else ''}://127.0.0.1:{self.address[1]}"
-        self.gateway = Gateway(Settings(folder=folder))
+        self.gateway = Gateway(Settings(folder=folder, a2a_skills=("add",)))
         server = Server(self.gateway, ready.set, pem)
         self.requests = server.server_state.tasks
         thread = threading.Thread(target=server.run, args=([listener],))
@@ -268,3 +269,21 @@ def test_nothing_is_kept_of_requests_whose_tasks_go_on(run, connect):
         sock.close()
     until(lambda: not running.requests and kept() <= before, "the requests to be forgotten")
     assert len(http.get("/v1/tasks?state=waiting").json()["tasks"]) == 2
+
+
+def rpc(http, method, **params):
+    body = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
+    return http.post("/a2a", json=body, headers={"a2a-version": "1.0"})
+
+
+def test_reads_over_json_rpc_have_the_same_rate(run, connect):
+    running = run(TOKEN_READS_PER_S=0)
+    assert refusal(rpc(connect(running.token, running.url), "ListTasks")) == (429, "RateLimited")
+
+
+def test_an_a2a_message_counts_with_the_memory_of_its_values(run, connect):
+    running = run(TOKEN_BODIES_BYTES_LIMIT=50_000)
+    http, inputs = connect(running.token, running.url), {"a": [0] * 3000}
+    for part in ({"data": inputs}, {"text": json.dumps(inputs), "mediaType": "application/json"}):
+        message = {"messageId": "m", "role": "ROLE_USER", "parts": [part]}
+        assert refusal(rpc(http, "SendMessage", message=message)) == (429, "Busy")

@@ -15,7 +15,6 @@ from a2a.utils.errors import A2AError, InternalError, InvalidParamsError, Unsupp
 
 from mesh.gateway.a2a.tasks import Tasks
 from mesh.gateway.auth import Caller
-from mesh.gateway.json_bodies import decode
 from mesh.gateway.operations import client_with_headers
 from mesh.gateway.problems import as_refusal, problem_of
 from mesh.local.errors import UNREACHABLE, MeshError, Refused, Unauthorized
@@ -31,13 +30,14 @@ class Exchange:
     """One request of a caller.
 
     Attributes:
+        body: The request's decoded JSON, if it has any.
         may_have_acted: Whether the mesh has been asked to change something.
         delivered_to: The task that has received the request's message, or "".
         refusal: The failure to report as an HTTP error, unless a stream has already begun.
     """
 
-    def __init__(self, caller: Caller, body: bytes) -> None:
-        self._body = body
+    def __init__(self, caller: Caller) -> None:
+        self.body: object = None
         self.caller = caller
         self.tasks = Tasks(client_with_headers(caller), caller.gateway.settings.a2a_skills)
         self.may_have_acted = False
@@ -48,7 +48,7 @@ class Exchange:
         """Return a parameter of a GET or a JSON-RPC request as the caller wrote it, or None."""
         if self.caller.request.method != "POST":
             return self.caller.request.query_params.get(name)
-        match decode(self._body):
+        match self.body:
             case {"params": dict(parameters)}:
                 return parameters.get(name)
         return None

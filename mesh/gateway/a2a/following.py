@@ -68,7 +68,9 @@ class Follower:
             finally:
                 handle.give_up()
             if result is not None:
-                self._apply(self._reader.end(result if task.is_stream else [result]))
+                for events in self._reader.last_pages(result if task.is_stream else [result]):
+                    self._apply(events)
+                    await asyncio.sleep(0)
         elif task.is_stream and task.has_started and not task.has_ended:
             # A request for parts after the last one would wait, so this starts from the first.
             cursor = Cursor(task.id, None)

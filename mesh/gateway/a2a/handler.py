@@ -144,7 +144,7 @@ async def _delivered(exchange: Exchange, request: types.SendMessageRequest) -> F
     if request.configuration.HasField("task_push_notification_config"):
         raise errors.PushNotificationNotSupportedError(NO_PUSH)
     exchange.may_have_acted = True
-    exchange.delivered_to = await deliver(exchange.tasks, request)
+    exchange.delivered_to = await deliver(exchange.tasks, request, exchange.caller.decode)
     return await _found(exchange, exchange.delivered_to)
 
 

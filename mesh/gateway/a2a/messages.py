@@ -6,14 +6,17 @@ the task has asked the next question. So the answer's id is first bound to one q
 entry in the task's mailbox, and is then only ever applied to that question.
 """
 
-import contextlib
+import asyncio
 import re
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
 from a2a.types import Message, SendMessageRequest
 from a2a.utils.errors import InvalidParamsError, UnsupportedOperationError
 
-from mesh.gateway.a2a.parts import Content, content_of
+from mesh.gateway import limits
+from mesh.gateway.a2a.parts import Content, Decode, content_of
 from mesh.gateway.a2a.skills import CONTEXT_ID, MESSAGE_ID, Skill, allows
 from mesh.gateway.a2a.tasks import (
     CONTEXT_TAG,
@@ -24,28 +27,27 @@ from mesh.gateway.a2a.tasks import (
     Tasks,
     key_for,
 )
-from mesh.gateway.json_bodies import decode
 from mesh.limits import TAG_VALUE_LIMIT
-from mesh.local.errors import Forbidden, Refused
+from mesh.local.errors import Forbidden, RateLimited, Refused
 from mesh.local.grants import Grant
 
 BINDING = "mesh.a2a.answer"
 """The name of the mailbox entries that bind answers to questions. No handler receives them."""
 
 
-async def deliver(tasks: Tasks, request: SendMessageRequest) -> str:
+async def deliver(tasks: Tasks, request: SendMessageRequest, decode: Decode) -> str:
     """Deliver a message, and return the id of its task once the effect is committed."""
     message = request.message
     if max(len(message.message_id), len(message.context_id)) > TAG_VALUE_LIMIT:
         text = f"a messageId or a contextId can have at most {TAG_VALUE_LIMIT} characters"
         raise InvalidParamsError(text)
-    content = content_of(message)
+    content = await content_of(message, decode)
     if not message.task_id:
         return await _start(tasks, await _skill_for(tasks, request), message, content)
     task = await tasks.read(message.task_id)
     if message.context_id not in ("", task.context):
         raise InvalidParamsError(f"task {task.id} belongs to another context: omit the contextId")
-    await _answer(tasks, task, message, content)
+    await _answer(tasks, task, message, content, decode)
     return task.id
 
 
@@ -101,14 +103,16 @@ def _actor_key(grant: Grant, skill: Skill, context: str) -> str | int:
     return int(context)
 
 
-async def _answer(tasks: Tasks, task: Snapshot, message: Message, content: Content) -> None:
+async def _answer(
+    tasks: Tasks, task: Snapshot, message: Message, content: Content, decode: Decode
+) -> None:
     key, question = key_for(message.message_id), task.question
     if (
         question
         and dict(message.metadata.items()).get("question", question["id"]) != question["id"]
     ):
         question = None
-    value = _answer_in(content, question or {})
+    value = await _answer_in(content, question or {}, decode)
 
     async def bind(target: Any) -> bool:
         """Bind the message to a question or to none, unless it is already bound otherwise."""
@@ -124,15 +128,34 @@ async def _answer(tasks: Tasks, task: Snapshot, message: Message, content: Conte
         return True
 
     if question and await bind([question["id"], question["asked"]]):
-        await tasks.client.ask("answer", {"id": question["id"], "value": value, "key": key})
-    elif await bind(None):
+        answer = {"id": question["id"], "value": value, "key": key}
+        await _at_rate(partial(tasks.client.ask, "answer", answer))
+    elif await _at_rate(partial(bind, None)):
         raise UnsupportedOperationError(
             f"task {task.id} was not waiting for this message: read the task, and answer with a "
             "new messageId if it requires input"
         )
 
 
-def _answer_in(content: Content, question: dict[str, Any]) -> Any:
+async def _at_rate(write: Callable[[], Awaitable[Any]]) -> Any:
+    """Make an answer's second write, or else tell the caller to wait long enough for both.
+
+    A caller that waited only for one would spend it on the binding again, and never get further.
+    """
+    try:
+        return await write()
+    except RateLimited as refused:
+        if refused.outcome_unknown or (wait_s := refused.retry_after) is None:
+            raise
+    if wait_s > limits.PATIENCE_S:
+        both_s = 2 * wait_s
+        text = f"an answer counts twice towards the token's rate: try again in {both_s:.0f} s"
+        raise RateLimited(text, retry_after=both_s)
+    await asyncio.sleep(wait_s)
+    return await write()
+
+
+async def _answer_in(content: Content, question: dict[str, Any], decode: Decode) -> Any:
     values = [*content.data, *content.files, *([content.text] if content.texts else [])]
     if len(values) != 1:
         raise InvalidParamsError("an answer is either text, or one data part, or one file")
@@ -140,6 +163,9 @@ def _answer_in(content: Content, question: dict[str, Any]) -> Any:
         word = content.text.strip().lower()
         if allows(question["schema"], "boolean") and word in ("yes", "no"):
             return word == "yes"
-        with contextlib.suppress(Refused):
-            return decode(content.text.encode())
+        try:
+            return await decode(content.text.encode())
+        except Refused as refused:
+            if refused.retry_after is not None:
+                raise
     return values[0]

@@ -1,6 +1,7 @@
 """Converts between the parts of A2A messages and the plain values of the mesh."""
 
 import contextlib
+from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 
 import msgspec
@@ -8,7 +9,6 @@ from a2a.types import Message, Part
 from a2a.utils.errors import InvalidParamsError
 from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 
-from mesh.gateway.json_bodies import decode
 from mesh.local.errors import Refused
 from mesh.local.json_values import json_bytes
 
@@ -20,6 +20,9 @@ DATA_DEPTH_LIMIT = 24
 DATA_BYTES_LIMIT = 256 * 1024
 """The largest value that is sent as a data part. Converting more would hold up other callers."""
 _FILE_KEYS = {"raw", "url", "mediaType", "filename"}
+
+Decode = Callable[[bytes], Awaitable[Any]]
+"""Decodes JSON within a caller's limits."""
 
 
 class Content(NamedTuple):
@@ -35,7 +38,7 @@ class Content(NamedTuple):
         return "\n".join(self.texts)
 
 
-def content_of(message: Message) -> Content:
+async def content_of(message: Message, decode: Decode) -> Content:
     """Sort the parts of a message. A text part with the media type of JSON counts as data.
 
     Raises:
@@ -48,7 +51,7 @@ def content_of(message: Message) -> Content:
         try:
             match part.WhichOneof("content"):
                 case "text" if part.media_type == JSON:
-                    content.data.append(decode(part.text.encode()))
+                    content.data.append(await decode(part.text.encode()))
                 case "text":
                     content.texts.append(part.text)
                 case "data":
@@ -59,6 +62,8 @@ def content_of(message: Message) -> Content:
                 case _:
                     raise ValueError("it needs one of text, data, raw and url")
         except (ValueError, Refused) as error:
+            if isinstance(error, Refused) and error.retry_after is not None:
+                raise
             raise InvalidParamsError(f"part {number} is not valid: {error}") from None
     return content
 

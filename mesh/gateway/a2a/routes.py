@@ -31,7 +31,6 @@ from mesh.gateway.a2a.card import REST_PATH, RPC_PATH, callers_card, public_card
 from mesh.gateway.a2a.exchange import Exchange
 from mesh.gateway.a2a.handler import MeshHandler
 from mesh.gateway.auth import Authenticated, Caller
-from mesh.gateway.json_bodies import decode
 from mesh.gateway.problems import JSON, PRIVATE
 from mesh.local.errors import Refused
 
@@ -82,14 +81,17 @@ def _card_response(request: Request, card: AgentCard) -> Response:
 
 
 async def _serve(endpoint: Endpoint, caller: Caller) -> Response:
+    if caller.request.method == "POST":  # JSON-RPC reads in this way too.
+        caller.gateway.reads.charge(caller.token)
     request, body = caller.request, await caller.body()
-    exchange = Exchange(caller, body)
+    exchange = Exchange(caller)
 
     async def receive() -> Message:
         return {"type": "http.request", "body": body}
 
     checked = Request({**request.scope, "auth": exchange}, receive)
-    response = _refuse_body(request, body) or await _while_wanted(exchange, endpoint(checked))
+    refusal = await _refuse_body(exchange, body)
+    response = refusal or await _while_wanted(exchange, endpoint(checked))
     if exchange.refusal is not None:
         raise exchange.refusal
     response.headers.update(PRIVATE)
@@ -100,10 +102,11 @@ async def _serve(endpoint: Endpoint, caller: Caller) -> Response:
     return response
 
 
-def _refuse_body(request: Request, body: bytes) -> Response | None:
+async def _refuse_body(exchange: Exchange, body: bytes) -> Response | None:
     """Return the error for a body that is not JSON, and raise `Refused` for one beyond a limit."""
     if not body:
         return None
+    request = exchange.caller.request
     is_rest = request.scope["path"].startswith(REST_PATH)
     media_type = request.headers.get("content-type", JSON).partition(";")[0].strip().lower()
     if media_type not in (JSON, A2A_JSON_MEDIA_TYPE):
@@ -112,14 +115,14 @@ def _refuse_body(request: Request, body: bytes) -> Response | None:
             return _rest_error(error, HTTPStatus.UNSUPPORTED_MEDIA_TYPE)
         return JSONResponse(build_error_response(None, error))
     try:
-        value = decode(body)
+        exchange.body = await exchange.caller.decode(body)
     except Refused as refused:
         if refused.kind != "Malformed":
             raise
         if is_rest:
             return _rest_error(InvalidRequestError(refused.message), HTTPStatus.BAD_REQUEST)
         return JSONResponse(build_error_response(None, JSONParseError(message=refused.message)))
-    _check_shape(value)
+    _check_shape(exchange.body)
     return None
 
 
