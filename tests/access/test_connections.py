@@ -151,14 +151,17 @@ def test_answers_do_not_pile_up_on_their_way_through_the_guard(mesh, alice, talk
     monkeypatch.setattr(requests, "OUTGOING_LIMIT", 50_000)
     run = alice.submit("listen")
     waits = [Ask(number + 1, "outcome", encode_value(run.id)) for number in range(20)]
-    talk(*waits)
+    heard, held, reserve = talk(*waits), [], requests.Request._hold_answer  # noqa: SLF001
+
+    def measured(request, size):
+        reserve(request, size)
+        held.append(request.caller.link.unsent)
+
+    monkeypatch.setattr(requests.Request, "_hold_answer", measured)
     alice.send(run.id, "go", [alice.blobs.put(b"x"), "x" * 10_000])
-    mesh.run(1)
-    assert talk.link.is_broken
-    heard = talk()
-    for wait in waits:
-        talk.link.write(pack(wait))
-        mesh.run(0.1)
+    mesh.run(3)
+    assert 10_000 < max(held) <= 50_000
+    assert not talk.link.is_broken
     assert kinds(heard) == ["Answer"] * 20
 
 

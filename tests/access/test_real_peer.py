@@ -88,6 +88,15 @@ def test_large_values_reach_a_client_that_reads_late(folder, tokens):
         assert kind(alice.call, "echo") == kind(alice.tasks) == "Unauthorized"
 
 
+def test_many_readers_of_large_results_share_one_connection(folder, tokens):
+    async def main(token):
+        async with AsyncClient(folder, token=token) as carol, asyncio.timeout(PATIENCE_S):
+            run = await carol.submit("echo", value="x" * 6_000_000)
+            return await asyncio.gather(*[carol.handle(run.id).result() for _ in range(24)])
+
+    assert list(map(len, asyncio.run(main(tokens.create("carol").token)))) == [6_000_000] * 24
+
+
 def test_a_revocation_ends_the_waits_of_an_asynchronous_client(folder, tokens):
     async def main(token):
         async with AsyncClient(folder, token=token) as bob:

@@ -29,6 +29,14 @@ ACTIVE_LIMIT, ALL_ACTIVE_LIMIT = 32, 512
 """The requests that are worked on at once, for one connection and for all that have tokens."""
 LONG_POLLS = frozenset({"outcome", "parts", "blob.fetch", "board.changes"})
 """The verbs that mostly wait, and so do not count as being worked on."""
+LARGE_READS = frozenset(
+    {"outcome", "parts", "task", "why", "steps", "tasks", "questions", "actors.show", "blob.read"}
+)
+"""The verbs whose answer is dropped if its connection has no room, and is asked for again later.
+
+Closing the connection would not help: its client would repeat all requests at once, for ever.
+"""
+ROOM_CHECK_S = 0.02
 KNOWN_TASKS_LIMIT = 65_536
 """For how many tasks a peer remembers that a token may see them."""
 BUSY_RETRY_NS = 200 * MILLISECOND_NS
@@ -137,6 +145,7 @@ class Caller:
     """A connection whose token was accepted.
 
     Attributes:
+        room_queue: Orders the reads that wait until the client has caught up.
         replies: Who takes the reply to each request that was passed to the services.
     """
 
@@ -147,6 +156,7 @@ class Caller:
         self.grant = use.grant
         self.link = link
         self.slots = Slots(ACTIVE_LIMIT, access.waits)
+        self.room_queue = Slots(1, access.waits)
         self.replies: dict[int, Callable[[Any], None]] = {}
         self._numbers = itertools.count(1)
 
@@ -156,6 +166,12 @@ class Caller:
         self.replies[number] = take
         self.services.receive(self.link, msgspec.structs.replace(message, request=number))
         return number
+
+
+class _NoRoom(NamedTuple):
+    """Stands for an answer of this size that was dropped."""
+
+    size: int
 
 
 class Request:
@@ -193,14 +209,36 @@ class Request:
         self.caller.link.withheld -= self._answer_bytes
         self._answer_bytes = 0
 
-    def _hold_answer(self, answer: Answer) -> None:
+    def _hold_answer(self, size: int) -> None:
         """Count an answer as unsent, because thousands of waits may end at the same moment."""
         link = self.caller.link
         self.release_answer()
-        self._answer_bytes = len(answer.value)
+        self._answer_bytes = size
         link.withheld += self._answer_bytes
         if link.unsent > OUTGOING_LIMIT and not link.closed:
             link.close()
+
+    def _has_room(self, size: int) -> bool:
+        """Return whether a read's answer leaves half of the buffer to other replies."""
+        others = self.caller.link.unsent - self._answer_bytes
+        return not others or others + size <= OUTGOING_LIMIT // 2
+
+    def _kept(self, message: Numbered, answer: Answer) -> Answer | _NoRoom:
+        size = len(answer.value)
+        can_wait = isinstance(message, Ask) and message.verb in LARGE_READS
+        if can_wait and not (self.outlives_caller or self._has_room(size)):
+            return _NoRoom(size)
+        self._hold_answer(size)
+        return answer
+
+    async def _reserve_room(self, size: int) -> None:
+        self.release_answer()
+        async with self.caller.room_queue:
+            while not (self._is_withdrawn or self.caller.link.closed):
+                if self._has_room(size):
+                    self._hold_answer(size)
+                    return
+                await self.access.waits.sleep(ROOM_CHECK_S)
 
     async def pass_on(self, **changes: Any) -> Any:
         """Ask the services this request with some arguments replaced, and return the answer."""
@@ -213,7 +251,10 @@ class Request:
     async def ask_raw(self, verb: str, arguments: Any) -> msgspec.Raw:
         """Ask the services, and return the encoded answer."""
         ask = Ask(request=0, verb=verb, arguments=encode_value(arguments))
-        answer: Answer = await (self._reply_to(ask) if verb in LONG_POLLS else self.send(ask))
+        exchange = self._reply_to if verb in LONG_POLLS else self.send
+        answer: Answer | _NoRoom
+        while isinstance(answer := await exchange(ask), _NoRoom):
+            await self._reserve_room(answer.size)
         return answer.value
 
     async def send(self, message: Numbered) -> Any:
@@ -229,9 +270,7 @@ class Request:
         arrived, replies = self.access.waits.event(), list[Any]()
 
         def take(reply: LocalMessage) -> None:
-            if isinstance(reply, Answer):
-                self._hold_answer(reply)
-            replies.append(reply)
+            replies.append(self._kept(message, reply) if isinstance(reply, Answer) else reply)
             arrived.set()
 
         self._forwarded = caller.forward(message, take)
