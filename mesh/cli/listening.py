@@ -6,13 +6,14 @@ import signal
 import socket
 
 from mesh.cli.output import USAGE, fail, print_json, say
-from mesh.local.grants import TOKEN_PREFIX
 
 TOKEN_LEAST = 16
 
 
 def token_in(variable: str) -> str:
     """The token in an environment variable, or ""; with a weak one the verb ends."""
+    from mesh.local.grants import TOKEN_PREFIX
+
     given = os.environ.get(variable, "")
     if given and not re.fullmatch(rf"[!-~]{{{TOKEN_LEAST},}}", given):
         fail(f"{variable} needs {TOKEN_LEAST} or more ASCII characters, and no blanks", USAGE)

@@ -19,7 +19,7 @@ PAGE = (ROOT / "docs" / "reference" / "cli.md").read_text()
 EVERYWHERE = {"--json", "--dir", "--url", "--help"}
 """What the page says once, for all verbs."""
 _CODE = re.compile(r"`([^`]+)`")
-_OPTION = re.compile(r"(?<![\w-])--[a-z][a-z-]*")
+_OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]*")
 
 
 def verbs(group: TyperGroup, before: str = "") -> Iterator[tuple[str, TyperCommand]]:

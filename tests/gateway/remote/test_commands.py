@@ -56,13 +56,14 @@ def test_runs_are_listed_and_steered(run):
         rows = map(json.loads, run(f"{listing} --json").splitlines())
         assert {row["task"] for row in rows} == {held, unwanted, asking}
     run(f"send {held} go now")
-    assert run(f"task {held} --wait") == "now"
+    note, result = run(f"task {held} --wait").splitlines()
+    assert (note.startswith("submitted by caller-"), result) == (True, "now")
     assert "go" in run(f"steps {held}")
     assert "hold@1, done" in run(f"why {held}")
     assert run("cancel --key k") == "cancelled"
     until(lambda: run("questions --json"), "the question")
     run(f"answer {json.loads(run('questions --json'))['id']} yes")
-    assert run(f"task {asking} --wait") == "yes"
+    assert run(f"task {asking} --wait").splitlines() == [note, "yes"]
     failed = run("submit decline")
     run(f"task {failed} --wait", 1)
     assert json.loads(run(f"redrive {failed} --json"))["redriven"] == [failed]
