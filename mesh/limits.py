@@ -47,6 +47,8 @@ DURATION_LIMIT_MS = 2**40
 """Milliseconds in any duration that is asked for: 34 years."""
 DEFERRED_STEPS, DEFERRED_BYTES = 16, 64 * 1024
 """The memory steps that a turn of an actor can send together with its result."""
+ACTOR_KEY_BYTES = 256
+"""The longest key of an actor, in UTF-8."""
 TAGS_LIMIT, TAG_NAME_LIMIT, TAG_VALUE_LIMIT = 16, 64, 256
 """The most tags that one task can have, and the most characters in a tag's name and value."""
 Tags = tuple[tuple[str, str], ...]

@@ -40,6 +40,13 @@ def json_bytes(value: Any) -> bytes:
     return text
 
 
+def escape_line_separators(text: bytes) -> bytes:
+    """Returns JSON text with escapes for Unicode's line separators."""
+    for character in "\x85\u2028\u2029":  # Some clients take these for the end of a line.
+        text = text.replace(character.encode(), b"\\u%04x" % ord(character))
+    return text
+
+
 def _word(number: float) -> str:
     if math.isnan(number):
         return "NaN"

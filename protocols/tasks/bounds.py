@@ -17,7 +17,6 @@ SCHEDULE_QUEUE_LIMIT = 100
 """Runs of one schedule that wait for the previous run to end."""
 SCHEDULE_REQUESTS_LIMIT = 128
 """Requests to one schedule that are remembered, so that a repeated one changes nothing."""
-ACTOR_KEY_BYTES = 256
 CALLS, SECONDS = 2, 3
 """The indexes of these units in `Amounts`."""
 

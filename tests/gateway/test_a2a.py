@@ -16,10 +16,11 @@ from a2a.utils import errors
 from google.protobuf.json_format import MessageToDict, ParseDict
 
 from mesh import AsyncClient, Client
-from mesh.gateway.a2a import listing, parts
+from mesh.gateway.a2a import artifacts, following, listing, parts
 from mesh.gateway.a2a.routes import NESTING_LIMIT, VALUES_LIMIT, a2a_routes
 from mesh.gateway.a2a.tasks import Tasks
 from mesh.gateway.limits import TOKEN_STREAMS_LIMIT
+from mesh.local.errors import ConnectionLost, Refused
 from tests.gateway.serving import served
 from tests.processes.rig import PATIENCE_S, local_mesh, until
 
@@ -444,3 +445,61 @@ def test_a_refused_answer_is_told_to_wait_for_both_of_its_requests(partner, mint
     answer = request_of("yes", taskId=partner(token).send("go", "pay").id)
     refused = connect(token).post("/a2a/rest/message:send", json=answer, headers=VERSION)
     assert (refused.status_code, round(int(refused.headers["retry-after"]) / 1800)) == (429, 2)
+
+
+def test_each_context_has_its_own_memory_whatever_its_name(partner, mint):
+    carol = partner(mint("carol"))
+    for expected in ("x", "x x"):
+        for context in ("c", "carol/c", "carol", "x" * 256, "x" * 255, "é" * 200):
+            assert text_of(carol.send("x", contextId=context)) == expected
+    with pytest.raises(errors.InvalidParamsError, match="needs a contextId"):
+        partner(mint(actors=["chats:*"])).send("x", contextId="é" * 200)
+
+
+def test_an_event_has_no_character_that_ends_a_line(http):
+    body = request_of(text := "a\x85\u2028\u2029b")
+    call = {"jsonrpc": "2.0", "id": 1, "method": "SendStreamingMessage", "params": body}
+    for path, sent in (("/a2a", call), ("/a2a/rest/message:stream", body)):
+        stream = http.post(path, json=sent, headers=VERSION).text
+        assert stream.isascii()
+        assert json.dumps(text) in stream
+
+
+def test_a_long_artifact_is_written_in_turns(monkeypatch):
+    monkeypatch.setattr(artifacts, "TURN_S", 0)
+
+    async def write():
+        unsent, turns = artifacts.Artifacts(), 0
+        adding = asyncio.create_task(unsent.add(range(50)))
+        while not adding.done():
+            turns += await asyncio.sleep(0, 1)
+        assert turns >= 50
+        assert len(adding.result().parts) == 1
+        return unsent.fill_in(json.dumps(MessageToDict(adding.result())).encode())
+
+    assert [it["data"] for it in json.loads(asyncio.run(write()))["parts"]] == list(range(50))
+
+
+def test_a_task_is_followed_through_an_outage_up_to_a_limit(partner, mint, mesh, monkeypatch):
+    monkeypatch.setattr(following, "LAST_POLL_S", 0.01)
+    alice = partner(token := mint())
+
+    async def follow(task):
+        faults = [Refused("Unavailable", "no leader"), ConnectionLost("no peer")]
+
+        class Failing(Tasks):
+            async def read(self, *arguments):
+                if faults:
+                    raise faults.pop()
+                return await super().read(*arguments)
+
+        async with AsyncClient(mesh.path, token=token) as client:
+            asking = await Tasks(client, ["pay"]).read(task)
+            follower = following.Follower(Failing(client, ["pay"]), asking)
+            await client.cancel(task)
+            return [each async for each in follower.updates(until_question=False)][-1].status.state
+
+    assert alice.run(follow(alice.send("go", "pay").id)) == TaskState.TASK_STATE_CANCELED
+    monkeypatch.setattr(following, "OUTAGE_LIMIT_S", -1)
+    with pytest.raises(ConnectionLost):
+        alice.run(follow(alice.send("go", "pay").id))

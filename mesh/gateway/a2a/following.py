@@ -9,14 +9,15 @@ texts. A2A cannot take back single parts, so after a rewind the whole artifact i
 
 import asyncio
 import time
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Any
 
 import msgspec
-from a2a.types import Task, TaskArtifactUpdateEvent, TaskStatusUpdateEvent
+from a2a.types import Artifact, Task, TaskArtifactUpdateEvent, TaskStatusUpdateEvent
 
 from mesh.gateway.a2a.tasks import Snapshot, Tasks
-from mesh.local.errors import Refused
+from mesh.gateway.problems import WORTH_A_RETRY, as_refusal, problem_of
+from mesh.local.errors import MeshError
 from mesh.local.resumed_streams import ResumingReader, Rewind, StreamEvent
 from mesh.local.streams import PARTS, Cursor
 
@@ -51,7 +52,12 @@ class Follower:
     async def current(self, history_length: int | None) -> Task:
         """Return the task of the latest snapshot, with its artifact and its history."""
         await self.catch_up()
-        return self.task.task(self.values, await self._tasks.history(self.task, history_length))
+        history = await self._tasks.history(self.task, history_length)
+        return self.task.task(await self.artifacts(), history)
+
+    async def artifacts(self) -> list[Artifact]:
+        """Return the artifact with the values so far, if there are any."""
+        return [await self._tasks.artifacts.add(self.values)] if self.values else []
 
     async def wait(self) -> None:
         """Wait until the task ends or requires input."""
@@ -104,12 +110,12 @@ class Follower:
                 if reading is not None and reading in done:
                     self._apply(self._reader.take(reading.result()))
                     reading = None
-                    if chunk := self._chunk():
+                    if chunk := await self._chunk():
                         yield chunk
                 if ending not in done and time.monotonic() < due:
                     continue
                 before, begun = self.task.status(), time.monotonic()
-                await self._poll()
+                await _through_outage(self._poll)
                 status = self.task.status()
                 pause = min(2 * pause, LAST_POLL_S) if status == before else FIRST_POLL_S
                 now = time.monotonic()
@@ -121,8 +127,8 @@ class Follower:
                         waits.remove(reading)
                         reading.cancel()
                         reading = None
-                    await self.catch_up()
-                    if chunk := self._chunk():
+                    await _through_outage(self.catch_up)
+                    if chunk := await self._chunk():
                         yield chunk
                 yield TaskStatusUpdateEvent(
                     task_id=self.task.id, context_id=self.task.context, status=status
@@ -134,21 +140,12 @@ class Follower:
             handle.give_up()
 
     async def _poll(self) -> None:
-        until = time.monotonic() + OUTAGE_LIMIT_S
-        while True:
-            try:
-                self.task = await self._tasks.read(self.task.id, self.task)
-            except Refused as refused:
-                if refused.retry_after is None or time.monotonic() > until:
-                    raise
-                await asyncio.sleep(LAST_POLL_S)
-            else:
-                return
+        self.task = await self._tasks.read(self.task.id, self.task)
 
     async def _next_page(self) -> Any:
         try:
             return await self._tasks.client.ask(PARTS, self._reader.wanted)
-        except Refused:
+        except (MeshError, TimeoutError):
             await asyncio.sleep(LAST_POLL_S)  # The polls decide whether to give up.
             return None
 
@@ -160,7 +157,7 @@ class Follower:
             else:
                 self.values.append(event.value)
 
-    def _chunk(self) -> TaskArtifactUpdateEvent | None:
+    async def _chunk(self) -> TaskArtifactUpdateEvent | None:
         """Return the event that brings the caller's artifact up to date, if it needs one."""
         is_last = self.task.row["state"] == "done" and bool(self.values)
         if not (is_last or self._is_rewound or len(self.values) > self._reported):
@@ -170,10 +167,22 @@ class Follower:
         return TaskArtifactUpdateEvent(
             task_id=self.task.id,
             context_id=self.task.context,
-            artifact=self.task.artifact(self.values[first:]),
+            artifact=await self._tasks.artifacts.add(self.values[first:]),
             append=first > 0,
             last_chunk=is_last,
         )
+
+
+async def _through_outage(read: Callable[[], Awaitable[None]]) -> None:
+    until = time.monotonic() + OUTAGE_LIMIT_S
+    while True:
+        try:
+            return await read()
+        except (MeshError, TimeoutError) as error:
+            status = problem_of(as_refusal(error, may_have_acted=False))["status"]
+            if status not in WORTH_A_RETRY or time.monotonic() > until:
+                raise
+        await asyncio.sleep(LAST_POLL_S)
 
 
 async def _first_of(futures: set[asyncio.Future[Any]], seconds: float) -> set[asyncio.Future[Any]]:

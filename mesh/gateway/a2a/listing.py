@@ -56,8 +56,8 @@ async def list_tasks(tasks: Tasks, request: ListTasksRequest) -> ListTasksRespon
         if request.include_artifacts and task.has_ended:
             await follower.catch_up()
         history = await tasks.history(follower.task, request.history_length)
-        response.tasks.append(task.task(follower.values, history))
-        if (room := room - response.tasks[-1].ByteSize()) < 0:
+        response.tasks.append(task.task(await follower.artifacts(), history))
+        if (room := room - response.tasks[-1].ByteSize()) < tasks.artifacts.size:
             break
     if len(response.tasks) < len(rest):
         # Newer tasks must not shift the window, or the next one would repeat some of its tasks.

@@ -27,7 +27,7 @@ from mesh.gateway.a2a.tasks import (
     Tasks,
     key_for,
 )
-from mesh.limits import TAG_VALUE_LIMIT
+from mesh.limits import ACTOR_KEY_BYTES, TAG_VALUE_LIMIT
 from mesh.local.errors import Forbidden, RateLimited, Refused
 from mesh.local.grants import Grant
 
@@ -96,11 +96,21 @@ async def _start(tasks: Tasks, skill: Skill, message: Message, content: Content)
 def _actor_key(grant: Grant, skill: Skill, context: str) -> str | int:
     """Return the context, placed under the caller's principal unless the token names that key."""
     if allows(skill.inputs.get(skill.key_input), "string"):
-        is_named = grant.may_address(skill.actor_type, context)
-        return context if is_named else f"{grant.principal}/{context}"
+        own = f"{grant.principal}/"
+        # The keys under the principal are reached in only one way, so no two contexts share one.
+        if context.startswith(own) or not grant.may_address(skill.actor_type, context):
+            return own + (context if _is_key(own + context) else key_for(context))
+        if not _is_key(context):
+            text = f"{skill.name} needs a contextId of at most {ACTOR_KEY_BYTES} bytes without NUL"
+            raise InvalidParamsError(text)
+        return context
     if not re.fullmatch(r"-?[0-9]{1,18}", context):
         raise InvalidParamsError(f"{skill.name} needs a whole number as the contextId")
     return int(context)
+
+
+def _is_key(text: str) -> bool:
+    return len(text.encode()) <= ACTOR_KEY_BYTES and "\0" not in text
 
 
 async def _answer(

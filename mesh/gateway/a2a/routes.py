@@ -21,18 +21,21 @@ from a2a.utils.errors import (
     InvalidRequestError,
 )
 from google.protobuf.json_format import MessageToDict
+from sse_starlette import EventSourceResponse
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
-from starlette.types import ASGIApp, Message
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from mesh.gateway import limits
+from mesh.gateway.a2a.artifacts import Artifacts
 from mesh.gateway.a2a.card import REST_PATH, RPC_PATH, callers_card, public_card
 from mesh.gateway.a2a.exchange import Exchange
 from mesh.gateway.a2a.handler import MeshHandler
 from mesh.gateway.auth import Authenticated, Caller
 from mesh.gateway.problems import JSON, PRIVATE
 from mesh.local.errors import Refused
+from mesh.local.json_values import escape_line_separators
 
 VALUES_LIMIT = 10_000
 """JSON values in one request. It is below the gateway's limit, because protobuf parses slowly."""
@@ -80,7 +83,7 @@ def _card_response(request: Request, card: AgentCard) -> Response:
     return JSONResponse(MessageToDict(card), headers=headers)
 
 
-async def _serve(endpoint: Endpoint, caller: Caller) -> Response:
+async def _serve(endpoint: Endpoint, caller: Caller) -> ASGIApp:
     if caller.request.method == "POST":  # JSON-RPC reads in this way too.
         caller.gateway.reads.charge(caller.token)
     request, body = caller.request, await caller.body()
@@ -99,7 +102,25 @@ async def _serve(endpoint: Endpoint, caller: Caller) -> Response:
     named = request.headers.get("accept", "") + request.headers.get("content-type", "")
     if response.media_type == A2A_JSON_MEDIA_TYPE and A2A_JSON_MEDIA_TYPE not in named:
         response.headers["content-type"] = JSON
-    return response
+    return _completed(response, exchange.tasks.artifacts)
+
+
+def _completed(response: Response, artifacts: Artifacts) -> ASGIApp:
+    """Return the SDK's response with its artifacts filled in, and each event on one line."""
+    if not isinstance(response, EventSourceResponse):
+        response.body = artifacts.fill_in(bytes(response.body))
+        response.headers["content-length"] = str(len(response.body))
+        return response
+
+    async def stream(scope: Scope, receive: Receive, send: Send) -> None:
+        async def send_event(message: Message) -> None:
+            if event := message.get("body"):
+                message["body"] = escape_line_separators(artifacts.fill_in(event))
+            await send(message)
+
+        await response(scope, receive, send_event)
+
+    return stream
 
 
 async def _refuse_body(exchange: Exchange, body: bytes) -> Response | None:

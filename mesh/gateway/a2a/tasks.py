@@ -8,13 +8,14 @@ from collections.abc import Sequence
 from typing import Any
 
 import msgspec
-from a2a.types import Artifact, Message, Part, Role, Task, TaskState, TaskStatus
+from a2a.types import Artifact, Message, Role, Task, TaskState, TaskStatus
 from a2a.utils.errors import TaskNotFoundError
 
 from mesh.client.async_calls import TASK_ID_LIMIT
 from mesh.client.async_moves import UNSETTLED
 from mesh.client.pool import PooledClient
-from mesh.gateway.a2a.parts import as_metadata, message_in, part_of
+from mesh.gateway.a2a.artifacts import Artifacts
+from mesh.gateway.a2a.parts import as_metadata, part_of
 from mesh.gateway.a2a.questions import open_question
 from mesh.gateway.a2a.skills import CONTEXT_ID, MESSAGE_ID
 from mesh.gateway.shapes import task_error
@@ -23,7 +24,6 @@ from mesh.local.errors import Refused
 MARK = {"a2a": "1"}
 """The tag of every task that an A2A message has started."""
 CONTEXT_TAG, MESSAGE_TAG, STREAM_TAG = "a2a.context", "a2a.message", "a2a.stream"
-ARTIFACT = "result"
 HISTORY_LIMIT = 20
 """How many of the latest questions, with their answers, a task's history has."""
 ENDS = {
@@ -101,21 +101,13 @@ class Snapshot:
             message_id=id, context_id=self.context, task_id=self.id, role=role, parts=parts
         )
 
-    def artifact(self, values: Sequence[Any]) -> Artifact:
-        """Return its artifact. A2A requires a part, so no values give an empty text."""
-        parts: list[Part] = []
-        for value in values or [""]:
-            message = message_in(value)
-            parts += [part_of(value)] if message is None else message.parts
-        return Artifact(artifact_id=ARTIFACT, name=ARTIFACT, parts=parts)
-
-    def task(self, values: Sequence[Any] = (), history: Sequence[Message] = ()) -> Task:
-        """Return it as an A2A task, with the values that it has produced."""
+    def task(self, artifacts: Sequence[Artifact], history: Sequence[Message]) -> Task:
+        """Return it as an A2A task."""
         return Task(
             id=self.id,
             context_id=self.context,
             status=self.status(),
-            artifacts=[self.artifact(values)] if values else [],
+            artifacts=artifacts,
             history=history,
         )
 
@@ -128,6 +120,7 @@ class Tasks:
         self.client = client
         self.grant = client.grant
         self.skills = skills
+        self.artifacts = Artifacts()
 
     def includes(self, row: dict[str, Any]) -> bool:
         """Return whether a task is one of them. Other tasks inherit its tags, but not its key."""

@@ -21,7 +21,7 @@ from mesh.gateway.problems import PRIVATE, WORTH_A_RETRY, as_refusal, problem_of
 from mesh.gateway.routes.tasks import TASK, follow, look_up
 from mesh.gateway.shapes import task_error
 from mesh.local.errors import MeshError, Refused, TaskFailed
-from mesh.local.json_values import json_bytes
+from mesh.local.json_values import escape_line_separators, json_bytes
 from mesh.local.resumed_streams import Rewind, parse_start
 
 EVENT_STREAM = "text/event-stream"
@@ -40,9 +40,7 @@ class StreamQuery(Fields):
 
 
 def _event(name: str, data: Any, position: str = "") -> bytes:
-    text = json_bytes(data)
-    for character in "\x85\u2028\u2029":  # Some clients take these for the end of a line.
-        text = text.replace(character.encode(), b"\\u%04x" % ord(character))
+    text = escape_line_separators(json_bytes(data))
     head = f"id: {position}\n" if position else ""
     return f"{head}event: {name}\ndata: ".encode() + text + b"\n\n"
 

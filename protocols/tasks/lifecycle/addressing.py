@@ -6,8 +6,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from mesh.limits import ACTOR_KEY_BYTES
 from protocols.errors import Refused
-from protocols.tasks.bounds import ACTOR_KEY_BYTES, UNBOUND, ActorTerms, Address, Turn
+from protocols.tasks.bounds import UNBOUND, ActorTerms, Address, Turn
 from protocols.tasks.ids import HINT_LENGTH, HINTS_REMEMBERED, Ids, keyed_id, with_hint
 from protocols.tasks.options import Envelope, TaskSpec
 from protocols.tasks.state.task import Task
