@@ -20,6 +20,8 @@ from mesh.agent.agent import Agent
 ROOT = "//"
 """Stands between the folder that a package is imported from, and its file."""
 PACKAGE = "__init__.py"
+CARDS_FOLDER = "MESH_CARDS_FOLDER"
+"""The variable by which a peer tells agent files where the cards of A2A agents are saved."""
 _TESTS = ("test_*.py", "*_test.py", "conftest.py")
 
 

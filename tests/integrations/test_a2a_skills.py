@@ -9,6 +9,7 @@ import pytest
 from starlette.responses import JSONResponse, Response
 
 from mesh import Agent, MeshError, Restart, TaskFailed
+from mesh.gateway.problems import json_response, response_for
 from mesh.integrations.a2a import card, endpoint, exchanges, skills, values, workflow
 from mesh.testing import LocalMesh
 from tests.integrations.a2a_server import TRANSPORTS, serving, silence
@@ -20,6 +21,7 @@ LOST = Response(status_code=502)
 
 @pytest.fixture
 def server(monkeypatch):
+    monkeypatch.delenv(card.CARDS_FOLDER, raising=False)
     monkeypatch.setattr(exchanges, "QUIET_S", 0.05)
     monkeypatch.setattr(exchanges, "PAGES_LIMIT", 2)
     with serving() as server:
@@ -317,3 +319,59 @@ def test_json_text_is_read_as_data(server, start):
     parts = [{"text": text, "mediaType": "application/json"} for text in texts]
     server.before["SendMessage"] = [reply(*parts)]
     assert start().client.call("far_reply", text="hi") == [{"cents": 2**53 + 1}, *texts[1:]]
+
+
+def test_the_last_usable_card_or_a_given_one_stands_in(server, monkeypatch, tmp_path):
+    def count(*responses, **how):
+        server.before["card"] = list(responses)
+        return len(Agent("far").add_a2a(server.url, skills="e*", **how))
+
+    monkeypatch.setenv(card.CARDS_FOLDER, str(tmp_path))
+    copy = httpx.get(f"{server.url}/.well-known/agent-card.json").json()
+    assert count() == 2
+    server.card.skills.add(id="extra")
+    assert count() == 3
+    monkeypatch.setattr(card, "REFRESH_S", 0.2)
+    for fault in (Response(status_code=401), JSONResponse(copy | {"skills": []}), silence):
+        assert count(fault, card=copy, start_timeout=3600) == 3
+    (saved,) = tmp_path.iterdir()
+    saved.write_text("{")
+    assert count(LOST, card=copy) == 2
+    with pytest.raises(MeshError, match="HTTP 502"):
+        count(LOST)
+    with pytest.raises(MeshError, match="card= must be"):
+        count(card=saved)
+
+
+@both
+def test_a_503_is_retried_only_if_it_says_that_nothing_happened(server, start, transport):
+    mesh = start(transport)
+    server.before["SendMessage"] = [response_for(TimeoutError())] * workflow.SEND_RETRIES
+    handle = mesh.client.submit("far_echo", text="tea")
+    mesh.run(8)
+    assert not server.messages, "the pauses grow"
+    assert handle.result() == ["tea"]
+    for body in ({}, {"outcome_unknown": True}):
+        server.before["SendMessage"] = [json_response({"status": 503, "detail": "", **body}, 503)]
+        with pytest.raises(TaskFailed, match="OutcomeUnknown"):
+            mesh.client.call("far_echo", text="tea")
+
+
+def test_empty_texts_are_kept(server, start):
+    client = start().client
+    assert client.call("far_echo", text="") == [""]
+    server.before["SendMessage"] = [reply({"text": "a"}, {"text": ""}, {"text": "b"})]
+    assert client.call("far_reply", text="hi") == ["a", "", "b"]
+
+
+@pytest.mark.parametrize("skill", ["far_slow", "far_ask"])
+def test_a_task_shows_a_refused_token_for_as_long_as_it_is_refused(server, start, skill):
+    mesh = start(poll=20)
+    task = mesh.client.submit(skill, text="tea").id
+    mesh.run(5)
+    server.before["GetTask"] = [Response(status_code=401)] * 20
+    mesh.run(32)
+    assert "HTTP 401" in mesh.client.task(task)["progress"]
+    server.before.clear()
+    mesh.run(32)
+    assert not mesh.client.task(task)["progress"]

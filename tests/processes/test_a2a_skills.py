@@ -1,6 +1,7 @@
 """`agent.add_a2a` on real peers, which are killed, against a server of the official SDK."""
 
 import pytest
+from starlette.responses import Response
 
 from mesh import Restart
 from tests.integrations.a2a_server import TRANSPORTS, serving, silence
@@ -59,3 +60,27 @@ def test_remote_tasks_are_picked_up_after_kill_9(tmp_path, monkeypatch, transpor
         assert {headers["authorization"] for _, headers in server.requests} == {f"Bearer {TOKEN}"}
     stored = [path for path in tmp_path.rglob("*") if path.is_file()]
     assert not [path for path in stored if TOKEN.encode() in path.read_bytes()]
+
+
+def test_only_the_very_first_start_needs_the_agent(tmp_path):
+    file, refusals = tmp_path / "far.py", [Response(status_code=401)] * 500
+    with serving() as server:
+        file.write_text(
+            f"from mesh import Agent\nagent = Agent('far')\nagent.add_a2a({server.url!r})\n"
+        )
+        with local_mesh(tmp_path, 1, [str(file)]) as mesh:
+            mesh.down()
+            server.before = {"card": [silence] * 9, "GetTask": refusals}
+            mesh.cli("up", "--detach")
+            with mesh.client() as client:
+                call = client.submit("far_slow", text="tea")
+                until(lambda: "HTTP 401" in mesh.cli("task", call.id).out, "the reason shows")
+                server.before = {"card": refusals}
+                server.gate.set()
+                assert call.result(PATIENCE_S) == ["tea", "more"]
+            mesh.down()
+            (saved,) = mesh.path.glob("cards/*")
+            saved.unlink()
+            error = mesh.cli("up", "--detach", expect=2).err
+            assert "card=" in error
+            assert "Traceback" not in error

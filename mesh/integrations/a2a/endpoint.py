@@ -3,10 +3,11 @@
 import asyncio
 import re
 from collections.abc import AsyncIterator, Iterable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import cache
 
 import httpx
+import msgspec
 from a2a.utils import errors
 
 from mesh.agent.redaction import VALUE_LEAST, redactor
@@ -19,6 +20,8 @@ RESPONSE_LIMIT = 8 * 1024 * 1024
 CONNECT_S = 10.0
 TURNED_AWAY = (301, 307, 308, 401, 403, 429)
 """The statuses that prove that a request had no effect. 302 and 303 may follow an effect."""
+MAYBE_TURNED_AWAY = (408, 503, 507)
+"""These prove it only if the body says so, because a proxy may send them after an effect."""
 INVALID_STATUSES = (400, 405, 413, 415, 422)
 INVALID_ERRORS = (
     errors.ContentTypeNotSupportedError, errors.ExtensionSupportRequiredError,
@@ -78,9 +81,9 @@ class Endpoint:
         """
 
         async def check(response: httpx.Response) -> None:
-            _check_head(response)
             assert isinstance(response.stream, httpx.AsyncByteStream), "the client is async"
             response.stream = _LimitedStream(response.stream, limit)
+            await _check_response(response)
 
         try:
             headers = httpx.Headers({k: with_secrets(v) for k, v in self._headers.items()})
@@ -123,15 +126,29 @@ class _LimitedStream(httpx.AsyncByteStream):
         await self._stream.aclose()
 
 
-def _check_head(response: httpx.Response) -> None:
-    status = response.status_code
+class _Problem(msgspec.Struct):
+    """The members by which a mesh gateway's error says whether the request had an effect."""
+
+    status: int
+    outcome_unknown: bool
+    detail: str
+
+
+async def _check_response(response: httpx.Response) -> None:
+    status, headers = response.status_code, response.headers
+    # A few compressed bytes could expand beyond any limit.
+    is_compressed = headers.get("Content-Encoding", "identity").lower() != "identity"
+    text, wait_s = f"it answered with HTTP {status}", seconds_to_wait(headers) or 0
+    is_problem = headers.get("Content-Type", "").startswith("application/problem+json")
+    if status in MAYBE_TURNED_AWAY and is_problem and not is_compressed:
+        with suppress(msgspec.DecodeError):
+            problem = msgspec.json.decode(await response.aread(), type=_Problem)
+            if problem.status == status and not problem.outcome_unknown:
+                raise NotDelivered(f"{text} ({quoted(problem.detail)})", wait_s)
     if status in TURNED_AWAY or status > 501 or response.is_redirect:
         kind = NotDelivered if status in TURNED_AWAY else RequestFailed
-        hint = ", and redirects are not followed" * response.is_redirect
-        wait_s = seconds_to_wait(response.headers) or 0
-        raise kind(f"it answered with HTTP {status}{hint}", wait_s)
-    # A few compressed bytes could expand beyond any limit.
-    if response.headers.get("Content-Encoding", "identity").lower() != "identity":
+        raise kind(text + ", and redirects are not followed" * response.is_redirect, wait_s)
+    if is_compressed:
         raise RequestFailed("it compressed its response although it was asked not to")
 
 

@@ -1,11 +1,16 @@
 """The errors of calls to A2A agents. A failed task has the class's name as its error kind."""
 
+from mesh.agent.loading import BadAgentFile
 from mesh.agent.outcome import NoRetry
 from mesh.local.errors import MeshError
 
 
 class AgentUnavailable(NoRetry):
     """The agent's card cannot be used, or the agent stayed unreachable through all retries."""
+
+
+class NoCard(AgentUnavailable, BadAgentFile):
+    """No usable card is at hand. A worker reports this in one line, without a traceback."""
 
 
 class MessageRejected(NoRetry):

@@ -26,9 +26,11 @@ from mesh.integrations.a2a.endpoint import Endpoint
 from mesh.integrations.a2a.errors import Invalid, NoSuchTask, NotDelivered, OverLimit, RequestFailed
 from mesh.integrations.a2a.values import ENDED, WORKING, Question, Snapshot, snapshot_of
 from mesh.local.codec import encode_value
+from mesh.local.options import Backoff
 
 T = TypeVar("T")
 
+BACKOFF = Backoff(first=1, growth=2, most=600)
 REQUEST_S = 30.0
 WATCH_S = 60.0
 QUIET_S = 5.0
@@ -101,7 +103,9 @@ class Exchanges:
                 return _recordable(seen)
             return _recordable(self._run(partial(self._send, outgoing), self._remote.send_s))
         except NotDelivered as error:
-            raise (RetryAfter(error.wait_s, str(error)) if error.wait_s else error) from None
+            if error.wait_s > BACKOFF.first:  # Shorter pauses would use up the retries too soon.
+                raise RetryAfter(error.wait_s, str(error)) from None
+            raise
         except RequestFailed as error:
             return _failure(error, is_final=isinstance(error, Invalid))
 
@@ -116,23 +120,21 @@ class Exchanges:
     def watch_task(self, task: str, answered: Question | None, count: int) -> Reply:
         """Reads a task, and streams its parts for a while unless it still has `count` of them."""
         try:
-            seen = self._run(partial(_get, task))
+            seen = self._read(task)
             is_active = seen.state == WORKING and len(seen.parts) != count
             if is_active and self._subscribe(task):
-                seen = self._run(partial(_get, task))
+                seen = self._read(task)
         except RequestFailed as error:
             return _failure(error, is_final=isinstance(error, NoSuchTask | OverLimit))
         self.show(seen.parts)
         if seen.asks(answered):  # The agent has not got to the answer yet.
             return Reply(Snapshot(question=answered), count=count)
-        if seen.state == WORKING and seen.text:
-            self._ctx.progress(0, seen.text)
         return _recordable(seen)
 
     def is_still_asked(self, task: str, question: Question | None) -> bool:
         """Returns False once a task is known to have stopped waiting for an answer."""
         try:
-            return self._run(partial(_get, task)).asks(question)
+            return self._read(task).asks(question)
         except RequestFailed as error:
             return not isinstance(error, NoSuchTask)
 
@@ -168,10 +170,21 @@ class Exchanges:
         for part in encoded[len(self._stream.parts) :]:
             self._stream.add(part)
 
+    def _read(self, task: str) -> Snapshot:
+        """Reads a task, and shows its status, or why it cannot be read, as the call's progress."""
+        try:
+            seen = self._run(partial(_get, task))
+        except RequestFailed as error:
+            agent = self._remote.endpoint.name
+            self._ctx.progress(0, f"cannot read its task at the A2A agent {agent}: {error}")
+            raise
+        self._ctx.progress(0, seen.text if seen.state == WORKING else "")
+        return seen
+
     def _before_answer(self, outgoing: Outgoing) -> Snapshot:
         """Reads the task again, because A2A gives an answer to whichever question is open."""
         try:
-            return self._run(partial(_get, outgoing.task))
+            return self._read(outgoing.task)
         except (NoSuchTask, OverLimit) as error:
             raise Invalid(str(error)) from None
         except RequestFailed as error:
@@ -213,16 +226,20 @@ class Exchanges:
         """Streams chunks for as long as each of them belongs at the end of the result."""
         events = client.subscribe(types.SubscribeToTaskRequest(id=task))
         artifacts: dict[str, None] = {}
+        has_skipped = False
         async with aclosing(cast(AsyncGenerator[types.StreamResponse], events)):
             while event := await asyncio.wait_for(anext(events, None), QUIET_S):
                 if event.HasField("artifact_update"):
                     chunk = event.artifact_update
                     name, last = chunk.artifact.artifact_id, next(reversed(artifacts), None)
-                    if name in artifacts and not (chunk.append and name == last):
+                    if has_skipped or (name in artifacts and not (chunk.append and name == last)):
                         return
                     artifacts[name] = None
                     room = values.OUTPUT_LIMIT - self._stream.size
-                    for part in values.values_of(chunk.artifact.parts, room):
+                    parts = values.values_of(chunk.artifact.parts, room)
+                    # Only the task itself shows whether this is a part, or just marks the end.
+                    has_skipped = chunk.last_chunk and parts == [""]
+                    for part in () if has_skipped else parts:
                         self._stream.add(encode_value(part))
                     continue
                 status = event.status_update.status

@@ -6,11 +6,13 @@ from collections.abc import Callable, Iterable, Mapping
 from fnmatch import fnmatchcase
 from typing import Any
 
+from a2a.types import AgentCard
+
 from mesh.agent import Agent, Context
 from mesh.agent.actor import Actor
 from mesh.agent.signature import GIVEN
 from mesh.agent.yielding import STREAMS
-from mesh.integrations.a2a.card import read_card
+from mesh.integrations.a2a.card import GivenCard, read_card
 from mesh.integrations.a2a.endpoint import Endpoint
 from mesh.integrations.a2a.exchanges import RemoteSkill
 from mesh.integrations.a2a.values import ID_LIMIT, TEXT_LIMIT, quoted
@@ -36,6 +38,7 @@ def add_skills(
     skills: str | Iterable[str] = "*",
     prefix: str | None = None,
     headers: Mapping[str, str] | None = None,
+    card: GivenCard | None = None,
     origins: str | Iterable[str] = (),
     transport: str = "",
     idempotent: bool | str | Iterable[str] = False,
@@ -56,6 +59,8 @@ def add_skills(
         prefix: Text that is put before each id to form the skill's name. The default is the name of
             `agent` and an underscore, so that a card cannot claim the name of another skill.
         headers: The HTTP headers of each request. ``${secret:NAME}`` is replaced by that secret.
+        card: A copy of the card, as a dict or the path of a JSON file. It is used if the agent
+            serves no usable card, and this host has not saved one.
         origins: Other origins than that of `url` to which the card may direct requests.
         transport: ``"JSONRPC"`` or ``"HTTP+JSON"``. The default is the card's first.
         idempotent: The skills whose messages may be sent again, with the same id, if it is unknown
@@ -72,7 +77,7 @@ def add_skills(
         The handlers, in the order of the card.
 
     Raises:
-        AgentUnavailable: The card cannot be read, or offers no interface that may be used.
+        AgentUnavailable: Neither the agent, the mesh folder nor `card` has a usable card.
         ValueError: An argument is invalid or names an unknown skill, or two names collide.
     """
     durations = {"poll": poll, "send_timeout": send_timeout, "start_timeout": start_timeout}
@@ -82,31 +87,42 @@ def add_skills(
     if actor is not None and actor.key in CONTENT:
         raise ValueError(f"the input {actor.key!r} is part of the message: rename the actor's key")
     endpoint = Endpoint(typed("url", url, str), headers or {}, _listed(origins))
-    card = read_card(endpoint, transport, start_timeout)
-    offered = {skill.id: skill for skill in card.skills}
-    chosen = _matching("skills", skills, list(offered))
-    if len(chosen) > SKILLS_LIMIT:
-        raise ValueError(f"the card has over {SKILLS_LIMIT} skills: choose some with skills=")
     if isinstance(idempotent, bool):
         idempotent = "*" if idempotent else ()
-    repeatable = _matching("idempotent", idempotent, chosen)
-    each = each or {}
-    for unknown in sorted(each.keys() - chosen):
-        raise _no_skill("each", unknown, chosen)
-    prefix = f"{agent.name}_" if prefix is None else prefix
+    wanted, safe, own_options = _listed(skills), _listed(idempotent), each or {}
+    start = f"{agent.name}_" if prefix is None else prefix
+
+    def options_by_id(card: AgentCard) -> dict[str, dict[str, Any]]:
+        offered = {skill.id: skill for skill in card.skills}
+        chosen = _matching("skills", wanted, list(offered))
+        if len(chosen) > SKILLS_LIMIT:
+            raise ValueError(f"the card has over {SKILLS_LIMIT} skills: choose some with skills=")
+        _matching("idempotent", safe, chosen)
+        for unknown in sorted(own_options.keys() - chosen):
+            raise _no_skill("each", unknown, chosen)
+        planned, taken = {}, set(agent.skills)
+        for id in chosen:
+            name = start + re.sub(r"[^A-Za-z0-9_-]", "_", id[:NAME_LIMIT])
+            text = quoted(offered[id].description or offered[id].name, TEXT_LIMIT)
+            options = {"name": name, "description": text, **limits, **own_options.get(id, {})}
+            if (versioned := (options["name"], options.get("version", "1"))) in taken:
+                raise ValueError(
+                    f"the remote skill {quoted(id)!r} would be named {options['name']}, which is "
+                    "taken: use prefix=, or give it a name in each="
+                )
+            taken.add(versioned)
+            planned[id] = options
+        return planned
+
+    use = [start, *sorted(wanted)]
+    found = read_card(endpoint, transport, start_timeout, use=use, given=card, check=options_by_id)
+    planned = options_by_id(found)
+    repeatable = _matching("idempotent", safe, list(planned))
     declare = agent.workflow if actor is None else actor.handler
     handlers = []
-    for id in chosen:
-        name = prefix + re.sub(r"[^A-Za-z0-9_-]", "_", id[:NAME_LIMIT])
-        description = quoted(offered[id].description or offered[id].name, TEXT_LIMIT)
-        options = {"name": name, "description": description, **limits, **each.get(id, {})}
-        if (options["name"], options.get("version", "1")) in agent.skills:
-            raise ValueError(
-                f"the remote skill {quoted(id)!r} would be named {options['name']}, which is "
-                "taken: use prefix=, or give it a name in each="
-            )
-        remote = RemoteSkill(endpoint, card, id, id in repeatable, who, poll, send_timeout)
-        handler = _handler_of(remote, f"a2a-context:{prefix}")
+    for id, options in planned.items():
+        remote = RemoteSkill(endpoint, found, id, id in repeatable, who, poll, send_timeout)
+        handler = _handler_of(remote, f"a2a-context:{start}")
         handler.__name__ = handler.__qualname__ = options["name"]
         vars(handler).update({GIVEN: (_input_schema(actor), '{"type":"array"}'), STREAMS: True})
         handlers.append(declare(**options)(handler))

@@ -124,9 +124,7 @@ def values_of(parts: Iterable[Part], limit: int = OUTPUT_LIMIT) -> list[Any]:
     Raises:
         OverLimit: They have more than `limit` bytes, or are nested too deeply.
     """
-    # Servers send an empty text to mark the last chunk, or to clear an artifact.
-    wanted = (part for part in parts if part.text or not part.HasField("text"))
-    values = [_plain(_value_of(part), DEPTH_LIMIT) for part in wanted]
+    values = [_plain(_value_of(part), DEPTH_LIMIT) for part in parts]
     if len(msgspec.msgpack.encode(values)) > limit:
         raise OverLimit(f"its parts are over the limit of {limit} bytes")
     return values

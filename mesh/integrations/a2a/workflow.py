@@ -20,7 +20,7 @@ from mesh.integrations.a2a.errors import (
     OutcomeUnknown,
     RemoteTaskFailed,
 )
-from mesh.integrations.a2a.exchanges import Exchanges, Outgoing, RemoteSkill, Reply
+from mesh.integrations.a2a.exchanges import BACKOFF, Exchanges, Outgoing, RemoteSkill, Reply
 from mesh.integrations.a2a.values import (
     ASKING,
     COMPLETED,
@@ -31,13 +31,11 @@ from mesh.integrations.a2a.values import (
     part_of,
     quoted,
 )
-from mesh.local.options import Backoff
 
 GROWTH = 1.02
 QUESTION_POLL_S = 30.0
 OUTAGE_LIMIT_S = 24 * 3600
 QUESTIONS_LIMIT = 100
-BACKOFF = Backoff(first=1, growth=2, most=600)
 SEND_RETRIES, CANCEL_RETRIES, ANSWER_RETRIES = 5, 8, 150
 """With `BACKOFF`, these last for about half a minute, four minutes and a day."""
 SEARCHES_LIMIT, MISSES_LIMIT = 10, 4

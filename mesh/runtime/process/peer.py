@@ -28,6 +28,7 @@ from typing import Any, Protocol
 import msgspec
 import trio
 
+from mesh.agent.loading import CARDS_FOLDER
 from mesh.agent.process import print_anything
 from mesh.core.commands import Announce
 from mesh.core.outward import Accuse
@@ -356,6 +357,7 @@ class PeerProcess:
         self._views = Views(self._core, self._name, door, os.getpid())
         socket = self._folder.socket_path(self._name)
         self._folder.update_peer(self._name, door=door, socket=socket)
+        os.environ[CARDS_FOLDER] = str(self._folder.path.absolute() / "cards")
         self._workers = WorkerHost(
             self._driver,
             socket=socket,
