@@ -28,6 +28,7 @@ ASKING: dict[str, list[str]] = {
     "actors ls": [], "actors show": ["support", "42"], "actors rm": ["support", "42"],
     "publish": ["closed"], "topics ls": [], "topics retain": ["closed", "--age", "1d"],
     "topics rm": ["closed", "billing"],
+    "token create": ["ada"], "token ls": [], "token revoke": ["ada"], "token resume": ["ada"],
     "fork": ["abcdefghij", "--from", "1"],
     "history archive": ["archive"], "history sql": ["FROM runs"],
     "budget": ["acme"], "schedule add": ["@daily", "echo"], "schedule ls": [],
@@ -55,7 +56,7 @@ SIGNALS = {"kill": ["peer-1"], "pause": ["peer-1"], "resume": ["peer-1"]}
 """Verbs that need a process."""
 FOLDER_ONLY: dict[str, list[str]] = {
     "down": [], "doctor": [], "logs": [], "trace": ["abcdefghij"], "metrics": [], "spans": [],
-    "ui": [],
+    "ui": [], "gateway": [],
 }  # fmt: skip
 """Verbs that need a mesh folder, but nobody in it."""
 ELSEWHERE = {

@@ -28,6 +28,8 @@ SIGNATURES = {skill.name: skill.signature for skill in agent.skills.values()}
 
 
 class Catalogue:
+    grant = None
+
     async def ask(self, verb, about=None):
         if verb == "skills":
             return [{"skill": name} for name in SIGNATURES]
