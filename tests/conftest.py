@@ -85,6 +85,7 @@ def pytest_collection_finish() -> None:
     """What was imported and collected is never garbage: no collection looks at it again."""
     gc.collect()
     gc.freeze()
+    gc.set_threshold(20_000)  # As in a peer. With the default, simulations spend 7 % collecting.
 
 
 def pytest_report_header() -> str:

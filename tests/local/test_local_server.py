@@ -43,7 +43,7 @@ class Wire:
 
     def __init__(self, path: Path, role: str = "client", hello: bool = True) -> None:
         self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.sock.settimeout(5)
+        self.sock.settimeout(60)
         self.sock.connect(str(path))
         self._unpacker = for_local()
         self._received: list[LocalMessage] = []

@@ -27,7 +27,7 @@ from tests.conftest import RUN_SEED
 from tests.simulation.regressions import BRIEF_SEEDS, LOADS_THEN, SEEDS
 
 FRESH_SEEDS = int(os.environ.get("MESH_SIM_SEEDS", "144"))
-PARTS = 8
+PARTS = 36
 """Tests that the fresh seeds are dealt to. All but the first are slow ones."""
 BRIEF_S = 4
 BRIEF_SUBMISSIONS = 25
