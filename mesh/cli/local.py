@@ -142,7 +142,10 @@ def _tell_kept(runs: dict[str, int], given: list[str]) -> None:
         "--wait`, then `mesh up`"
     )
     if given == ["--agents"]:
-        say("agents can also be replaced while they run: `mesh reload --all --agents FILE`")
+        say(
+            "a new agent file needs that restart. To load changes to the files that the peers "
+            "already run, `mesh reload --all` is enough"
+        )
 
 
 def _undo(folder: Any, missing: list[str]) -> str:

@@ -144,7 +144,11 @@ def _reload(entry: "PeerEntry", file: Path | None) -> list[dict[str, Any]]:
         fail(f"{entry.name}: {error}", FAILED)
     if not rows:
         what = f"the agent file {file}" if file is not None else "any agent file"
-        fail(f"{entry.name} does not run {what}", USAGE)
+        fail(
+            f"{entry.name} does not run {what}, and a reload cannot add one: run `mesh down`, "
+            "then `mesh up` with --agents for each file, old and new",
+            USAGE,
+        )
     return rows
 
 

@@ -102,8 +102,11 @@ class AsyncTransport:
             raise RuntimeError(OPEN_ALREADY if is_here else ELSEWHERE)
         self._loop = _running_loop()
         try:
-            until = time.monotonic() + limits.FAIL_OVER_S * self._homes.slowness
+            begun = time.monotonic()
+            until = begun + limits.FAIL_OVER_S * self._homes.slowness
             while (problems := await self._try_all()) is not None:
+                if refusal := self._homes.refusal(begun):
+                    raise refusal
                 if not self._full_s or time.monotonic() >= until:
                     raise NoPeer(problems)
                 await anyio.sleep(self._full_s)
@@ -187,7 +190,8 @@ class AsyncTransport:
             if latest is not None and now >= latest:
                 return False
             if self._sock is None:
-                hopeless = max(begun, self._lost_at) + limits.FAIL_OVER_S * self._homes.slowness
+                silent_since = max(begun, self._lost_at, self._homes.answered_at)
+                hopeless = silent_since + limits.FAIL_OVER_S * self._homes.slowness
                 if now >= hopeless:
                     raise NoPeer(self._problems)
                 latest = hopeless if latest is None else min(latest, hopeless)
@@ -304,6 +308,8 @@ class AsyncTransport:
         pause = limits.PAUSE_S
         while (problems := await self._look()) is not None:
             self._problems = problems
+            if refusal := self._homes.refusal(self._lost_at):
+                self._core.refuse_requests(refusal)
             if time.monotonic() - self._lost_at >= limits.FAIL_OVER_S:
                 pause = min(2 * pause, PAUSE_MOST_S)
             self._homes.left = ""
@@ -339,6 +345,7 @@ class AsyncTransport:
             else:
                 return None
         self._full_s = pause_of(problems)
+        self._homes.failed(problems)
         return self._homes.summary(problems)
 
     async def _try(self, address: str, until: float) -> None:

@@ -84,6 +84,8 @@ OUTCOME_UNKNOWN = "OutcomeUnknown"
 """What a caller is told when a request has failed that may have had its effect."""
 KEY_CONFLICT = "KeyConflict"
 """The key belongs to another task, which shows that no earlier try was accepted either."""
+REDRAW_S = 0.2
+"""The pause before a task that needs a partition is offered to the next one."""
 REDRAWS_LIMIT = 2
 """Partitions that a task is refused at as `UNAVAILABLE` before it goes to a local store."""
 FULL_REFUSALS = 2
@@ -125,11 +127,13 @@ class Submission:
         may_detach: their caller gets handles, and may never wait for them.
         is_bulk: they are those of `submit_many`, which stops at the first refusal.
         is_single: it is one call, which is refused instead of waiting for its token's rate.
+        needs_partition: they are refused instead of going to a peer's local store.
     """
 
     __slots__ = (
         "bell", "busy", "busy_since", "collect", "deadline", "done", "is_awaited", "is_bulk",
-        "is_single", "may_detach", "options", "read", "sent_at", "skill", "version",
+        "is_single", "may_detach", "needs_partition", "options", "read", "sent_at", "skill",
+        "version",
     )  # fmt: skip
 
     def __init__(
@@ -145,7 +149,7 @@ class Submission:
         self.is_awaited = is_awaited if options.awaited is None else options.awaited
         if options.budget or options.delay or options.at:
             self.is_awaited = False  # submitted anew it would spend, or wait, once more
-        self.may_detach = self.is_bulk = self.is_single = False
+        self.may_detach = self.is_bulk = self.is_single = self.needs_partition = False
         self.done: deque[ClientTask] = deque()
         self.bell: Bell | None = None
         self.busy: Refused | None = None
@@ -524,6 +528,17 @@ class ClientCore:
         for question in asked.values():
             question.take(Unauthorized(reason, outcome_unknown=question.is_sent))
 
+    def refuse_requests(self, error: Refused) -> None:
+        """Ends what waits for a connection, except the waits for tasks that were accepted."""
+        self.abandon([entry for entry in self._live.values() if not entry.id], error)
+        asked, self._asked = self._asked, {}
+        for question in asked.values():
+            if question.is_repeatable or not question.is_sent:
+                question.was_resent = question.is_sent
+                question.refuse(error)
+            else:
+                question.take(Refused(OUTCOME_UNKNOWN, f"{UNKNOWN} ({error})"))
+
     def _refuse_denied(self) -> None:
         if self.denial:
             self.deny(self.denial)
@@ -834,7 +849,7 @@ class ClientCore:
             before = self._turned_away[0] if self._turned_away is not None else []
             self._turned_away = ([*before, *entries], error)
         elif message.kind == UNAVAILABLE and message.local_hint and _is_unbound(entries[0]):
-            self._draw_anew(entries, message)
+            self._draw_anew(entries, message, error)
         elif isinstance(error, RateLimited) and error.retry_after is None and len(entries) > 1:
             self._chunk_limit = min(self._chunk_limit, len(entries) // 2)
             self._submit_chunks(entries)
@@ -853,9 +868,14 @@ class ClientCore:
         else:
             self._refuse_for_good(entries, error)
 
-    def _draw_anew(self, entries: list[ClientTask], refusal: RefusedMessage) -> None:
+    def _draw_anew(
+        self, entries: list[ClientTask], refusal: RefusedMessage, error: Refused
+    ) -> None:
         """Sends tasks that nobody has to another partition, or to the home peer's local store."""
         self._hint, self._local_hint = refusal.hint or self._hint, refusal.local_hint
+        if entries[0].order.needs_partition:
+            self._delay(entries, error, REDRAW_S)
+            return
         entries = [entry for entry in entries if self._live.get(entry.number) is entry]
         for entry in entries:
             entry.redraws += 1

@@ -7,13 +7,22 @@ long as it can: an awaited task that is not replicated yet may run a second time
 import contextlib
 import os
 import socket
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path, PurePath
 
-from mesh.client.core import BUSY, DRAINING, ClientCore
+from mesh.client.core import BUSY, DRAINING, UNAVAILABLE, ClientCore
 from mesh.local.codec import for_local, pack
 from mesh.local.discovery import find_folder, member_sockets
-from mesh.local.errors import PeerFull, PeerLeft, Refused, nobody_answers, refusal_of, why_not
+from mesh.local.errors import (
+    PeerFull,
+    PeerLeft,
+    Refused,
+    TokenUnconfirmed,
+    nobody_answers,
+    refusal_of,
+    why_not,
+)
 from mesh.local.messages import Hello, LocalMessage, Ping, Pong, Welcome
 from mesh.local.messages import Refused as RefusedMessage
 
@@ -21,6 +30,8 @@ CONNECT_S = 1.0
 """How long a peer may take for the first ping."""
 SILENCE_S = 3.0
 """How long it may take for any other, before it is left."""
+UNCONFIRMED_S = 5.0
+"""How long requests wait for a peer that can confirm their token. This outlasts an election."""
 CONNECTIONS_LIMIT = 4
 """Connections of one client, each for what the homes of those before have no room for."""
 PathLike = str | os.PathLike[str]
@@ -50,6 +61,7 @@ class Homes:
     Attributes:
         left: the one that broke or fell silent; it is tried last.
         kept: the one whose connection was given up for another reason; it is tried first.
+        answered_at: when a peer last showed to be alive, although it could not confirm the token.
     """
 
     is_remote = False
@@ -60,6 +72,8 @@ class Homes:
         """Those of the so many-th connection of a client, for what a `full` peer did not take."""
         self.left = ""
         self.kept = ""
+        self.answered_at = 0.0
+        self._unconfirmed: TokenUnconfirmed | None = None
         self._number = number
         self._draining: set[str] = set()
         self._full = {full}
@@ -103,6 +117,18 @@ class Homes:
     def summary(self, problems: Mapping[str, Exception]) -> str:
         """Returns why none of the addresses could be used."""
         return summary(problems)
+
+    def failed(self, problems: Mapping[str, Exception]) -> None:
+        """Notes why a search has found no home."""
+        self._unconfirmed = unconfirmed_in(problems)
+        if self._unconfirmed is not None:
+            self.answered_at = time.monotonic()
+
+    def refusal(self, since: float) -> Refused | None:
+        """Returns the error for requests, if the token has been unconfirmed for too long."""
+        if self._unconfirmed is None or self.answered_at - since < UNCONFIRMED_S:
+            return None
+        return self._unconfirmed.refusal()
 
     def meet(self, home: str, welcome: Welcome | None) -> None:
         """A peer has shown to be alive.
@@ -166,6 +192,11 @@ def tries(
     gone = [each for each in addresses if isinstance(problems.get(each), PeerLeft)]
     if gone:
         yield gone[0], CONNECT_S
+
+
+def unconfirmed_in(problems: Mapping[str, Exception]) -> TokenUnconfirmed | None:
+    """Returns the answer of a live peer that could not confirm the token, if there is one."""
+    return next((each for each in problems.values() if isinstance(each, TokenUnconfirmed)), None)
 
 
 def pause_of(problems: Mapping[str, Exception]) -> float:
@@ -251,6 +282,7 @@ class Introduction:
         for message in self._heard:
             if isinstance(message, RefusedMessage):
                 if message.retry_after_ms >= 0:
-                    raise PeerFull(message.message, message.retry_after_ms / 1000)
+                    kind = TokenUnconfirmed if message.kind == UNAVAILABLE else PeerFull
+                    raise kind(message.message, message.retry_after_ms / 1000)
                 raise refusal_of(message.kind, message.message)
         raise ConnectionResetError("it closed the connection")

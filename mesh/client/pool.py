@@ -37,13 +37,17 @@ class PooledClient(AsyncClient):
     def starting(self, skill: str, inputs: Mapping[str, Any], *, waits: bool = False) -> ServedCall:
         """Returns a context manager that submits a task, and forgets it at the end of the block.
 
+        The caller may come back to any peer with the id, so the task is replicated before it is
+        accepted. It takes neither the fast path nor a local store.
+
         Args:
             skill: The skill's name, or ``name@version``.
             inputs: The skill's inputs.
             waits: Whether the caller is going to wait for the task's end.
         """
         carrier = self._transport.usable()
-        entry = self._entry(carrier.core, skill, inputs, awaited=waits)
+        entry = self._entry(carrier.core, skill, inputs)
+        entry.order.needs_partition = True
         entry.order.is_bulk = not waits  # The peer does not follow such a task either.
         return ServedCall(carrier, entry)
 

@@ -135,9 +135,12 @@ class Transport:
             NoPeer: none answers.
             Refused: a peer does not want this client.
         """
-        until, full = time.monotonic() + FAIL_OVER_S * self._homes.slowness, ""
+        begun = time.monotonic()
+        until, full = begun + FAIL_OVER_S * self._homes.slowness, ""
         while (problems := self._try_all(until)) is not None:
             self._abandon_attempt()
+            if refusal := self._homes.refusal(begun):
+                raise refusal
             full = problems if self._full_s else full
             if time.monotonic() >= until:  # The last try may have had no time for an answer.
                 raise NoPeer(full or problems)
@@ -373,7 +376,11 @@ class Transport:
         if problems is None:
             return
         now = time.monotonic()
-        if now - max(begun, self._lost_at) >= FAIL_OVER_S * self._homes.slowness:
+        if refusal := self._homes.refusal(self._lost_at or begun):
+            with self._lock:
+                self._core.refuse_requests(refusal)
+        silent_since = max(begun, self._lost_at, self._homes.answered_at)
+        if now - silent_since >= FAIL_OVER_S * self._homes.slowness:
             raise NoPeer(problems)
         self._homes.left = ""
         pause = max(PAUSE_S * self._homes.slowness, self._full_s)
@@ -397,6 +404,7 @@ class Transport:
             else:
                 return None
         self._full_s = pause_of(problems)
+        self._homes.failed(problems)
         return self._homes.summary(problems)
 
     def _abandon_attempt(self) -> None:

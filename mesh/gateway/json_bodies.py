@@ -1,5 +1,6 @@
 """Decodes JSON from outside, within limits that keep one body from holding up other callers."""
 
+import re
 from collections.abc import Callable
 from typing import Any
 
@@ -14,6 +15,7 @@ VALUE_BYTES = 100
 """About how much memory a decoded value takes, which is far more than its text."""
 SMALL_BYTES = 4096
 """A body of up to this size is decoded without being measured or waiting for its turn."""
+_HALF_PAIR = re.compile(rb"\\u[dD][89abAB][0-9a-fA-F]{2}(?!\\u)")
 
 
 def decode(body: bytes, reserve: Callable[[int], object] = lambda size: None) -> Any:
@@ -38,8 +40,20 @@ def decode(body: bytes, reserve: Callable[[int], object] = lambda size: None) ->
         text = "the body has an integer of more than 64 bits: send it as a string"
         raise Refused("InvalidInput", text) from None
     except (msgspec.DecodeError, UnicodeError) as error:
-        raise Refused("Malformed", f"the body is not JSON in UTF-8: {error}") from None
+        raise Refused(
+            "Malformed", f"the body is not JSON in UTF-8: {_fault(body, error)}"
+        ) from None
     return value
+
+
+def _fault(body: bytes, error: Exception) -> str:
+    """Returns why a text was not decoded. The decoder may take half a character for its end."""
+    if half := _HALF_PAIR.search(body.replace(b"\\\\", b"__")):
+        return (
+            f"{half[0].decode()} at byte {half.start()} is half of a surrogate pair; "
+            "check whether a string was cut in the middle of a character"
+        )
+    return str(error)
 
 
 def _decoded_bytes(body: bytes) -> int:

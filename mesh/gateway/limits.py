@@ -39,9 +39,6 @@ WAIT_S, WAIT_LIMIT_S = 55, 3600
 """How long a call waits for its task. The default is below the usual timeout of a proxy."""
 PING_S = 15
 DRAIN_S = 10
-"""How long calls keep waiting for their tasks once the gateway has been told to stop.
-
-A call on the fast path has been replicated by then, so it can be answered with 202.
-"""
+"""How long calls keep waiting for their tasks once the gateway has been told to stop."""
 SHUTDOWN_S = 20
 RETRY_S = 1.0

@@ -20,7 +20,7 @@ from starlette.responses import Response
 from starlette.routing import BaseRoute, Route, WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
-from mesh.client.homes import Homes, Introduction, addresses_of
+from mesh.client.homes import Homes, Introduction, addresses_of, unconfirmed_in
 from mesh.client.pool import CONNECTING_LIMIT, QUEUED_LIMIT
 from mesh.gateway import limits
 from mesh.gateway.auth import token_of
@@ -28,9 +28,9 @@ from mesh.gateway.problems import json_response, problem, response_for
 from mesh.gateway.state import Quota, gateway_of
 from mesh.local.codec import LENGTH_BYTES, ProtocolError, pack
 from mesh.local.connecting import is_connected, open_socket
-from mesh.local.errors import MeshError, NoPeer, Refused, Unauthorized
+from mesh.local.errors import MeshError, NoPeer, Refused, TokenUnconfirmed, Unauthorized
 from mesh.local.messages import Pong
-from mesh.local.tunnel import PATH, PIECE_LIMIT, SUBPROTOCOL
+from mesh.local.tunnel import PATH, PIECE_LIMIT, SUBPROTOCOL, UNCONFIRMED
 
 TUNNELS_LIMIT, TOKEN_TUNNELS_LIMIT = 256, 64
 """Open tunnels of all callers, and of one token. Each takes one of a peer's connections."""
@@ -42,8 +42,20 @@ own ping waits behind its data, and the client would take the silence for a dead
 
 
 def tunnel_routes() -> list[BaseRoute]:
-    """Returns the route of the tunnel, and the one that answers requests without an upgrade."""
-    return [WebSocketRoute(PATH, _Tunnels().serve), Route(PATH, _not_upgraded)]
+    """Returns the route of the tunnel, and those that explain a failed attempt to open one."""
+    return [
+        WebSocketRoute(PATH, _Tunnels().serve),
+        Route(PATH, _not_upgraded),
+        WebSocketRoute("/{path:path}", _wrong_path),
+    ]
+
+
+async def _wrong_path(websocket: WebSocket) -> None:
+    text = (
+        "the gateway has nothing at this path: give its base URL, without /v1. If the URL has a "
+        "path prefix, a proxy must remove it"
+    )
+    await websocket.send_denial_response(json_response(problem(404, "NotFound", text), 404))
 
 
 async def _not_upgraded(request: Request) -> Response:
@@ -74,6 +86,10 @@ class _Tunnels:
                 if SUBPROTOCOL not in websocket.scope["subprotocols"]:
                     text = f"this gateway speaks only the WebSocket subprotocol {SUBPROTOCOL}"
                     raise Refused("Malformed", text)
+            except TokenUnconfirmed as error:
+                response = response_for(error.refusal(), **{UNCONFIRMED: True})
+                await websocket.send_denial_response(response)
+                return
             except MeshError as error:
                 await websocket.send_denial_response(response_for(error))
                 return
@@ -93,6 +109,8 @@ class _Tunnels:
                 raise
             except (OSError, ProtocolError, Refused) as error:
                 problems[address] = error
+        if unconfirmed := unconfirmed_in(problems):
+            raise unconfirmed
         raise next((each for each in problems.values() if isinstance(each, Refused)), NoPeer())
 
 

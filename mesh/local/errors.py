@@ -228,6 +228,14 @@ class PeerFull(OSError):
     __reduce__ = MeshError.__reduce__
 
 
+class TokenUnconfirmed(PeerFull):
+    """A peer is alive, but refuses a connection until a majority has confirmed its token."""
+
+    def refusal(self) -> Refused:
+        """Returns the error for the token's holder."""
+        return Refused("Unavailable", str(self), retry_after=self.retry_after)
+
+
 class PeerLeft(OSError):
     """A peer still answers, but is no longer a member of the mesh."""
 

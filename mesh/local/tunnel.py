@@ -5,6 +5,8 @@ client sends no ``hello``, because the gateway does that for it.
 """
 
 PATH = "/v1/connect"
+UNCONFIRMED = "token_unconfirmed"
+"""Is true in a gateway's 503 if its peer is alive, but cannot confirm the token."""
 SUBPROTOCOL = "stigmesh.v1"
 """Its number is the version of the local protocol."""
 PIECE_LIMIT = 64 * 1024

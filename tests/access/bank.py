@@ -91,3 +91,9 @@ async def debit(ctx: Context, customer: str) -> None:
 @account.handler
 async def review(ctx: Context, customer: str) -> object:
     return await (await ctx.submit("delegate", skill="approve", inputs={}))
+
+
+@account.handler
+async def audit(ctx: Context, customer: str) -> None:
+    for number in range(4):
+        await ctx.options(key=f"audit-{number}").call("echo", value="secret")

@@ -81,3 +81,18 @@ def test_the_tasks_below_anothers_actor_are_hidden_like_its_turn(mesh, alice, co
         assert [row["id"] for row in alice.questions()] == [mine["id"]]
         assert kind(alice.why, theirs["task"]) == "UnknownTask"
         assert kind(alice.answer, theirs["id"], "yes") == "UnknownQuestion"
+
+
+def test_a_stand_in_below_anothers_actor_is_hidden(mesh, alice):
+    for number in range(4):
+        mesh.client.options(key=f"audit-{number}").call("echo", value="secret")
+
+    def stand_in(customer):
+        alice.call("delegate", skill="audit", inputs={"customer": customer})
+        (turn,) = [t for t in mesh.client.tasks(skill="audit") if t["actor"]["key"] == customer]
+        children = mesh.client.why(turn["task"])["children"]
+        return next(each for each in children if mesh.client.task(each)["stands_for"])
+
+    assert alice.task(stand_in("alice"))["result"] == "secret"
+    hidden = stand_in("bob")
+    assert kind(alice.task, hidden) == kind(alice.handle(hidden).result) == "UnknownTask"

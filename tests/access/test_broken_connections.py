@@ -82,3 +82,15 @@ def test_a_failed_stream_does_not_end_before_its_parts_were_read(alice, refuse_p
     for error in (Refused, TaskFailed):
         with pytest.raises(error):
             list(run.stream())
+
+
+def test_a_fork_whose_reply_is_lost_is_not_denied(mesh, connect, lose_reply):
+    run = mesh.client.submit("delegate", skill="echo", inputs={})
+    run.result()
+    operator = connect("olga", rate="1/h", all_runs=True)
+    place = mesh.client.steps(run.id)[0]["place"]
+    lose_reply()
+    with pytest.raises(Refused, match=r"RateLimited.*with the key") as refused:
+        operator.fork(run.id, place)
+    assert len(mesh.client.tasks(skill="delegate")) == 2
+    assert refused.value.outcome_unknown

@@ -1,12 +1,14 @@
 """What callers are told when the gateway stops, or when the mesh behind it fails."""
 
 import signal
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from mesh import Client, Refused
 from tests.gateway import shop
-from tests.gateway.events import go, refusal, start, stream
+from tests.gateway.events import ASYNC, go, refusal, start, stream
 from tests.gateway.serving import served
 from tests.processes.rig import PATIENCE_S, local_mesh, until
 
@@ -32,6 +34,43 @@ def test_a_stopping_gateway_answers_every_open_request(mesh, mint, connect):
         assert sorted(call.result().status_code for call in calls) == [200, 202]
     go(other, long)
     assert other.get(f"{long}/result").json()["result"] == "go"
+
+
+def test_without_a_majority_a_token_is_unavailable_and_its_waits_go_on(tmp_path, connect):
+    with local_mesh(tmp_path, 3, [shop.__file__]) as mesh, served(mesh.path) as gateway:
+        with mesh.client() as operator:
+            token, unused = (operator.tokens.create("alice").token for _ in range(2))
+        http = connect(token, gateway.url)
+        task = start(http, "hold")
+        with (
+            ThreadPoolExecutor(8) as threads,
+            Client(mesh.path, token=token) as local,
+            Client(url=gateway.url, token=token) as remote,
+        ):
+            waits = [threads.submit(c.handle(task.split("/")[-1]).result) for c in (local, remote)]
+            quick = http.post("/v1/skills/charge").json()
+            mesh.kill("peer-1")
+            assert http.get(f"/v1/tasks/{quick['task']}/result").json() == quick
+            mesh.kill("peer-2")
+            time.sleep(4)  # The last peer has noticed, but still has the token's lease.
+            assert http.post("/v1/skills/charge", headers=ASYNC).status_code in (503, 504)
+            until(lambda: "token cannot" in http.get(task).text, "the token's lease to end")
+            attempts = [
+                *(threads.submit(client.call, "charge") for client in (local, remote)),
+                threads.submit(Client, mesh.path, token=unused),
+                threads.submit(Client, url=gateway.url, token=unused),
+            ]
+            for refused in (charge(connect(unused, gateway.url), "new"), charge(http, "new")):
+                assert refusal(refused) == (503, "Unavailable")
+                assert "without a majority" in refused.text
+            for attempt in attempts:
+                with pytest.raises(Refused, match=r"^Unavailable.*without a majority"):
+                    attempt.result()
+            mesh.up()
+            until(lambda: http.get(task).status_code == 200, "the majority to be back")
+            go(http, task)
+            assert [wait.result(PATIENCE_S) for wait in waits] == ["go", "go"]
+            assert not local.tasks(key="new")
 
 
 def test_a_refusal_is_told_apart_from_an_unknown_outcome(tmp_path, connect):

@@ -70,6 +70,13 @@ def test_what_is_given_for_peers_that_run_is_said_to_be_for_their_next_start(
     assert "not applied" not in probes.cli("up", "--detach").err
 
 
+def test_reloading_a_new_file_says_how_to_add_it(probes, tmp_path: Path) -> None:
+    new = tmp_path / "new.py"
+    new.write_text("from mesh import Agent\nagent = Agent('new')\n")
+    ran = probes.cli("reload", "--all", "--agents", str(new), expect=2)
+    assert "`mesh down`, then `mesh up` with --agents" in ran.err
+
+
 def test_peers_are_listed_with_their_stable_keys(probes: LocalMesh) -> None:
     rows = probes.cli("peers").rows
     assert [row["name"] for row in rows] == ["peer-1", "peer-2", "peer-3"]

@@ -12,8 +12,8 @@ from websockets.http11 import Response
 from websockets.typing import Subprotocol
 from websockets.uri import WebSocketURI, parse_uri
 
-from mesh.local.errors import PeerFull, refusal_of
-from mesh.local.tunnel import PATH, PIECE_LIMIT, SUBPROTOCOL
+from mesh.local.errors import PeerFull, TokenUnconfirmed, refusal_of
+from mesh.local.tunnel import PATH, PIECE_LIMIT, SUBPROTOCOL, UNCONFIRMED
 
 SCHEMES = {"http": "ws", "https": "wss"}
 TOKEN_REFUSALS = {401: "Unauthorized", 403: "Forbidden"}
@@ -70,7 +70,7 @@ def error_of(response: Response) -> Exception:
 
     Only a gateway's own verdict on the token is final. Another URL may get past a proxy's.
     """
-    status, detail = response.status_code, _detail(response)
+    status, detail = response.status_code, _member(response, "detail")
     if detail and status in TOKEN_REFUSALS:
         return refusal_of(TOKEN_REFUSALS[status], detail)
     text = _quoted(f"HTTP {status} {response.reason_phrase}")
@@ -81,19 +81,21 @@ def error_of(response: Response) -> Exception:
         )
     if status == HTTPStatus.TOO_MANY_REQUESTS:
         return PeerFull(detail or text, RETRY_S)
+    if status == HTTPStatus.SERVICE_UNAVAILABLE and _member(response, UNCONFIRMED):
+        return TokenUnconfirmed(detail, RETRY_S)
     if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
         return ServerError(f"{text}: {detail}" if detail else text)
-    if status == HTTPStatus.BAD_REQUEST and detail:
+    if status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND) and detail:
         return ConnectionError(detail)
     return ConnectionError(f"{text} instead of a tunnel; {NOT_UPGRADED}")
 
 
-def _detail(response: Response) -> str:
-    """Return the explanation in a problem document, or "" if the body is not one."""
+def _member(response: Response, name: str) -> str:
+    """Return a member of a problem document as text, or "" if the body has none."""
     if "application/problem+json" not in "".join(response.headers.get_all("Content-Type")):
         return ""
     try:
-        return _quoted(str(json.loads(response.body)["detail"]))
+        return _quoted(str(json.loads(response.body)[name]))
     except (ValueError, TypeError, KeyError, RecursionError):
         return ""
 

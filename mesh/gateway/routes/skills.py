@@ -1,13 +1,14 @@
 """Lists and calls skills, which include workflows and the handlers of actors."""
 
+import asyncio
 import time
 from typing import Annotated, Any
 
-from msgspec import Meta, field
+from msgspec import UNSET, Meta, UnsetType, field
 from starlette.responses import Response
 
 from mesh.client import AsyncClient
-from mesh.gateway import limits, shapes
+from mesh.gateway import shapes
 from mesh.gateway.auth import Caller
 from mesh.gateway.operations import (
     KEY,
@@ -21,17 +22,20 @@ from mesh.gateway.operations import (
 )
 from mesh.gateway.problems import json_response, response_for
 from mesh.gateway.waiting import outcome_response, outcome_within, wait_of
-from mesh.local.errors import Refused
+from mesh.local.errors import MeshError, Refused
 from mesh.local.options import SECONDS_LIMIT
 
 Seconds = Annotated[float, Meta(ge=0, le=SECONDS_LIMIT)]
+Deadline = Annotated[float, Meta(gt=0, le=SECONDS_LIMIT, description="Seconds until it expires.")]
+STATE_S = 2.0
+"""How long a 202 waits to learn the state of its task."""
 
 
 class CallQuery(Fields):
     """The options of a task."""
 
     tag: list[shapes.Tag] = field(default_factory=list)
-    deadline: Annotated[Seconds, Meta(description="Seconds until it expires; 0 for never.")] = 0
+    deadline: Deadline | UnsetType = UNSET
     delay: Annotated[Seconds, Meta(description="Seconds until it may start.")] = 0
 
 
@@ -56,8 +60,6 @@ async def call(caller: Caller, skill: str, query: CallQuery, body: dict[str, Any
             tags=tags_in(query.tag),
             deadline=query.deadline or None,
             delay=query.delay or None,
-            # A 202 must not name a call on the fast path that has not been replicated yet.
-            awaited=False if wait_s < limits.DRAIN_S else None,
         )
     with client.starting(skill, body, waits=wait_s > 0) as task:
         await task.accepted()
@@ -65,7 +67,18 @@ async def call(caller: Caller, skill: str, query: CallQuery, body: dict[str, Any
             outcome = await outcome_within(caller, until, task.outcome)
         except Refused as refused:
             return response_for(refused, task=task.id)
+        if outcome is None and (wait_s or KEY in caller.request.headers):
+            return outcome_response(caller, task.id, None, await _state_of(client, task.id))
         return outcome_response(caller, task.id, outcome)
+
+
+async def _state_of(client: AsyncClient, task: str) -> str:
+    """Returns the last known state of an accepted task. An error would deny that it exists."""
+    try:
+        async with asyncio.timeout(STATE_S):
+            return str((await client.task(task))["state"])
+    except (MeshError, TimeoutError):
+        return "accepted"
 
 
 CALL = Operation(

@@ -142,6 +142,12 @@ async def cancel_task(caller: Caller, task: str, body: Cancellation) -> Response
 async def redrive_task(caller: Caller, task: str) -> Response:
     """Runs a dead letter or a failed workflow again, under the same id."""
     await caller.json(Fields)
+    if KEY in caller.request.headers:
+        raise Refused(
+            "Malformed",
+            f"a redrive takes no {KEY}, and a repeated one may run the task again: leave the "
+            "header out, and read the task's `redriven` time before you retry",
+        )
     await look_up(caller, task)
     answer = await caller.client.redrive(task)
     if answer["redriven"]:

@@ -39,6 +39,7 @@ from mesh.runtime.access.requests import (
     forbidden,
 )
 from mesh.runtime.access.submissions import discreet, restricted
+from mesh.runtime.access.tokens import unconfirmed
 from mesh.runtime.local_server.tasks import refusal_message
 from mesh.runtime.local_server.token_link import ClientConnection, TokenLink
 from mesh.runtime.log import get_logger
@@ -54,6 +55,8 @@ PENDING_BYTES, ALL_PENDING_BYTES = 32 * 1024 * 1024, 256 * 1024 * 1024
 REQUEST_BYTES = 4096
 """What a pending request is taken to cost beside its own bytes."""
 WATCHES_LIMIT = 8
+OPENING_S = 2.5
+"""How long a token's check may take. After 3 s, a client would take the peer for dead."""
 
 
 class Guard:
@@ -78,7 +81,9 @@ class Guard:
         self._reading: dict[int, Request] = {}
         self._pending = self._bytes = self._watches = 0
         access.connection_count += 1
+        self._decided = access.waits.event()
         self._spawn(partial(self._open, token))
+        self._spawn(self._limit_opening)
 
     # The connection.
 
@@ -86,6 +91,11 @@ class Guard:
     def link(self) -> TokenLink | None:
         """What the services know the connection as, once its token has been accepted."""
         return None if self.caller is None else self.caller.link
+
+    async def _limit_opening(self) -> None:
+        await self._access.waits.at_most(self._decided, OPENING_S)
+        if self.caller is None and not self._is_closed:
+            self._end(unconfirmed())
 
     async def _open(self, token: str) -> None:
         access = self._access
@@ -99,6 +109,8 @@ class Guard:
         except Refused as refused:
             self._end(refused)
             return
+        finally:
+            self._decided.set()
         access.connections[use.grant.id] += 1
         link = TokenLink(self._connection, use.grant, self._take_reply)
         self.caller = Caller(access, self._services, use, link)
@@ -270,7 +282,9 @@ class Guard:
     # To the client.
 
     def _refuse(self, number: int, refused: Refused) -> None:
-        if self.caller is None or refused.kind == "Unauthorized":
+        # A client repeats its reads when it reconnects, so its waits for results go on.
+        has_lapsed = number in self._reading and refused.message == unconfirmed().message
+        if self.caller is None or refused.kind == "Unauthorized" or has_lapsed:
             self._end(refused)
         else:
             self._reply(number, refusal_message(number, refused))

@@ -5,7 +5,7 @@ caller gets to see.
 """
 
 import itertools
-from collections import Counter, OrderedDict, deque
+from collections import Counter, OrderedDict
 from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol, TypeVar
 
@@ -18,7 +18,7 @@ from mesh.local.messages import Refused as RefusedMessage
 from mesh.runtime.access.tokens import TokenService, TokenUse
 from mesh.runtime.local_server.connection import OUTGOING_LIMIT
 from mesh.runtime.local_server.token_link import TokenLink
-from mesh.runtime.local_server.waits import Happening, Waits
+from mesh.runtime.local_server.waits import Slots, Waits
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 
@@ -66,28 +66,6 @@ class Services(Protocol):
 
     def forget(self, link: TokenLink, /) -> None:
         """Stop working for a client that has gone."""
-
-
-class Slots:
-    """A first-come, first-served semaphore that works in real and in virtual time."""
-
-    def __init__(self, count: int, waits: Waits) -> None:
-        self._free = count
-        self._waits = waits
-        self._waiting: deque[Happening] = deque()
-
-    async def __aenter__(self) -> None:
-        if self._free:
-            self._free -= 1
-        else:
-            self._waiting.append(self._waits.event())
-            await self._waiting[-1].wait()
-
-    async def __aexit__(self, kind: object, *_: object) -> None:
-        if self._waiting and kind is not GeneratorExit:
-            self._waiting.popleft().set()
-        else:
-            self._free += 1
 
 
 class KnownTask(NamedTuple):

@@ -61,6 +61,15 @@ def _known(request: Request, row: Row) -> KnownTask:
     return known
 
 
+async def _sees_task(request: Request, row: Row) -> bool:
+    """Return `sees`. A shared child's stand-in records no actor, so its parent decides."""
+    if not sees(request.grant, row):
+        return False
+    if request.grant.all_runs or row["actor"] or not row["stands_for"]:
+        return True
+    return await _find(request, row["parent"]) is not None
+
+
 async def _find(request: Request, task: str) -> KnownTask | None:
     """Return a task, or None if it does not exist or the token does not see it."""
     if (known := request.access.known.get((request.grant.id, task))) is not None:
@@ -71,7 +80,7 @@ async def _find(request: Request, task: str) -> KnownTask | None:
         if refused.kind != "UnknownTask":
             raise
         return None
-    return _known(request, row) if sees(request.grant, row) else None
+    return _known(request, row) if await _sees_task(request, row) else None
 
 
 async def _named_task(request: Request) -> KnownTask:
@@ -98,7 +107,7 @@ async def look_up(request: Request) -> Any:
     """Answer ``task`` and ``why``."""
     task, grant = request.argument("task", str), request.grant
     row = await request.pass_on()
-    if not sees(grant, row):
+    if not await _sees_task(request, row):
         raise unknown_task(task)
     if grant.may_call(_known(request, row).skill):
         await hand_over(request.caller, encode_value(row["result"]))
@@ -125,6 +134,8 @@ async def results(request: Request) -> Any:
             if waits.time() - begun >= _patience_s(request, refused):
                 raise
         await waits.sleep(RETRY_S)
+    if request.verb == "outcome":
+        request.arguments["principal"] = request.grant.principal
     value = await request.ask_raw(request.verb, request.arguments)
     await hand_over(request.caller, value)
     return value

@@ -70,7 +70,7 @@ class _Lease:
     def refusal(self, now: Now) -> Refused | None:
         if reason := self.why_ended(now):
             return unauthorized(reason)
-        return _unconfirmed() if now.monotonic_ns >= self.confirmed_ns + LEASE_NS else None
+        return unconfirmed() if now.monotonic_ns >= self.confirmed_ns + LEASE_NS else None
 
     def enforce(self, now: Now) -> None:
         while self.uses and (refusal := self.refusal(now)) is not None:
@@ -136,7 +136,7 @@ class TokenService:
             if self._is_stale(lease):  # The answer has waited for an election.
                 await self._check(lease.partition, [lease])
         except Refused:
-            raise _unconfirmed() from None
+            raise unconfirmed() from None
         finally:
             lease.opening -= 1
         use = TokenUse(lease)
@@ -208,9 +208,10 @@ class TokenService:
                 lease.enforce(now)
 
 
-def _unconfirmed() -> Refused:
+def unconfirmed() -> Refused:
+    """Return the refusal of a token whose partition does not answer."""
     text = (
-        "this peer cannot confirm that the token is still valid, because the partition that "
-        "records it does not answer; try again, or at another peer"
+        "the token cannot be confirmed without a majority of its partition's replicas, and this "
+        "peer gets no confirmation from them: try again, or have the missing peers started"
     )
     return Refused("Unavailable", text, SECOND_NS)

@@ -9,7 +9,9 @@ then no end would ever come. So that wait is short, unless the task has been see
 
 import math
 from collections.abc import Callable
+from contextlib import ExitStack
 from typing import Any
+from weakref import WeakValueDictionary
 
 import msgspec
 
@@ -17,7 +19,7 @@ from mesh.local.messages import NIL, SettledTask
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.refusals import unavailable, unknown_task
-from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
+from mesh.runtime.local_server.waits import Happening, Slots, TrioWaits, Waits
 from protocols.errors import Refused
 from protocols.tasks.commands import AttachTasks, LookUpTask
 from protocols.tasks.events import (
@@ -30,6 +32,8 @@ from protocols.tasks.messages import TaskId
 
 WAITERS_LIMIT = 65_536
 """Requests that wait for an outcome at one peer."""
+PRINCIPAL_LOOKUPS_LIMIT, TOKEN_LOOKUPS_LIMIT = 32, 256
+"""The lookups under way for the tokens of one principal, and for all tokens. Others queue."""
 RETRY_S = 0.5
 RETURN_S = 20.0
 """How long a missing task is looked for: its client may submit an unreplicated one anew."""
@@ -45,6 +49,8 @@ class _OutcomeWanted(msgspec.Struct, forbid_unknown_fields=True):
 
     task: TaskId
     again: bool = False
+    principal: str = ""
+    """The peer adds this to a request that was made with a token."""
 
 
 class _Waiter:
@@ -67,13 +73,16 @@ class OutcomeService:
         self._waits = waits or TrioWaits()
         self._number = 0
         """Counts down, because `TaskService` gives the same commands positive numbers."""
-        self._requests: dict[int, tuple[Happening, list[TaskLookedUp]]] = {}
+        self._requests: dict[int, tuple[Happening, list[TaskLookedUp], ExitStack]] = {}
+        """The lookups in the core. Each keeps its slots even if its request is withdrawn."""
+        self._token_slots = Slots(TOKEN_LOOKUPS_LIMIT, self._waits)
+        self._principal_slots = WeakValueDictionary[str, Slots]()
         self._waiters: dict[str, dict[_Waiter, None]] = {}
         self._count = 0
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""
-        if not self._waiters:
+        if not (self._waiters or self._requests):
             return
         match event:
             # With a custodian, the event is meant for handlers.
@@ -83,7 +92,8 @@ class OutcomeService:
                         waiter.end = waiter.end or end
                         waiter.ended.set()
             case TaskLookedUp() if event.request in self._requests:
-                answered, answers = self._requests[event.request]
+                answered, answers, held = self._requests.pop(event.request)
+                held.close()
                 answers.append(event)
                 answered.set()
 
@@ -121,7 +131,7 @@ class OutcomeService:
         keeper_due = math.inf if wanted.again else waits.time() + KEEPER_S
         recheck_s = RECHECK_S
         while waiter.end is None:
-            found = await self._look_up(task)
+            found = await self._look_up(task, wanted.principal)
             if found.view is not None:
                 await self._submit(AttachTasks(self._next(), (task,)))
                 await waits.at_most(waiter.ended, recheck_s)
@@ -135,14 +145,21 @@ class OutcomeService:
                 raise unknown_task(task)
         return waiter.end
 
-    async def _look_up(self, task: str) -> TaskLookedUp:
+    async def _look_up(self, task: str, principal: str) -> TaskLookedUp:
         number = self._next()
-        answered, answers = self._requests[number] = self._waits.event(), []
+        answered, answers, held = self._requests[number] = self._waits.event(), [], ExitStack()
         try:
+            if principal:
+                own = Slots(PRINCIPAL_LOOKUPS_LIMIT, self._waits)
+                for slots in (self._principal_slots.setdefault(principal, own), self._token_slots):
+                    await slots.acquire()
+                    held.callback(slots.release)
             await self._submit(LookUpTask(number, task))
-            await answered.wait()
-        finally:
-            del self._requests[number]
+        except BaseException:
+            self._requests.pop(number, None)
+            held.close()
+            raise
+        await answered.wait()
         return answers[0]
 
     async def _submit(self, command: AttachTasks | LookUpTask) -> None:

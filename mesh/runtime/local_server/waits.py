@@ -1,5 +1,6 @@
 """How services wait: trio's way, or in a simulated mesh that of virtual time."""
 
+from collections import OrderedDict
 from typing import Protocol
 
 import trio
@@ -29,6 +30,45 @@ class Waits(Protocol):
 
     async def at_most(self, event: Happening, seconds: float) -> None:
         """Waits for an event, so long at most."""
+
+
+class Slots:
+    """A first-come, first-served semaphore that works in real and in virtual time."""
+
+    def __init__(self, count: int, waits: Waits) -> None:
+        self._free = count
+        self._waits = waits
+        self._waiting = OrderedDict[object, Happening]()
+
+    async def acquire(self) -> None:
+        """Waits for a slot. A wait that is cancelled takes none."""
+        if self._free:
+            self._free -= 1
+            return
+        ticket = object()
+        turn = self._waiting[ticket] = self._waits.event()
+        try:
+            await turn.wait()
+        except BaseException:
+            if self._waiting.pop(ticket, None) is None:
+                self.release()
+            raise
+
+    def release(self) -> None:
+        """Passes a slot to the longest wait, or frees it."""
+        if self._waiting:
+            self._waiting.popitem(last=False)[1].set()
+        else:
+            self._free += 1
+
+    async def __aenter__(self) -> None:
+        await self.acquire()
+
+    async def __aexit__(self, kind: object, *_: object) -> None:
+        if kind is GeneratorExit:
+            self._free += 1
+        else:
+            self.release()
 
 
 class TrioWaits:
