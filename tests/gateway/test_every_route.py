@@ -41,6 +41,7 @@ def belongings(http):
 
 def test_these_are_all_routes(tmp_path):
     paths = {route.path for route in application(Gateway(Settings(folder=tmp_path))).routes}
+    paths.remove("/{path:path}")  # It answers a WebSocket at any other path with 404.
     assert paths - {operation.path for operation in OPERATIONS} == {"/health", "/v1/connect"}
 
 

@@ -5,7 +5,6 @@ import os
 import httpx
 import pytest
 
-from mesh import Client, NoPeer
 from mesh.gateway.json_bodies import JSON_ITEMS_LIMIT
 from mesh.gateway.limits import JSON_BYTES_LIMIT, KEY_LIMIT
 from tests.gateway.events import ASYNC, go, refusal, start, stream
@@ -77,14 +76,12 @@ def test_a_202_has_the_state_of_its_task(http):
     assert (again.status_code, again.json()["state"]) == (202, "done")
 
 
-def test_what_cannot_be_honoured_is_refused_with_its_reason(http, gateway, mint):
+def test_what_cannot_be_honoured_is_refused_with_its_reason(http):
     assert refusal(http.post("/v1/skills/charge?deadline=0")) == (422, "InvalidInput")
     assert "surrogate" in http.post("/v1/skills/decline", content=rb'{"why":"\ud83d"}').text
     task = f"/v1/tasks/{http.post('/v1/skills/decline').json()['task']}"
     assert refusal(http.post(f"{task}/redrive", headers=KEY)) == (400, "Malformed")
     assert not http.get(task).json()["redriven"]
-    with pytest.raises(NoPeer, match="without /v1"):
-        Client(url=f"{gateway.url}/v1", token=mint()).close()
 
 
 def test_a_task_expires_at_its_deadline(http):

@@ -100,7 +100,7 @@ def test_no_tunnel_opens_without_a_valid_token(gateway, operator, mint):
 def test_a_wrong_request_is_explained(gateway, http, mint):
     assert http.get(PATH).status_code == 426
     assert status_of(gateway, mint(), "stigmesh.v0") == 400
-    with pytest.raises(NoPeer, match="check that this is a gateway's URL"):
+    with pytest.raises(NoPeer, match="give its base URL, without /v1"):
         Client(url=f"{gateway.url}/v1", token=mint())
 
 
