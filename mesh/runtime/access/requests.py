@@ -230,10 +230,10 @@ class Request:
         """Ask the services, and return the encoded answer."""
         ask = Ask(request=0, verb=verb, arguments=encode_value(arguments))
         exchange = self._reply_to if verb in LONG_POLLS else self.send
-        answer: Answer | _NoRoom
         while isinstance(answer := await exchange(ask), _NoRoom):
             await self._reserve_room(answer.size)
-        return answer.value
+        value: msgspec.Raw = answer.value
+        return value
 
     async def send(self, message: Numbered) -> Any:
         """Pass a message to the services when its turn has come, and return the reply."""
