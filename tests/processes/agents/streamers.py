@@ -25,7 +25,7 @@ async def tokens(name: str, gate: str = "/", failures: int = 0):
 
 @agent.workflow(strict=True)
 async def answer(ctx: Context, url: str, gate: str):
-    async for part in Model("m", url=url).stream("?"):
+    async for part in ctx.stream_step(Model("m", url=url).stream, "?"):
         yield part
     async for part in ctx.stream_step(tokens, "try", gate):
         yield part
