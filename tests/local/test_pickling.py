@@ -19,7 +19,7 @@ import mesh.local
 from mesh import Missing, Partial, Refused, Result, TaskFailed
 from mesh.agent import Bid, Offer, RetryAfter, StepFailed, Unanswered
 from mesh.client import Decision, Outcome, Vote
-from mesh.local.errors import BatchRefused, MeshError, PeerFull
+from mesh.local.errors import BatchRefused, MeshError, PeerFull, TokenUnconfirmed
 from mesh.local.options import Options
 
 TASK_FAILED = TaskFailed("t1", "dead", "ValueError", "ink is out\nTraceback", 3)
@@ -36,6 +36,7 @@ MADE: dict[type, Any] = {
         REFUSED,
         BatchRefused(REFUSED, ["t1", "t2", ""], [{"n": 2}], ["job/2"]),
         PeerFull("full", 2.0),
+        TokenUnconfirmed("no majority", 2.0),
         RetryAfter(5, "too many"),
         StepFailed("judge", "ValueError", "ink is out\nTraceback"),
         Unanswered("Publish this?", "Unanswered", "nobody did"),
