@@ -1,0 +1,66 @@
+"""The mesh version, which decides what peers may store and send.
+
+A release reads every format up to `NEWEST_VERSION`, but writes only those of the *active* version.
+That stays where it is while hosts are upgraded, and rises when an operator finalises the upgrade.
+`docs/protocols/upgrades.md` has the rules, and says how to add a format.
+"""
+
+from typing import Annotated
+
+import msgspec
+
+FIRST_VERSION = 7
+"""The first version from which upgrades can roll. This never changes."""
+OLDEST_VERSION = 7
+"""The oldest version that this release can write."""
+NEWEST_VERSION = 7
+INTRODUCED: dict[str, int] = {}
+"""The version that introduced each format after `FIRST_VERSION`.
+
+A message or record is named by its tag, a field as ``TAG:FIELD``, and a migration of an SQLite file
+as the file's kind and number, such as ``journal 3``. Other formats, such as rows, take any name.
+"""
+
+VersionField = Annotated[int, msgspec.Meta(ge=0, le=2**31)]
+RELEASE_LIMIT = 64
+
+
+class Software(msgspec.Struct, frozen=True, array_like=True):
+    """What a peer runs, as its member record shows it.
+
+    Attributes:
+        release: The version of the installed package.
+        agents: A digest of the code that its agents were loaded from; empty if it has none.
+        oldest, newest: The mesh versions that its release supports.
+        active: The mesh version on its disk. A release that lacks it does not start there.
+    """
+
+    release: Annotated[str, msgspec.Meta(max_length=RELEASE_LIMIT)] = ""
+    agents: Annotated[bytes, msgspec.Meta(max_length=16)] = b""
+    oldest: VersionField = OLDEST_VERSION
+    newest: VersionField = NEWEST_VERSION
+    active: VersionField = NEWEST_VERSION
+
+    def supports(self, version: int) -> bool:
+        """Return whether this peer's release can work in a mesh of that version."""
+        return self.oldest <= version <= self.newest
+
+    def works_with(self, other: "Software") -> bool:
+        """Return whether both peers support the higher one of their active versions."""
+        version = max(self.active, other.active)
+        return self.supports(version) and other.supports(version)
+
+
+class ActiveVersion:
+    """One peer's active version. Whatever writes a new format asks this first."""
+
+    def __init__(self, number: int) -> None:
+        self.number = number
+
+    def allows(self, name: str) -> bool:
+        """Return whether a format of `INTRODUCED` may be written and sent."""
+        return INTRODUCED[name] <= self.number
+
+    def forbids(self, name: object) -> bool:
+        """Return whether this is the name of a format that is too new. It may be any name."""
+        return isinstance(name, str) and name in INTRODUCED and not self.allows(name)
