@@ -34,5 +34,9 @@ class ConfigurationError(MeshError):
     """The folder, the options or the environment cannot work as they are."""
 
 
+class ResourceUnavailable(ConfigurationError):
+    """A port, an address, a lock or disk space cannot be had now, but may be free later."""
+
+
 class StorageCorrupt(MeshError):
     """The disk holds something that was never written; the peer must stop."""

@@ -1,10 +1,12 @@
 """The commands for a mesh on many hosts: init, invite, join, serve, connect."""
 
+import contextlib
 import os
 import platform
 import re
 import shlex
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -265,6 +267,19 @@ def _tell_joined(folder: Any, path: Path, peer: str, is_readmitted: bool, as_jso
         print(f"next:  mesh serve{dir_words(path)}")
 
 
+@contextlib.contextmanager
+def _restarting_on_shortage() -> Iterator[None]:
+    """Keep a full disk from being reported as a usage error, after which nobody restarts a peer."""
+    from mesh.local.exit_statuses import RESTART
+    from protocols.errors import ResourceUnavailable
+
+    try:
+        yield
+    except ResourceUnavailable as error:
+        fail(str(error), RESTART)
+
+
+@_restarting_on_shortage()
 def serve(
     config: Annotated[
         Path | None,
@@ -296,6 +311,14 @@ def serve(
             "repeated.",
         ),
     ] = None,
+    monitor: Annotated[
+        str | None,
+        typer.Option(
+            "--monitor",
+            metavar="HOST:PORT",
+            help="Serve /livez, /readyz and /metrics over HTTP at this address.",
+        ),
+    ] = None,
     quota: QuotaOption = None,
     retention: RetentionOption = None,
     at: DirOption = None,
@@ -306,7 +329,13 @@ def serve(
     from mesh.local.durations import retention_ms_of
     from mesh.local.sizes import bytes_of, worker_limit
     from mesh.runtime.process.launcher import place_agents
-    from mesh.runtime.process.serve_file import ServeFile, command, read_serve_file, with_hosts
+    from mesh.runtime.process.serve_file import (
+        ServeFile,
+        command,
+        monitor_address,
+        read_serve_file,
+        with_hosts,
+    )
     from mesh.storage.folder import MeshFolder
     from protocols.errors import ConfigurationError
 
@@ -325,6 +354,12 @@ def serve(
     wanted = with_hosts(wanted, host or "", advertise or "")
     doors = _addresses([*wanted.connect, *(known_at or [])], "--connect")
     wanted = msgspec.structs.replace(wanted, connect=list(doors))
+    if monitor is not None:
+        try:
+            monitor_address(monitor)
+        except ValueError as error:
+            raise typer.BadParameter(str(error), param_hint="--monitor") from None
+        wanted = msgspec.structs.replace(wanted, monitor=monitor)
     entries = folder.peers()
     peer = name or wanted.name or (entries[0].name if len(entries) == 1 else "")
     if not peer:

@@ -174,6 +174,13 @@ _BLOB = _group(
         "rm": Verb("blobs:rm"),
     },
 )
+_PROBE = _group(
+    "Check this host's peer alone, for a supervisor such as Kubernetes or Docker.",
+    {
+        "live": Verb("probes:live"),
+        "ready": Verb("probes:ready"),
+    },
+)
 _SIM = _group(
     "Test the production core in a deterministic simulation, with virtual time and "
     "random faults generated from a seed.",
@@ -259,6 +266,7 @@ MESH = Group(
             "logs": Verb("logs:logs"),
             "trace": Verb("trace:trace"),
             "doctor": Verb("doctor.doctor:doctor"),
+            "probe": _PROBE,
             "metrics": Verb("metrics:metrics"),
             "spans": Verb("metrics:spans"),
         },

@@ -33,6 +33,10 @@ class NoAnswer(Exception):
         self.in_short = NOT_RUNNING if refused else SILENT
 
 
+class TurnedAway(NoAnswer):
+    """The peer is alive, but refused the connection, for example because it has too many."""
+
+
 class QuestionRefused(Exception):
     """The peer answered that it will not do this."""
 
@@ -97,7 +101,7 @@ def _exchange(address: Path, question: LocalMessage | None, timeout_s: float) ->
                     raise NoAnswer(f"{address} closed the connection", refused=True)
                 for message in unpacker.feed(data):
                     if isinstance(message, Refused) and not message.request:
-                        raise NoAnswer(f"{address}: {message.message}", refused=False)
+                        raise TurnedAway(f"{address}: {message.message}", refused=False)
                     if question is None and isinstance(message, Welcome):
                         return message
                     if question is not None and getattr(message, "request", None) == 1:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from mesh.storage.errors import StorageFailed
+from mesh.storage.errors import StorageFailed, StorageForbidden
 from mesh.storage.files import PRIVATE_FILE
 from mesh.storage.watchdog import Watchdog
 from protocols.errors import ConfigurationError, StorageCorrupt
@@ -160,6 +160,9 @@ class Database:
         advice = _ADVICE.get(_primary_code(error), "check the disk and the file's permissions")
         message = f"cannot {action} the {self.kind.name} {self.path}: {error}; {advice}"
         self.failure = self.failure or message
+        is_read_only = _primary_code(error) in (sqlite3.SQLITE_READONLY, sqlite3.SQLITE_PERM)
+        if is_read_only or isinstance(error, PermissionError):
+            return StorageForbidden(message)
         return StorageFailed(message)
 
     def damaged(self, finding: str) -> StorageCorrupt:

@@ -8,3 +8,7 @@ class StorageFailed(MeshError):
 
     What the file holds up to that moment stays readable at the next start.
     """
+
+
+class StorageForbidden(StorageFailed):
+    """This user may not write the file, or its file system is read-only."""

@@ -1,15 +1,22 @@
 """Files that are whole or not there: written aside, synced, and put in place."""
 
 import contextlib
+import errno
 import os
 import secrets
 from collections.abc import Iterator
 from pathlib import Path
 
-from protocols.errors import ConfigurationError
+from protocols.errors import ConfigurationError, ResourceUnavailable
 
 PRIVATE_FOLDER = 0o700
 PRIVATE_FILE = 0o600
+_SHORTAGES = (errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EIO)
+
+
+def error_type_for(error: OSError) -> type[ConfigurationError]:
+    """Return the exception that reports a failed file operation, by whether the cause may pass."""
+    return ResourceUnavailable if error.errno in _SHORTAGES else ConfigurationError
 
 
 def make_private_folder(path: Path) -> None:
@@ -22,7 +29,7 @@ def make_private_folder(path: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.mkdir(mode=PRIVATE_FOLDER, exist_ok=True)
     except OSError as error:
-        raise ConfigurationError(
+        raise error_type_for(error)(
             f"cannot make the folder {path}: {error.strerror}; choose another place by --dir, "
             "or make the folder above it writable for this user"
         ) from None
@@ -86,7 +93,7 @@ def refusing_unwritable(path: Path) -> Iterator[None]:
     except FileExistsError:
         raise
     except OSError as error:
-        raise ConfigurationError(
+        raise error_type_for(error)(
             f"cannot write {path}: {error.strerror}; check that its folder exists, has room, and "
             "is writable for this user"
         ) from None

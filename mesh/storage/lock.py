@@ -12,8 +12,8 @@ from pathlib import Path
 from types import TracebackType
 
 from mesh.local.discovery import LOCK_FILE, running_pid
-from mesh.storage.files import write_atomically
-from protocols.errors import ConfigurationError
+from mesh.storage.files import error_type_for, write_atomically
+from protocols.errors import ResourceUnavailable
 
 PID_FILE = "pid"
 ATTEMPTS = 500
@@ -40,7 +40,7 @@ class FolderLock:
         try:
             self._descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
-            raise ConfigurationError(
+            raise error_type_for(error)(
                 f"cannot lock the folder {folder}: {error.strerror}; check that it exists and "
                 "that this user may write to it"
             ) from None
@@ -65,12 +65,12 @@ class FolderLock:
                 return
             refusals += pid is not None
             if refusals == REFUSALS:
-                raise ConfigurationError(
+                raise ResourceUnavailable(
                     f"process {pid or 'unknown'} already runs a peer in {self._folder}: stop it "
                     "first (`mesh down`), or use another folder"
                 )
             time.sleep(ATTEMPT_PAUSE_S)
-        raise ConfigurationError(
+        raise ResourceUnavailable(
             f"cannot lock the folder {self._folder}, because another process keeps a shared lock "
             "on it: a `mesh` command may be paused; resume or end it, and try again"
         )

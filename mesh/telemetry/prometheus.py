@@ -153,9 +153,11 @@ class MeshCollector(Collector):
     Args:
         folder: The mesh folder.
         from_past: Whether to also count the events that are already in the logs.
+        only: The name of the one peer to report on, or "" for all peers of the folder.
     """
 
-    def __init__(self, folder: Path, from_past: bool = False) -> None:
+    def __init__(self, folder: Path, from_past: bool = False, only: str = "") -> None:
+        self._only = only
         self._folder = folder
         self._lock = threading.Lock()
         self._asking = threading.Lock()
@@ -180,7 +182,9 @@ class MeshCollector(Collector):
         """Yields the current values of all metrics. Prometheus calls this on each scrape."""
         self.gather()
         try:
-            peers = read_mesh(self._folder).peers
+            peers = [
+                each for each in read_mesh(self._folder).peers if self._only in ("", each.name)
+            ]
         except NoMesh:
             peers = []
         with self._lock:

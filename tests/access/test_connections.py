@@ -18,6 +18,7 @@ from tests.access.refusals import kind
 NEVER = {
     "abstention", "board.write", "connect", "decide", "departure", "drain", "erase", "evacuate",
     "history.ends", "history.mesh", "invite", "move", "proclaim", "propose-electorate", "reach",
+    "ready",
     "recover", "reload", "renew", "replay", "revocation", "schedule.owner", "stop", "strong",
     "token-create", "token-list", "token-resume", "token-revoke", "topics.ready", "topics.retain",
     "topics.unsubscribe", "trust",

@@ -19,7 +19,7 @@ from mesh.local.discovery import FOLDER_LINK
 from mesh.local.messages import Refused
 from mesh.runtime.log import get_logger
 from mesh.runtime.ticks import next_tick
-from protocols.errors import ConfigurationError
+from protocols.errors import ConfigurationError, ResourceUnavailable
 
 LOOK_EVERY_S = 2.0
 SOCKET_PATH_LIMIT = 107 if os.uname().sysname == "Linux" else 103
@@ -90,7 +90,7 @@ def listen(path: Path) -> socket.socket:
         except OSError as error:
             raise ConfigurationError(f"cannot listen at {path}: {error}") from error
         else:
-            raise ConfigurationError(
+            raise ResourceUnavailable(
                 f"another process listens at {path}: check whether this peer is already running"
             )
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)

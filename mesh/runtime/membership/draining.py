@@ -34,6 +34,7 @@ class Draining:
     """One peer's way out.
 
     Attributes:
+        has_begun: the peer takes no new work.
         drained: nothing runs here any more, and no member waits for a result.
     """
 
@@ -48,10 +49,12 @@ class Draining:
         self._evacuated: trio.Event | None = None
         self._has_left = False
         self._left_as_last = False
+        self.has_begun = False
         self.drained = trio.Event()
 
     def begin(self) -> None:
         """Takes no new work."""
+        self.has_begun = True
         self._steps.submit(Drain())
 
     def leave(self, for_good: bool = False) -> None:

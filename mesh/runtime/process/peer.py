@@ -46,6 +46,7 @@ from mesh.core.restoring import restored_core
 from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
 from mesh.local.discovery import DAMAGED_FILE, RECORDING_MB, PeerEntry, SeedEntry
+from mesh.local.exit_statuses import NEEDS_REPAIR, RESTART
 from mesh.local.messages import Welcome
 from mesh.migration.automatic import migrate_if_needed
 from mesh.runtime import probe, replication
@@ -84,7 +85,11 @@ from mesh.runtime.membership.renewal import Renewal
 from mesh.runtime.membership.token_admin import TokenAdmin
 from mesh.runtime.memory import return_free_memory
 from mesh.runtime.partitions import Leaderships, PeerStore
+from mesh.runtime.process import monitor_port
+from mesh.runtime.process.faults import needs_repair
 from mesh.runtime.process.launcher import LOOPBACK, PROBE, prepare_stores
+from mesh.runtime.process.metrics_process import MetricsProcess
+from mesh.runtime.process.own_health import OwnHealth
 from mesh.runtime.process.serve_file import AS_UP, Serving
 from mesh.runtime.telling import Teller, teller_of
 from mesh.runtime.transport.member_keys import MemberKeys
@@ -116,17 +121,17 @@ DESCRIPTORS = 65_536
 """Files and sockets that a peer may have open, where the system lets it."""
 GOODBYE_S = 0.1
 SETTLED_AGENT_STATES = ("ready", "asleep", "failed")
-FAILED_STATUS = 1
 MEGABYTE = 1024 * 1024
 
 
 def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
     """Runs one peer until it is stopped; gives the exit status. Errors go to stderr."""
+    lasting_status = NEEDS_REPAIR if serving.in_foreground else RESTART
     if not __debug__:
         sys.stderr.write(
             "mesh: a peer cannot run under python -O, because it relies on assertions for safety\n"
         )
-        return FAILED_STATUS
+        return lasting_status
     print_anything()
     status = 0
     try:
@@ -143,7 +148,7 @@ def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
     except* MeshError as group:
         for error in _leaves(group):
             sys.stderr.write(f"mesh: {name} stops: {error}\n")
-        status = FAILED_STATUS
+        status = lasting_status if any(map(needs_repair, _leaves(group))) else RESTART
     return status
 
 
@@ -399,6 +404,7 @@ class PeerProcess:
         self._departures = Departures(self._driver, self._core, self._views.name_of)
         self._recovering = Recovering(self._driver, self._core, self._views.name_of)
         self._draining = Draining(self._driver, self._core, self._departures)
+        self._health = OwnHealth(self._draining, self._membership, self._workers)
         self._server = self._make_server(boot)
         self._leaderships = Leaderships(self._driver, self._core)
         self._membership.begin(self._driver, self._transport)
@@ -432,6 +438,7 @@ class PeerProcess:
                 nursery.start_soon(self._store.run, self._driver)
                 await nursery.start(self._server.serve, socket)
                 await nursery.start(self._workers.run)
+                monitoring = self._start_monitoring(nursery)
                 self._driver.submit(Announce(self._name, door, self._transport.data_port))
                 self._store.space.measure()
                 nursery.start_soon(self._store.space.run)
@@ -452,16 +459,27 @@ class PeerProcess:
                 nursery.start_soon(self._teller.run)
                 nursery.start_soon(self._ballots.run, self._folder, lambda: self._status()["ready"])
                 if self._serving.in_foreground:
-                    nursery.start_soon(self._tell_ready)
+                    nursery.start_soon(self._tell_ready, monitoring)
                 patience = trio.CancelScope()
                 nursery.start_soon(self._hear, signals, patience)
                 await self._is_to_stop.wait()
                 await self._stop(patience)
                 nursery.cancel_scope.cancel()
 
-    async def _tell_ready(self) -> None:
+    def _start_monitoring(self, nursery: trio.Nursery) -> dict[str, int]:
+        """Open the monitoring port if one is wanted, and return what to say about it on stdout."""
+        if self._serving.monitor is None:
+            return {}
+        listening = monitor_port.listen(*self._serving.monitor)
+        metrics = MetricsProcess(self._folder.path, self._name)
+        port = monitor_port.MonitorPort(self._health.why_not_ready, metrics.scrape)
+        nursery.start_soon(metrics.run)
+        nursery.start_soon(port.serve, listening)
+        return {"monitor_port": listening.getsockname()[1]}
+
+    async def _tell_ready(self, monitoring: dict[str, int]) -> None:
         await until_partitions_are_known(self._core.tasks)
-        tell_ready(self._card())
+        tell_ready(self._card() | monitoring)
 
     def _move(self, socket: Path) -> None:
         """Has clients and workers find this peer at another socket."""
@@ -595,6 +613,7 @@ class PeerProcess:
             welcome=welcome,
             answers={
                 "status": lambda _: self._status(),
+                "ready": lambda _: {"why": self._health.why_not_ready()},
                 "peers": lambda _: self._views.peers(),
                 "skills": lambda _: self._views.skills(),
                 "skill": self._views.skill,

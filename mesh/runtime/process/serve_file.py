@@ -24,6 +24,7 @@ DRAIN_S = 5.0
 """How long running work may take to end when the peer is asked to stop."""
 
 _NO_HOST = re.compile(r"[\s/;@\[\]]")
+_HOST_AND_PORT = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\]):([0-9]{1,5})")
 
 Port = Annotated[int, msgspec.Meta(ge=0, le=65535)]
 Seconds = Annotated[float, msgspec.Meta(ge=0, le=3600)]
@@ -42,6 +43,7 @@ class Serving(msgspec.Struct, frozen=True, omit_defaults=True):
         drain_s: how long running work may take to end.
         seeds: members to meet, besides those that the folder knows.
         connect: doors of members whose peers are known by other addresses, ``tcp://host:port``.
+        monitor: the host and port at which probes and metrics are served, if any.
         in_foreground: whether somebody waits to be told that it is up.
     """
 
@@ -56,6 +58,7 @@ class Serving(msgspec.Struct, frozen=True, omit_defaults=True):
     seeds: list[SeedEntry] = []
     connect: list[str] = []
     in_foreground: bool = False
+    monitor: tuple[str, int] | None = None
 
 
 AS_UP = Serving()
@@ -93,6 +96,7 @@ class ServeFile(msgspec.Struct, frozen=True):
     labels: list[str] | None = None
     secrets: str | None = None
     notify: str | None = None
+    monitor: str | None = None
     durability: Durability = "process"
     drain: Seconds = DRAIN_S
     listen: Listen = Listen()
@@ -114,7 +118,20 @@ class ServeFile(msgspec.Struct, frozen=True):
             seeds=self.seeds,
             connect=self.connect,
             in_foreground=True,
+            monitor=None if self.monitor is None else monitor_address(self.monitor),
         )
+
+
+def monitor_address(text: str) -> tuple[str, int]:
+    """Return the host and the port of ``HOST:PORT``.
+
+    Raises:
+        ValueError: The text has another form.
+    """
+    found = _HOST_AND_PORT.fullmatch(text)
+    if found is None or int(found[2]) > 65535:
+        raise ValueError(f"{text[:80]!r} is not HOST:PORT, such as 127.0.0.1:7402 or [::1]:7402")
+    return found[1].strip("[]"), int(found[2])
 
 
 def read_serve_file(path: Path) -> ServeFile:
@@ -187,6 +204,7 @@ def command(folder: Path, name: str, serving: Serving) -> list[str]:
 def _refuse_unfit(found: ServeFile) -> None:
     checks: dict[str, Callable[[Any], object]] = {
         "labels": labels,
+        "monitor": monitor_address,
         "memory": worker_limit,
         "blobs": bytes_of,
         "quota": disk_quota,

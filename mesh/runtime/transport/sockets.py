@@ -18,7 +18,7 @@ import msgspec
 import trio
 import zmq
 
-from protocols.errors import ConfigurationError
+from protocols.errors import ConfigurationError, ResourceUnavailable
 
 Socket = zmq.Socket[bytes]
 
@@ -235,7 +235,8 @@ class Sockets:
         try:
             socket.bind(f"tcp://{shown}:{port or '*'}")
         except zmq.ZMQError as error:
-            raise ConfigurationError(_why_not_bound(error, what, host, port)) from None
+            kind = ConfigurationError if error.errno == errno.EACCES else ResourceUnavailable
+            raise kind(_why_not_bound(error, what, host, port)) from None
         return Address.parse(socket.getsockopt_string(zmq.LAST_ENDPOINT).rstrip("\0")).port
 
     def close(self, socket: Socket, linger_ms: int = 0) -> None:

@@ -1,0 +1,110 @@
+"""What a supervisor sees of `mesh serve`: its probes, its metrics and its exit statuses."""
+
+import contextlib
+import http.client
+import json
+import signal
+import socket
+
+import psutil
+import pytest
+
+from tests.processes.rig import LocalMesh, finish, start_cli, until
+
+pytestmark = pytest.mark.slow
+
+
+def created(tmp_path, peers=1, agents=()):
+    mesh = LocalMesh(tmp_path / "mesh")
+    mesh.create(peers, agents)
+    return mesh
+
+
+def start(mesh, monitor="127.0.0.1:0"):
+    return start_cli("serve", "--dir", str(mesh.path), "--name", "peer-1", "--monitor", monitor)
+
+
+@contextlib.contextmanager
+def served(mesh):
+    """Yield the process of peer-1, and a function that gets a path from its monitoring port."""
+
+    def get(path):
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=40)) as link:
+            link.request("GET", path)
+            response = link.getresponse()
+            return response.status, response.read().decode()
+
+    with start(mesh) as process:
+        try:
+            line = process.stdout.readline()
+            assert line, process.stderr.read()
+            port = json.loads(line)["monitor_port"]
+            yield process, get
+        finally:
+            process.kill()
+
+
+def test_a_peer_without_a_quorum_is_live_and_ready_and_a_hung_one_is_not(tmp_path):
+    mesh = created(tmp_path, peers=3)
+    with served(mesh) as (process, get):
+        assert get("/livez") == get("/readyz") == (200, "ok\n")
+        rows = mesh.cli("probe", "ready", expect=1).rows
+        assert [row["why"] for row in rows] == [None, "it is not running", "it is not running"]
+        metrics = get("/metrics")[1]
+        assert 'mesh_peer_up{peer="peer-1"} 1' in metrics
+        assert 'mesh_peer_up{peer="peer-2"}' not in metrics
+        process.send_signal(signal.SIGSTOP)
+        hung = mesh.cli("probe", "live", "--name", "peer-1", "--timeout", "1", expect=1).row
+        assert "did not answer" in hung["why"]
+
+
+def test_a_drained_peer_is_live_but_not_ready(tmp_path):
+    mesh = created(tmp_path)
+    with served(mesh) as (process, get):
+        mesh.cli("drain", "peer-1")
+        assert (get("/livez")[0], get("/readyz")[0]) == (200, 503)
+        assert mesh.cli("probe", "live").row["ok"]
+        assert "drained" in mesh.cli("probe", "ready", expect=1).row["why"]
+        process.terminate()
+        assert process.wait(30) == 0
+
+
+def test_a_peer_whose_agents_do_not_load_is_not_ready(tmp_path):
+    (tmp_path / "broken.py").write_text("raise RuntimeError('private words')\n")
+    with served(created(tmp_path, agents=[str(tmp_path / "broken.py")])) as (_, get):
+        until(lambda: "failed to load" in get("/readyz")[1], "the failure to show")
+        assert "private words" not in get("/readyz")[1]
+        assert get("/livez")[0] == 200
+
+
+def test_the_exporter_is_restarted_and_ends_with_its_peer(tmp_path):
+    with served(created(tmp_path)) as (process, get):
+        assert get("/metrics")[0] == 200
+        (exporter,) = psutil.Process(process.pid).children()
+        exporter.kill()
+        until(lambda: get("/metrics")[0] == 503, "the loss to be noticed")
+        until(lambda: get("/metrics")[0] == 200, "a new exporter")
+        process.kill()
+        process.communicate(timeout=30)  # The exporter keeps stderr open for as long as it lives.
+
+
+@pytest.mark.parametrize("fault", ["open key", "damaged journal"])
+def test_a_fault_that_no_restart_cures_has_status_78(tmp_path, fault):
+    mesh = created(tmp_path)
+    place = mesh.folder.peer_folder("peer-1")
+    if fault == "open key":
+        place.key.chmod(0o644)
+    else:
+        place.journal.write_bytes(b"x" * 8192)
+    ran = finish(start(mesh))
+    assert ran.status == 78, ran.err
+
+
+def test_a_taken_port_or_lock_has_status_1(tmp_path):
+    mesh = created(tmp_path)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        ran = finish(start(mesh, f"127.0.0.1:{taken.getsockname()[1]}"))
+    assert (ran.status, "Traceback" in ran.err) == (1, False), ran.err
+    assert "cannot open the monitoring port" in ran.err
+    with served(mesh):
+        assert finish(start(mesh)).status == 1
