@@ -20,6 +20,7 @@ from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
 from obstore.store import S3Store
 
 from mesh.archive.errors import ArchiveError, StoreUnavailable
+from mesh.storage.files import sync_file
 
 STAGING = ".staging"
 ABANDONED_S = 24 * 3600
@@ -111,7 +112,7 @@ class Folder:
 def _sync(path: Path) -> None:
     descriptor = os.open(path, os.O_RDONLY)
     try:
-        os.fsync(descriptor)
+        sync_file(descriptor)
     finally:
         os.close(descriptor)
 

@@ -1,7 +1,6 @@
 """The files of the peers in a folder that is being migrated: journals, backups and stores."""
 
 import contextlib
-import os
 import shutil
 import time
 from collections.abc import Sequence
@@ -11,7 +10,13 @@ from mesh.local.discovery import PeerEntry
 from mesh.migration.old_journals import PeerState, migrated_set_aside, read_state, rewrite
 from mesh.migration.versions import has_old_journal
 from mesh.storage.errors import StorageFailed
-from mesh.storage.files import PRIVATE_FILE, make_private_folder, refusing_unwritable, sync_folder
+from mesh.storage.files import (
+    PRIVATE_FILE,
+    make_private_folder,
+    refusing_unwritable,
+    sync_file,
+    sync_folder,
+)
 from mesh.storage.folder import PEERS, MeshFolder, PeerFolder
 from mesh.storage.keys import load_key, load_peer_keys
 from mesh.storage.store.reader import StoreReader
@@ -145,6 +150,6 @@ def _copy(source: Path, target: Path) -> None:
     partial.touch(PRIVATE_FILE)
     shutil.copyfile(source, partial)
     with partial.open("rb") as file:
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
     partial.replace(target)
     sync_folder(target.parent)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from mesh.storage.files import make_private_folder
+from mesh.storage.files import make_private_folder, sync_file
 from protocols.blobs import commands, jobs
 from protocols.blobs.naming import CHUNK_BYTES, SIZE_LIMIT, Index, chunk_hash, name_of
 
@@ -244,11 +244,11 @@ class BlobStore:
             path.unlink()
 
     def _name(self, descriptor: int, part: Path, blob: bytes) -> None:
-        os.fsync(descriptor)
+        sync_file(descriptor)
         part.rename(self.path(blob))
         folder = os.open(self._folder, os.O_RDONLY)
         try:
-            os.fsync(folder)
+            sync_file(folder)
         finally:
             os.close(folder)
 

@@ -85,6 +85,7 @@ class Database:
                 uri=bool(kind.vfs),
             )
             self._cursor = self.connection.cursor()
+            self._cursor.execute("PRAGMA fullfsync=ON")  # Only macOS needs it: see `sync_file`.
         except (sqlite3.Error, OSError) as error:
             raise self.fail("open", error) from error
 

@@ -5,10 +5,9 @@ what no program can give to a copy: its own inode number, and the inode number a
 the stamp file. An operator who has rolled back a whole file system deletes the stamp file.
 """
 
-import os
 from pathlib import Path
 
-from mesh.storage.files import PRIVATE_FILE
+from mesh.storage.files import PRIVATE_FILE, sync_file
 
 STAMP_FILE = "journal.stamp"
 
@@ -37,4 +36,4 @@ class Stamp:
         """Touch the stamp file durably, so that no text that was noted before matches it."""
         self._file.touch(PRIVATE_FILE)
         with self._file.open("rb") as file:
-            os.fsync(file.fileno())
+            sync_file(file.fileno())

@@ -151,6 +151,8 @@ def _disk(folder: Path) -> Iterator[Finding]:
 
 
 def _fsync(place: Path) -> Finding:
+    from mesh.storage.files import sync_file
+
     taken = []
     try:
         with tempfile.TemporaryFile(dir=place) as file:
@@ -158,7 +160,7 @@ def _fsync(place: Path) -> Finding:
                 file.write(b"\0" * FSYNC_BYTES)
                 file.flush()
                 begin = time.perf_counter()
-                os.fsync(file.fileno())
+                sync_file(file.fileno())
                 taken.append(time.perf_counter() - begin)
     except OSError as error:
         return Finding(

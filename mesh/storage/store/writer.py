@@ -19,12 +19,12 @@ import sqlite3
 import tempfile
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from functools import cache
+from functools import cache, partial
 from itertools import chain, islice
 from pathlib import Path
 
 from mesh.storage.database import Database
-from mesh.storage.files import sync_folder
+from mesh.storage.files import sync_file, sync_folder
 from mesh.storage.schema import PUT_META, count_in, migrate, read_meta
 from mesh.storage.stamp import Stamp
 from mesh.storage.store.tables import STORE, crc_of, long_row, prefix_of, space_of
@@ -51,7 +51,7 @@ writes each value twice. A busy one uses them again soon."""
 
 Statement = tuple[str, Sequence[object]]
 
-_sync_file = getattr(os, "fdatasync", os.fsync)
+_sync_file = partial(sync_file, data_only=True)
 
 _EMPTY = bytearray()
 _UPSERT = """
@@ -198,6 +198,7 @@ class StoreWriter:
         try:
             with contextlib.closing(sqlite3.connect(name)) as copy:
                 copy.execute("PRAGMA synchronous=FULL")
+                copy.execute("PRAGMA fullfsync=ON")
                 self._database.connection.backup(copy)
         except sqlite3.Error:
             os.unlink(name)
