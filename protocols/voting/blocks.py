@@ -9,6 +9,9 @@ before it, so that a quorum has then finalised what a lagging elector may start 
 Log time follows wall clocks: a block's is later than its parent's and at most `CLOCK_SLACK_MS`
 ahead of the clock of an elector that notarises it. So at least one honest elector's clock had
 nearly reached it, and it never runs backwards.
+
+Versions and fencing tokens are numbered by log time. Unlike heights, they therefore keep growing
+when a recovery or a restored backup has lost the end of the log.
 """
 
 import hashlib
@@ -36,6 +39,9 @@ ORDER_LIMIT = 16 * 1024 + CHAIN_LIMIT
 BLOCK_LIMIT = 56 * 1024
 """Bytes of an encoded block; it travels whole."""
 ORDERS_LIMIT = 31
+TOKENS_PER_MS = 2048
+"""Enough for the actions of a full block. Tokens stay exact in JSON (53 bits) until 2109."""
+TOKENS_PER_HEIGHT = 1 << 16
 STATE_EVERY = 64
 CLOCK_SLACK_MS = 1_000
 EXCLUSIVE_PREFIX = "tasks/"
@@ -65,7 +71,7 @@ class SignedOrder(msgspec.Struct, frozen=True, array_like=True, gc=False):
     signature: SignatureField
 
 
-class Block(Message, frozen=True, array_like=True, tag="voting.block"):
+class Block(Message, frozen=True, array_like=True, tag="voting.timed-block"):
     """What is finalised at one height."""
 
     height: CountField
@@ -76,10 +82,24 @@ class Block(Message, frozen=True, array_like=True, tag="voting.block"):
     electorate: Annotated[bytes, msgspec.Meta(max_length=BUNDLE_LIMIT)] = b""
     """The bundle of a later epoch, which settles all heights after this one."""
 
+    @property
+    def tokens(self) -> range:
+        """The numbers from which its actions get their versions and fencing tokens."""
+        return range(self.time_ms * TOKENS_PER_MS, (self.time_ms + 1) * TOKENS_PER_MS)
+
+
+class LegacyBlock(Block, frozen=True, array_like=True, tag="voting.block"):
+    """A block that an earlier release proposed, which must have the same results as it had then."""
+
+    @property
+    def tokens(self) -> range:
+        """The numbers for its actions, which come from its height."""
+        return range(self.height * TOKENS_PER_HEIGHT, (self.height + 1) * TOKENS_PER_HEIGHT)
+
 
 _actions_decoder = msgspec.msgpack.Decoder(tuple[Action, ...])
 _order_decoder = msgspec.msgpack.Decoder(Order)
-_block_decoder = msgspec.msgpack.Decoder(Block)
+_block_decoder: msgspec.msgpack.Decoder[Block] = msgspec.msgpack.Decoder(Block | LegacyBlock)
 
 
 def instance_of(epoch: int, height: int) -> bytes:

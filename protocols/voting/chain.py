@@ -65,6 +65,7 @@ class Chain:
     Attributes:
         height, head, time_ms: of the last finalised block.
         epoch: of the electors that settle the next one.
+        next_token: every version and fencing token so far is below this, and no later one is.
         ledger: what it led to.
         recovery: the last roll that is known to take over, after a block that it names.
     """
@@ -76,6 +77,7 @@ class Chain:
         self.height = 0
         self.head = GENESIS
         self.time_ms = 0
+        self.next_token = 0
         self.epoch = FIRST_EPOCH
         self.ledger = Ledger()
         self._blocks: OrderedDict[int, LogBlock] = OrderedDict()
@@ -114,6 +116,8 @@ class Chain:
             return False
         state = self.next_state()
         if block.state != (state_digest(state) if state else b"") or block.time_ms <= self.time_ms:
+            return False
+        if block.tokens.start < self.next_token:
             return False
         if not block.orders and not block.electorate:
             return False
@@ -170,12 +174,12 @@ class Chain:
             orders.append(order)
         results = self.ledger.apply(
             ((order.submitter, order.number, order.actions) for order in orders),
-            block.height,
+            block.tokens,
             block.time_ms,
             self.epoch,
             len(electors_in(shown.bundle)),
         )
-        self.height, self.time_ms = block.height, block.time_ms
+        self.height, self.time_ms, self.next_token = block.height, block.time_ms, block.tokens.stop
         self.head = digest_of(shown.payload)
         if block.electorate:
             later = open_bundle(block.electorate, self._mesh, self._keyring)
@@ -251,6 +255,7 @@ class Chain:
 
     def _forget(self) -> None:
         self.height, self.head, self.time_ms, self.epoch = 0, GENESIS, 0, FIRST_EPOCH
+        self.next_token = 0
         self.ledger.restore(Ledger().state())
         self._blocks.clear()
         self._start = None
@@ -307,6 +312,7 @@ class Chain:
             if block.height > self.height + 1:
                 self.start_from(block, shown.state, roll.epoch)
             return self.add(shown)
+        self.next_token = block.tokens.stop
         if shown.state:
             self._start = (block.height, shown)
         else:

@@ -29,7 +29,7 @@ from protocols.voting.blocks import is_reserved
 from protocols.voting.chain import Chain, Electorates
 from protocols.voting.commands import AskLease, LeaseAction, PutInOrder
 from protocols.voting.events import LeaseAnswered
-from protocols.voting.ledger import PLACE_BITS, Acquire, Renew, Result
+from protocols.voting.ledger import Acquire, Renew, Result
 from protocols.voting.messages import LeaseAnswer, LeaseAsk
 from protocols.voting.orders import Orders, require_quorum
 
@@ -209,8 +209,8 @@ class Leases:
         is_harmless = isinstance(action, Renew) and action.ttl_ms >= INHERITED_TTL_LEAST_MS
         if held is not None and held.token == action.token:
             return "" if is_harmless or held.holder.startswith(_whose(link)) else NOT_YOURS
-        # Tokens are heights: what was granted by now and is not held any more never will be.
-        if action.token >> PLACE_BITS <= self._chain.height:
+        # Tokens only grow: what was granted by now and is not held any more never will be.
+        if action.token < self._chain.next_token:
             return ENDED
         # This elector is behind, or a recovery has lost the block. An idle log would never tell.
         return "" if is_harmless else BUSY

@@ -6,7 +6,7 @@ a read goes through the log like anything else, so it sees whatever was finalise
 was asked, anywhere (it is linearisable).
 
 A *version* is where in the log a key was last written, and a lease's *token* where it was
-granted: the height in the upper bits, the place within its block in the lowest sixteen. Both
+granted: each action gets the next number from the range of its block (`Block.tokens`). Both
 only grow, so a store that remembers the greatest token it has seen can turn away a holder
 that does not know yet that its lease has ended (fencing).
 
@@ -42,7 +42,6 @@ BYTES_LIMIT = 8 * 1024 * 1024
 PARTS_LIMIT = 64
 """Checks, writes or reads of one transaction."""
 TTL_MOST_MS = 24 * 3600 * 1000
-PLACE_BITS = 16
 STATE_DOMAIN = b"stigmesh/voting.ledger/1\x00"
 
 LedgerKey = Annotated[str, msgspec.Meta(min_length=1, max_length=KEY_LIMIT)]
@@ -176,7 +175,7 @@ class Ledger:
     # Applying.
 
     def apply(
-        self, orders: Iterable[tuple[bytes, int, Sequence[Action]]], height: int, time_ms: int,
+        self, orders: Iterable[tuple[bytes, int, Sequence[Action]]], tokens: range, time_ms: int,
         epoch: int, electors: int,
     ) -> list[tuple[Result, ...]]:  # fmt: skip
         """Carries out the orders of a block: submitter, number and actions of each.
@@ -191,7 +190,7 @@ class Ledger:
             self._applied[submitter] = number
             done = []
             for action in actions:
-                token = height << PLACE_BITS | place
+                token = tokens.start + place
                 place += 1
                 if isinstance(action, Pledge | Reveal):
                     why = self.lots.apply(submitter, action, time_ms, electors)
@@ -199,7 +198,7 @@ class Ledger:
                 else:
                     done.append(self._do(action, token, time_ms))
             results.append(tuple(done))
-        assert place < 1 << PLACE_BITS, "tokens-grow"
+        assert place <= len(tokens), "tokens-grow"
         return results
 
     def _do(self, action: Transact | Acquire | Renew | Release, token: int, time_ms: int) -> Result:

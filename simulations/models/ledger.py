@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from protocols.voting.ledger import Acquire, Action, HeldLease, Release, Renew, Result, Transact
 from protocols.voting.panels import Pledge, Reveal
 
-PLACES = 1 << 16
+PLACES = 2048
 
 
 class LedgerModel:
@@ -29,7 +29,7 @@ class LedgerModel:
             if isinstance(action, Pledge | Reveal):  # `lots_model.py` is about these
                 results.append(Result(True))
             else:
-                results.append(self._do(action, height * PLACES + self._place, time_ms))
+                results.append(self._do(action, time_ms * PLACES + self._place, time_ms))
             self._place += 1
         return results
 

@@ -20,10 +20,10 @@ from simulations.observations import JobFinished, JobHanded, PeerStopped
 from simulations.world import Violation, World
 
 NAME = "tasks/k"
-FIRST, SECOND = 1 << 16, 3 << 16
-"""What `granted` gives: at height 1, and at height 3 after the first has ended."""
 BEGIN_MS = EPOCH_WALL_NS // MILLISECOND_NS + 1_000
 """The wall clocks' time when a world begins."""
+FIRST, SECOND = BEGIN_MS * 2048, (BEGIN_MS + 600) * 2048
+"""The tokens of the two leases in `granted`."""
 
 
 class Bank:
@@ -152,7 +152,7 @@ def test_an_attempt_that_begins_when_one_with_a_greater_token_has_is_caught() ->
     bank.begins(2, 1, SECOND, "other")
     bank.ends(2, 1, "other")
     bank.begins(1, 1, FIRST)
-    with pytest.raises(Violation, match="exclusive-time: 65536 of tasks/k begins too late"):
+    with pytest.raises(Violation, match=f"exclusive-time: {FIRST} of tasks/k begins too late"):
         bank.judge()
 
 
@@ -215,6 +215,6 @@ def test_only_a_fault_takes_the_key_of_a_suspended_workflow(is_released, is_paus
     bank.block(61_000, Acquire(NAME, "b", 10_000))
     bank.suspends(1, FIRST)
     bank.world.peers[0].paused_until = int(is_paused)
-    bank.begins(2, 1, SECOND, "other")
+    bank.begins(2, 1, (BEGIN_MS + 61_000) * 2048, "other")
     with nullcontext() if is_right else pytest.raises(Violation, match="exclusive-suspended"):
         bank.judge()

@@ -185,7 +185,7 @@ def write(value: bytes) -> Transact:
 
 
 def read_is(value: bytes | None) -> tuple[Result, ...]:
-    return (Result(True, values=(("key", value, 1 << 16 if value else 0),)),)
+    return (Result(True, values=(("key", value, 5 * 2048 if value else 0),)),)
 
 
 def test_two_blocks_of_a_height_and_one_without_proof_are_caught() -> None:
@@ -241,7 +241,8 @@ def test_the_model_of_the_ledger_does_as_the_ledger() -> None:
     for height in range(1, 300):
         actions = clients.actions(world.peers[height % 2].name)
         time_ms = height * 150
-        (found,) = ledger.apply(((b"who", height, actions),), height, time_ms, 1, 4)
+        tokens = Block(height, GENESIS, time_ms, b"", ()).tokens
+        (found,) = ledger.apply(((b"who", height, actions),), tokens, time_ms, 1, 4)
         assert list(found) == model.apply(height, time_ms, actions)
         clients.learn(actions, found)
         reasons.update(result.reason for result in found)

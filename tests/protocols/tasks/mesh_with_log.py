@@ -33,7 +33,8 @@ class MeshWithLog(Mesh):
         self.height += 1
         time_ms = (self.clock().wall_ns - self.wall_ahead_ns) // MILLISECOND_NS
         number = self.ledger.applied(b"mesh") + 1
-        ((result,),) = self.ledger.apply([(b"mesh", number, (action,))], self.height, time_ms, 1, 4)
+        tokens = range(self.height << 16, self.height + 1 << 16)
+        ((result,),) = self.ledger.apply([(b"mesh", number, (action,))], tokens, time_ms, 1, 4)
         if isinstance(action, Acquire) and result.is_done:
             self.granted.append((action.name, result.version, action.holder))
         return result

@@ -8,10 +8,11 @@ import pytest
 from protocols.identity import text_id
 from protocols.quorum import tolerated
 from protocols.tasks.parameters import LEASE_TTL_MS, SUSPENDED_TTL_MS
+from protocols.voting.blocks import decode_block
 from protocols.voting.commands import AskLease, FollowElectorate, LeaseAction
 from protocols.voting.events import LeaseAnswered
 from protocols.voting.leases import ASKED_LIMIT, SERVED_PER_PEER, TTL_LIMIT_MS
-from protocols.voting.ledger import PLACE_BITS, Acquire, Release, Renew
+from protocols.voting.ledger import Acquire, Release, Renew
 from protocols.voting.messages import LeaseAnswer, LeaseAsk
 from tests.protocols.members import down, up
 from tests.protocols.voting.machines import LogMesh, LogPeer, bundle_of
@@ -67,7 +68,7 @@ def test_an_elector_gets_a_lease_from_its_own_log() -> None:
     member = mesh.peers[0]
     said = asked_by(member)
     token = granted(ask(mesh, member, 1, acquire(member)))
-    assert token >> 16 == 1
+    assert token == decode_block(mesh.blocks[1]).tokens.start
     assert said == []
     assert not member.done, "nobody else is told"
 
@@ -225,7 +226,9 @@ def test_what_was_answered_so_is_told_no_second_time_and_may_be_asked_for_anew()
     answers = [each for each in asker.events if isinstance(each, LeaseAnswered)]
     assert [answer.reason for answer in answers] == ["no-quorum"]
     token = granted(ask(mesh, asker, 2, acquire(asker)))
-    assert token >> PLACE_BITS < mesh.same(), "it was granted by the first"
+    assert token < decode_block(mesh.blocks[mesh.same()]).tokens.start, (
+        "it was granted by the first"
+    )
 
 
 def test_a_mesh_without_electors_says_so() -> None:
@@ -287,7 +290,7 @@ def test_a_new_leader_that_is_no_elector_renews_an_inherited_lease(ttl_ms):
 
 def test_an_elector_that_is_behind_does_not_say_that_a_lease_has_ended() -> None:
     mesh, outsider = mesh_with_an_outsider()
-    token = 1000 << 16
+    token = 1 << 53
     answer = ask(mesh, outsider, 1, Release("tasks/k", token))
     assert answer is not None
     assert answer.reason == "busy"
@@ -296,7 +299,7 @@ def test_an_elector_that_is_behind_does_not_say_that_a_lease_has_ended() -> None
 def test_the_log_decides_on_the_renewal_of_a_lease_that_the_electors_have_not_seen():
     """A recovery may have lost the block that granted it, and an idle log never gets that high."""
     mesh, outsider = mesh_with_an_outsider()
-    answer = ask(mesh, outsider, 1, Renew("tasks/k", 1000 << PLACE_BITS, TTL_MS))
+    answer = ask(mesh, outsider, 1, Renew("tasks/k", 1 << 53, TTL_MS))
     assert (answer.reason, mesh.same() > 0) == ("ended", True)
 
 

@@ -33,7 +33,8 @@ class Book:
     def do(self, *actions: Action, at_ms: int = 1_000) -> tuple[Result, ...]:
         self.height += 1
         order = (b"s" * 32, self.height, actions)
-        (results,) = self.ledger.apply([order], self.height, at_ms, 1, 4)
+        tokens = range(self.height << 16, self.height + 1 << 16)
+        (results,) = self.ledger.apply([order], tokens, at_ms, 1, 4)
         self.ledger.check()
         return results
 
@@ -140,7 +141,9 @@ def test_the_state_of_the_fullest_ledger_can_be_shown_to_one_that_lacks_it() -> 
     ]
     too_long = Acquire(wide * KEY_LIMIT, "one", 10**8)
     writes = [Transact(writes=((key, value),)) for key in keys]
-    (done,) = ledger.apply([(b"s" * 32, 1, [*writes, *leases, too_long])], 1, 2**50, 1, 4)
+    (done,) = ledger.apply(
+        [(b"s" * 32, 1, [*writes, *leases, too_long])], range(2**52, 2**53), 2**50, 1, 4
+    )
     assert [result.is_done for result in done] == [True] * (KEYS_LIMIT + LEASES_LIMIT) + [False]
     n, needed = ELECTORS_LIMIT, quorum(ELECTORS_LIMIT)
     secrets = [bytes([place]) * 32 for place in range(needed)]
