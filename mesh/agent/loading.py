@@ -172,10 +172,15 @@ def load_agents(target: str, *, own_process: bool = True) -> list[Agent]:
     return unique
 
 
+def import_folder(target: str) -> Path:
+    """Return the folder that comes first on the import path for a target."""
+    file = split_target(target)[0].resolve()
+    return _root_of(target, file) or file.parent
+
+
 def names_beside(target: str) -> set[str]:
     """What may be imported from the folder that comes first for a target."""
-    file = split_target(target)[0].resolve()
-    folder = _root_of(target, file) or file.parent
+    folder = import_folder(target)
     try:
         return {name.partition(".")[0] for name in os.listdir(folder)}
     except OSError:

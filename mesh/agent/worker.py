@@ -29,6 +29,7 @@ from mesh.agent.agent import Agent, Loop, Skill
 from mesh.agent.asking import Asking
 from mesh.agent.blocked_replays import BlockedReplays
 from mesh.agent.children import Children
+from mesh.agent.code_digest import code_digest
 from mesh.agent.context import Context
 from mesh.agent.coroutines import CoroutineRunner
 from mesh.agent.inbox import Inbox
@@ -78,9 +79,16 @@ class Worker:
     """One connection to a peer, and the agents behind it."""
 
     def __init__(
-        self, sock: socket.socket, agents: list[Agent], loop: Loop, *, may_inline: bool = True
+        self,
+        sock: socket.socket,
+        agents: list[Agent],
+        loop: Loop,
+        *,
+        may_inline: bool = True,
+        code: str = "",
     ) -> None:
         self._may_inline = may_inline
+        self._code = code
         self._agents = agents
         self._descriptor = sock.fileno()
         self._inbox = Inbox(sock, self._receive)
@@ -156,6 +164,7 @@ class Worker:
                     labels=list(agent.labels),
                     returns=True,
                     replays=True,
+                    code=self._code,
                 )
             )
         for asking in askings:
@@ -521,7 +530,7 @@ def serve(at: str, targets: list[str], parent: int = 0, chosen: str = "") -> Non
     except OSError as error:
         print(f"mesh worker: no peer at {at}: {error}", file=sys.stderr)
         process.leave(1)
-    Worker(sock, agents, loop, may_inline=not chosen).run()
+    Worker(sock, agents, loop, may_inline=not chosen, code=code_digest(targets)).run()
 
 
 if __name__ == "__main__":

@@ -344,7 +344,7 @@ def peers(
     ALIVE is the number of members that the peer sees alive. LEADS and REPLICAS count the partitions
     that it leads and that it has a replica of. LAG is how many committed entries its slowest
     replica lacks. COPIES is the number of copies of the least replicated partition, and so is the
-    same in every row.
+    same in every row. CODE is a digest of the source that the peer's agents were loaded from.
     """
     from mesh.local.ask import NoAnswer, QuestionRefused, ask
     from mesh.local.replication import AWAY, ask_partitions, kept, share_of
@@ -417,13 +417,16 @@ def _row(folder: Any, entry: Any, pid: int | None) -> dict[str, Any]:
         "may_hold_replicas": folder.peer_folder(entry.name).may_hold_replicas(),
         "hosting_limit": folder.peer_folder(entry.name).hosting_limit() or None,
         "forbidden_skills": {},
+        "release": None,
+        "agents_digest": None,
+        "mesh_version": None,
     }
 
 
 def _print_peers(rows: list[dict[str, Any]]) -> None:
-    shown = [_for_people(row) for row in rows]
+    shown = [_for_people(row) | {"code": row["agents_digest"]} for row in rows]
     columns = ["name", "id", "address", "pid", "state", "alive", "leads", "replicas", "lag"]
-    print_table(shown, [*columns, "copies", "skills"])
+    print_table(shown, [*columns, "copies", "release", "code", "skills"])
     if why := rows[0]["copies_why"]:
         print(f"a partition has too few copies: {why}; see `mesh partitions`")
     for row in rows:

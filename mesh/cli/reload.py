@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from mesh.cli.local_peers import ask_peer, some_peer
 from mesh.cli.options import DirOption, JsonOption
-from mesh.cli.output import FAILED, NO_PEER, TIMED_OUT, USAGE, fail, print_json, say
+from mesh.cli.output import FAILED, NO_PEER, TIMED_OUT, USAGE, fail, line_of, print_json, say
 from mesh.cli.topics import await_subscriptions
 
 if TYPE_CHECKING:
@@ -23,10 +24,18 @@ def reload(
     peer: Annotated[
         str | None, typer.Argument(metavar="[PEER]", help="The peer whose agents to reload.")
     ] = None,
-    everywhere: Annotated[
+    all_local: Annotated[
         bool,
         typer.Option(
             "--all", help="Reload all running peers of the mesh folder, one after the other."
+        ),
+    ] = False,
+    everywhere: Annotated[
+        bool,
+        typer.Option(
+            "--everywhere",
+            help="Reload the peers of all hosts in turn, and stop at the first that fails. Each "
+            "host loads its own files.",
         ),
     ] = False,
     file: Annotated[
@@ -50,9 +59,14 @@ def reload(
     from mesh.runtime.process import launcher
     from mesh.storage.folder import MeshFolder
 
-    if (peer is None) != everywhere:
-        fail("say whose agents to replace: a peer's name, or --all", USAGE)
+    if (peer is not None) + all_local + everywhere != 1:
+        fail("say whose agents to replace: a peer's name, or --all, or --everywhere", USAGE)
+    if everywhere and (watch or file):
+        fail("--agents and --watch name files of this host: leave out them or --everywhere", USAGE)
     folder = MeshFolder.open(find_folder(at))
+    if everywhere:
+        _roll(some_peer(folder)[0], as_json)
+        return
     file = None if file is None else _meant(file)
     runs = launcher.running(folder)
     names = [folder.peer(peer).name] if peer is not None else list(runs)
@@ -65,6 +79,29 @@ def reload(
         kept = _round([folder.peer(name) for name in names], file, as_json)
         if kept:
             fail(kept, FAILED)
+
+
+def _roll(entry: "PeerEntry", as_json: bool) -> None:
+    """Reload every member through a local peer, which goes first."""
+    from mesh.runtime.upgrades.reloads import RELOAD_S
+
+    peers = ask_peer(entry, "upgrade.status", None)["peers"]
+    members = [each for each in peers if each["state"] in ("alive", "suspect")]
+    for index, member in enumerate(members):
+        answer = ask_peer(entry, "reload.member", {"peer": member["id"]}, RELOAD_S + MARGIN_S)
+        for row in answer["files"]:
+            _say(member["name"], row, as_json)
+        if answer["error"]:
+            rest = ", ".join(each["name"] for each in members[index + 1 :])
+            fail(f"stopped at {member['name']}: {answer['error']}. Not tried: {rest or 'none'}")
+        if not answer["files"]:
+            say(f"{member['name']} has no agent files")
+    # A peer that was stopped loads its files when it starts. One that is cut off does not.
+    if missed := [each["name"] for each in peers if each["state"] in ("dead", "unmet")]:
+        fail(
+            f"reloaded all peers except {', '.join(missed)}, which cannot be reached and may still "
+            "run the previous code: repeat this once they are back, or revoke them"
+        )
 
 
 def _round(entries: list["PeerEntry"], file: Path | None, as_json: bool) -> str:
@@ -157,7 +194,7 @@ def _say(name: str, row: dict[str, Any], as_json: bool) -> None:
         print_json({"peer": name, **row})
         return
     if row["replaced"]:
-        print(f"{name}: replaced {row['target']}")
+        print(line_of(f"{name}: replaced {row['target']}"))
     else:
         say(f"{name}: {row['target']} stays as it was: {row['error']}")
     if row["kept"]:

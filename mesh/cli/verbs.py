@@ -120,6 +120,13 @@ _ELECTORS = _group(
         "recover": Verb("electors:recover"),
     },
 )
+_UPGRADE = _group(
+    "Follow a rolling upgrade, and finalise it once every host runs the new release.",
+    {
+        "status": Verb("upgrade:status"),
+        "finalize": Verb("upgrade:finalize"),
+    },
+)
 _ROOT = _group(
     "Manage the root key, which all credentials in the mesh derive their trust from.",
     {
@@ -218,6 +225,7 @@ MESH = Group(
             "serve": Verb("hosts:serve"),
             "connect": Verb("hosts:connect"),
             "recover": Verb("recover:recover"),
+            "upgrade": _UPGRADE,
             "revoke": Verb("credentials:revoke"),
             "renew": Verb("credentials:renew"),
             "issuer": _ISSUER,

@@ -23,6 +23,7 @@ from protocols.gossip.messages import Accusation, MemberRecord
 from protocols.identity import Keyring
 from protocols.machine import SECOND_NS, Now
 from protocols.partitions.messages import KINDS as PARTITION_KINDS
+from protocols.reloads import KINDS as RELOAD_KINDS
 from protocols.statements import KINDS as STATEMENTS
 from protocols.tasks.messages import KINDS as TASK_KINDS
 from protocols.trust import Trust
@@ -60,6 +61,7 @@ PLAIN_KINDS = tuple(
         *LOG_KINDS,
         *BLOB_KINDS,
         *PARTITION_KINDS,
+        *RELOAD_KINDS,
         *BULK_KINDS,
         *RELAY_KINDS,
     )

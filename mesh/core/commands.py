@@ -2,6 +2,8 @@
 
 import msgspec
 
+from protocols.versions import Software
+
 
 class Announce(msgspec.Struct, frozen=True):
     """This peer is up: its name, the address of its door, and where it takes messages."""
@@ -9,6 +11,12 @@ class Announce(msgspec.Struct, frozen=True):
     name: str
     door: str
     data_port: int = 0
+
+
+class ShowSoftware(msgspec.Struct, frozen=True):
+    """This peer's agents have changed, or it has stored a higher mesh version."""
+
+    software: Software
 
 
 class LinkOpened(msgspec.Struct, frozen=True):

@@ -12,6 +12,7 @@ from mesh.core.routing import (
     INVITATIONS,
     LOG,
     PARTITIONS,
+    RELOADS,
     TASKS,
     VOTING,
 )
@@ -25,8 +26,10 @@ from protocols.invitations.invitations import Invitations
 from protocols.machine import Machine
 from protocols.partitions.partitions import Partitions
 from protocols.partitions.store import Store
+from protocols.reloads import Reloads
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
+from protocols.versions import ActiveVersion
 from protocols.voting.ballots import Ballots
 from protocols.voting.log import Log
 
@@ -43,6 +46,7 @@ class Machines(NamedTuple):
     invitations: Invitations
     blobs: Blobs
     partitions: Partitions
+    reloads: Reloads
 
     def by_name(self) -> dict[str, Machine]:
         """The same, by the names that routes and records have for them."""
@@ -56,6 +60,7 @@ class Machines(NamedTuple):
             INVITATIONS: self.invitations,
             BLOBS: self.blobs,
             PARTITIONS: self.partitions,
+            RELOADS: self.reloads,
         }
 
 
@@ -69,8 +74,12 @@ def make_machines(
     entropy: Callable[[int], bytes],
     compile_schema: Callable[[bytes], Callable[[object], str | None]],
     store: Store,
+    version: ActiveVersion,
 ) -> Machines:
-    """New machines; the arguments are those of `PeerCore`."""
+    """New machines; the arguments are those of `PeerCore`.
+
+    Pass `version` to each machine that has formats in `protocols.versions.INTRODUCED`.
+    """
     one, two, three, four, five = (random.Random(rng.getrandbits(64)) for _ in range(5))
     trust = Trust(root)
     gossip = Gossip(keyring, credential, boot, settings.gossip, one, trust)
@@ -88,4 +97,5 @@ def make_machines(
         Invitations(root, keyring),
         Blobs(keyring.peer, settings.blobs),
         partitions,
+        Reloads(),
     )

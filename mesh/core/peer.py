@@ -26,7 +26,7 @@ import msgspec
 
 from mesh.core.admission import Admission, Admitted, described
 from mesh.core.bulk import BulkTraffic, Chunk, Credit
-from mesh.core.commands import Announce, LinkClosed, LinkOpened, LinkUnanswered
+from mesh.core.commands import Announce, LinkClosed, LinkOpened, LinkUnanswered, ShowSoftware
 from mesh.core.deadlines import Deadlines
 from mesh.core.events import CommandRefused
 from mesh.core.framing import FrameOrder
@@ -55,6 +55,7 @@ from mesh.core.routing import (
     route,
 )
 from mesh.core.settings import CoreSettings
+from mesh.core.version_barrier import VersionBarrier
 from protocols.blackboard.events import EntriesChanged
 from protocols.effects import Blame, Broadcast, Effect, Emit, Persist, Send
 from protocols.errors import Malformed, Refused, StorageCorrupt
@@ -66,6 +67,7 @@ from protocols.machine import NEVER, Instant, Now
 from protocols.partitions.store import Store
 from protocols.signals import CredentialRenewed, MemberDown, MemberForgotten, MemberUp, SkillAdvert
 from protocols.tasks.commands import HostSkills, StopStartingJobs
+from protocols.versions import INTRODUCED, ActiveVersion, Software
 from protocols.voting.disclosure import WITH_INPUT, may_disclose
 from protocols.wire import decode_frame, tag_of
 
@@ -101,6 +103,7 @@ class PeerCore:
         gossip, auction, tasks, blobs, board, voting, log, partitions: the machines, for queries.
         labels: what this peer says that it is fit for.
         trust: who may vouch for peers, and who is revoked; for queries too.
+        version: says which formats may be written.
     """
 
     def __init__(
@@ -130,14 +133,17 @@ class PeerCore:
         """
         self.peer = keyring.peer
         self.boot = boot
+        self.version = ActiveVersion(settings.software.active)
         machines = make_machines(
-            settings, keyring, credential, root, boot, rng, entropy, compile_schema, store
-        )
+            settings, keyring, credential, root, boot, rng, entropy, compile_schema, store,
+            self.version,
+        )  # fmt: skip
         self.gossip, self.auction, self.tasks, self.board, self.voting, self.log = machines[:6]
         self._machines, self.blobs = machines.by_name(), machines.blobs
         self.partitions = machines.partitions
         self.trust = self.gossip.trust
         self._admission = Admission(self.trust, keyring)
+        self._barrier = VersionBarrier(settings.software, self.version, self.gossip)
         self._early = EarlyMessages()
         self._gate = Gate()
         self._deadlines = Deadlines(self._machines)
@@ -206,6 +212,9 @@ class PeerCore:
             case Announce():
                 self._announced = command
                 self._enqueue([(PARTITIONS, self._myself())])
+                self._advertise()
+            case ShowSoftware():
+                self._barrier.change(command.software)
                 self._advertise()
             case HostSkills():
                 self._host(command)
@@ -302,12 +311,19 @@ class PeerCore:
     def take_outward(self) -> list[Outward]:
         """What may leave now: transmissions first, then the rest in order."""
         ready, bulk, relay = self._gate.take_ready(), self._bulk, self._relay
+        if self._barrier.is_raised:
+            ready = self._barrier.release(ready, self._now.monotonic_ns)
         if not ready and not bulk.due and not relay.is_active:
             return []
         outward = outward_of(ready, self.gossip.alive, bulk, self._now.monotonic_ns)
         return relay.divert(outward) if relay.is_active else outward
 
     # Queries.
+
+    @property
+    def software(self) -> Software:
+        """This peer's release, agents and mesh version."""
+        return self._barrier.software
 
     def contact(self, peer: bytes) -> Contact | None:
         """Where a peer can be met, as far as gossip knows."""
@@ -359,6 +375,8 @@ class PeerCore:
             return
         isolated = self._admission.isolated
         if admitted is None or (isolated and (link in isolated or admitted.author in isolated)):
+            return
+        if not self._barrier.admits(link, admitted):
             return
         name = MACHINE_OF.get(admitted.kind)
         if name is None and admitted.kind in RELAY_KINDS:
@@ -458,6 +476,8 @@ class PeerCore:
     def _absorb(self, name: str, effects: tuple[Effect, ...]) -> None:
         if not effects:
             return
+        if INTRODUCED:
+            self._barrier.check_formats(effects)
         add = self._gate.add
         for effect in effects:
             if type(effect) is Send:
@@ -531,7 +551,9 @@ class PeerCore:
     def _advertise(self) -> None:
         mine = self._announced
         if mine.door:
-            said = Advertise(mine.name, mine.door, self._skills, self.labels, mine.data_port)
+            said = Advertise(
+                mine.name, mine.door, self._skills, self.labels, mine.data_port, self.software
+            )
             self._enqueue([(GOSSIP, said)])
 
     def _observe(self, event: msgspec.Struct) -> None:

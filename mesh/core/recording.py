@@ -22,7 +22,7 @@ import lz4.block
 import msgspec
 import xxhash
 
-from mesh.core.commands import Announce, LinkClosed, LinkOpened, LinkUnanswered
+from mesh.core.commands import Announce, LinkClosed, LinkOpened, LinkUnanswered, ShowSoftware
 from mesh.core.outward import Outward
 from mesh.core.records import StepRecord
 from mesh.core.routing import COMMANDS
@@ -177,6 +177,7 @@ _COMMANDS: tuple[type[msgspec.Struct], ...] = (
     LinkOpened,
     LinkClosed,
     LinkUnanswered,
+    ShowSoftware,
 )
 KINDS = {kind.__name__: kind for kind in _COMMANDS}
 """The commands that a recording may name."""

@@ -31,6 +31,8 @@ from protocols.partitions.commands import Commit
 from protocols.partitions.messages import KINDS as PARTITION_KINDS
 from protocols.partitions.routes import peer_of
 from protocols.partitions.store import Change
+from protocols.reloads import KINDS as RELOAD_KINDS
+from protocols.reloads import SendReload
 from protocols.signals import (
     CapacityChanged,
     CompletionObserved,
@@ -89,6 +91,7 @@ MACHINE_OF: dict[type[msgspec.Struct], str] = {
     **dict.fromkeys(BOARD_KINDS, "board"),
     **dict.fromkeys(BALLOT_KINDS, "voting"),
     **dict.fromkeys(LOG_KINDS, "log"),
+    **dict.fromkeys(RELOAD_KINDS, "reloads"),
 }
 """Which machine takes a message."""
 
@@ -97,6 +100,7 @@ Routed = tuple[str, msgspec.Struct]
 GOSSIP, AUCTION, TASKS, INVITATIONS = "gossip", "auction", "tasks", "invitations"
 BLOBS, PARTITIONS = "blobs", "partitions"
 BOARD, VOTING, LOG = "board", "voting", "log"
+RELOADS = "reloads"
 
 
 def _load_observed(event: task_events.LoadObserved) -> list[Routed]:
@@ -277,6 +281,7 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
     blob_commands.ChunkWritten: BLOBS,
     blob_commands.BlobClosed: BLOBS,
     **dict.fromkeys(PARTITION_COMMANDS, PARTITIONS),
+    SendReload: RELOADS,
     board_commands.WriteBoard: BOARD,
     CredentialRenewed: BOARD,
     voting_commands.AdoptElectorate: VOTING,

@@ -8,6 +8,7 @@ from protocols.blobs.parameters import BlobParameters
 from protocols.gossip.parameters import GossipParameters
 from protocols.partitions.parameters import PartitionParameters
 from protocols.tasks.parameters import TaskParameters
+from protocols.versions import Software
 
 
 class CoreSettings(msgspec.Struct, frozen=True):
@@ -21,3 +22,4 @@ class CoreSettings(msgspec.Struct, frozen=True):
     partitions: PartitionParameters = PartitionParameters()
     tasks_on_partitions: bool = True
     """False leaves the partitions to a simulation that commits rows of its own."""
+    software: Software = Software()

@@ -316,6 +316,8 @@ class Register(LocalMessage, frozen=True, tag="register"):
     """This worker knows `Return`."""
     replays: bool = False
     """This worker knows `Replay`."""
+    code: str = ""
+    """A digest of the source that this worker has loaded."""
 
 
 class SkillPrice(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

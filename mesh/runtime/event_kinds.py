@@ -25,7 +25,7 @@ OWN = (
     "agent.replaced", "agent.sick", "agent.skill-forbidden",
     "agent.well", "core.blamed", "credential.not-renewed",
     "credential.renewed", "journal.set-aside", "log.gap", "log.lost", "question.not-told",
-    "recording.resumed", "recording.stopped", "access.changed",
+    "recording.resumed", "recording.stopped", "access.changed", "upgrade.finalized",
 )  # fmt: skip
 """Those that no machine tells."""
 

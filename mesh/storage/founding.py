@@ -14,12 +14,14 @@ from mesh.storage.files import refusing_unwritable, remove_durably, write_atomic
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import load_key
 from mesh.storage.store.writer import StoreWriter
+from mesh.storage.version_file import write_version
 from protocols.errors import ConfigurationError
 from protocols.identity import peer_of_text
 from protocols.partitions.founding import check_numbers, found
 from protocols.partitions.members import site_at
 from protocols.partitions.parameters import DEFAULT_PARTITIONS, REPLICATION_FACTORS
 from protocols.partitions.placement import Site
+from protocols.versions import NEWEST_VERSION
 
 
 class FoundingSettings(msgspec.Struct, frozen=True):
@@ -64,6 +66,7 @@ def found_partitions(folder: MeshFolder) -> None:
             with refusing_unwritable(path):
                 for file in path.parent.glob(f"{path.name}*"):
                     file.unlink()
+            write_version(path.parent, NEWEST_VERSION)
             with contextlib.closing(StoreWriter(path, mesh, site.peer)) as store:
                 store.apply(found(site.peer, founders, *numbers, sole_voter=founders[0].peer))
         remove_durably(folder.founding)

@@ -6,22 +6,24 @@ Version 0 is an empty file. A file of a newer release is refused, never guessed 
 from typing import Any
 
 from mesh.storage.database import Database
+from mesh.storage.version_file import read_version
 from protocols.errors import ConfigurationError, StorageCorrupt
 from protocols.identity import text_id
+from protocols.versions import ActiveVersion
 
 CREATE_META = "CREATE TABLE meta (key TEXT PRIMARY KEY, value NOT NULL) WITHOUT ROWID"
 PUT_META = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
 
 
 def migrate(database: Database, mesh: bytes, peer: bytes) -> None:
-    """Bring the file to this release's version, in one transaction.
+    """Bring the file to the newest format that the mesh version allows, in one transaction.
 
     Raises:
         ConfigurationError: A newer release wrote the file.
     """
-    execute, migrations = database.execute, database.kind.migrations
+    execute, migrations = database.execute, _allowed_migrations(database)
     version = version_of(database)
-    if version == len(migrations):
+    if version >= len(migrations):
         return
     # Where one of these fails, the caller closes the connection, which rolls back.
     execute("BEGIN IMMEDIATE")
@@ -34,6 +36,14 @@ def migrate(database: Database, mesh: bytes, peer: bytes) -> None:
     execute("COMMIT")
     # The tables are in the main file from the start, whatever becomes of the log.
     execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+
+
+def _allowed_migrations(database: Database) -> tuple[tuple[str, ...], ...]:
+    active, kind = ActiveVersion(read_version(database.path.parent)), database.kind
+    for count in range(len(kind.migrations)):
+        if active.forbids(f"{kind.name} {count + 1}"):
+            return kind.migrations[:count]
+    return kind.migrations
 
 
 def read_meta(database: Database, mesh: bytes, peer: bytes) -> dict[str, Any]:

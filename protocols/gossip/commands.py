@@ -3,6 +3,7 @@
 import msgspec
 
 from protocols.signals import SkillAdvert
+from protocols.versions import Software
 from protocols.wire import Signed
 
 
@@ -31,6 +32,7 @@ class Advertise(msgspec.Struct, frozen=True):
     skills: tuple[SkillAdvert, ...]
     labels: tuple[str, ...] = ()
     data_port: int = 0
+    software: Software = Software()
 
 
 class SetLoad(msgspec.Struct, frozen=True):

@@ -465,5 +465,5 @@ class Roster:
 
 
 def _described(record: MemberRecord) -> tuple[object, ...]:
-    limit = limit_of(record.credential)
-    return (record.name, record.door, record.boot, record.skills, record.labels, limit)
+    limit, version = limit_of(record.credential), record.software.active
+    return (record.name, record.door, record.boot, record.skills, record.labels, limit, version)

@@ -11,6 +11,7 @@ import msgspec
 from protocols.signals import SkillAdvert
 from protocols.statements import KINDS as STATEMENTS
 from protocols.trust import STATEMENT_ID_BYTES, STATEMENTS_LIMIT
+from protocols.versions import Software
 from protocols.wire import CountField, Message, NameField, PeerIdField
 
 CREDENTIAL_LIMIT = 2048
@@ -54,6 +55,7 @@ class MemberRecord(Message, frozen=True, array_like=True, tag="gossip.member"):
     """
     for_good: bool = False
     """It is leaving, and has handed over all its replicas and tasks."""
+    software: Software = Software()
 
 
 class Accusation(Message, frozen=True, array_like=True, tag="gossip.accusation"):

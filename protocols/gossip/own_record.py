@@ -131,6 +131,7 @@ class OwnRecord:
             credential=self.credential,
             labels=command.labels,
             data_port=command.data_port,
+            software=command.software,
         )
 
     def _announce(self, record: MemberRecord) -> None:

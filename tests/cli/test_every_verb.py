@@ -17,7 +17,7 @@ FAILED = 1
 
 ASKING: dict[str, list[str]] = {
     "peers": [], "reload": ["peer-1"], "invite": [], "top": ["--once"], "mcp": [],
-    "partitions": [], "recover": [],
+    "partitions": [], "recover": [], "upgrade status": [], "upgrade finalize": [],
     "call": ["echo", "text=x"], "submit": ["echo", "text=x"], "map": ["echo", "inputs.jsonl"],
     "tasks": [], "task": ["abcdefghij"], "cancel": ["abcdefghij"], "why": ["abcdefghij"],
     "redrive": ["abcdefghij"], "drain": ["peer-1"], "renew": [], "revoke": ["peer-1"],

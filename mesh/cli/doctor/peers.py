@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.cli.doctor import releases
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.folder import door
 from mesh.cli.hosting import FORBIDDEN_REMEDY
@@ -112,7 +113,9 @@ def look(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
         yield from _agents(peer)
     answered = [peer for peer in peers if peer.status]
     if answered:
-        yield _versions(answered)
+        yield from releases.look(
+            [{"name": it.name, "id": it.id, "version": it.version, **it.status} for it in answered]
+        )
         yield from _clocks(answered)
         missing = _out_of_reach(folder, answered)
         yield from _alone(answered, missing)
@@ -181,20 +184,6 @@ def _agents(peer: Seen) -> Iterator[Finding]:
                 "its skills are not offered here",
                 f"fix the agent, then run `mesh reload {peer.name}`",
             )  # fmt: skip
-
-
-def _versions(peers: list[Seen]) -> Finding:
-    versions = sorted({peer.version for peer in peers})
-    pythons = sorted({str(peer.status.get("python", "?")) for peer in peers})
-    found = f"stigmesh {', '.join(versions)} on Python {', '.join(pythons)}"
-    if len(versions) == 1:
-        return Finding("version", "peers", "ok", found)
-    return Finding(
-        "version", "peers", "warning", found,
-        "older peers ignore what they do not know, so new features work only once all peers are "
-        "upgraded",
-        "restart the older ones from the newer installation, one at a time",
-    )  # fmt: skip
 
 
 def _clocks(peers: list[Seen]) -> Iterator[Finding]:

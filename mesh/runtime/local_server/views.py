@@ -22,6 +22,7 @@ from mesh.runtime.local_server.partition_rows import rough_row
 from protocols.auction.events import LotCleared
 from protocols.credentials import decode_chain
 from protocols.errors import Malformed
+from protocols.gossip.messages import MemberRecord
 from protocols.identity import peer_of_text, text_id
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import total
@@ -84,6 +85,17 @@ def ends_of(credential: bytes) -> int | None:
     except Malformed:
         return None
     return min(issuer.not_after_s, peer.not_after_s)
+
+
+def software_fields(record: MemberRecord | None) -> dict[str, Any]:
+    """Return what a member runs. All values are None if its record is not known."""
+    software = None if record is None else record.software
+    return {
+        "release": software and software.release,
+        "agents_digest": software and (software.agents.hex() or None),
+        "mesh_version": software and software.active,
+        "supports": software and [software.oldest, software.newest],
+    }
 
 
 class _SkillWanted(msgspec.Struct):
@@ -151,6 +163,7 @@ class Views:
             "time": time.time(),
             "python": platform.python_version(),
             "version": self._version,
+            **software_fields(self._core.gossip.record_of(self._core.peer)),
         }
 
     def labels_of_electors(self) -> list[tuple[str, tuple[str, ...]]]:
@@ -300,6 +313,7 @@ class Views:
                 "credential_ends": ends_of(member.credential),
                 "may_hold_replicas": self._core.gossip.may_hold_replicas(member.peer),
                 "hosting_limit": self._core.gossip.hosting_limit(member.peer) or None,
+                **software_fields(self._core.gossip.record_of(member.peer)),
             }
             for member in self._core.gossip.members()
         ]

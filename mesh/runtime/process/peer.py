@@ -95,6 +95,8 @@ from mesh.runtime.telling import Teller, teller_of
 from mesh.runtime.transport.member_keys import MemberKeys
 from mesh.runtime.transport.sockets import ANY_PORT, Address, CurveKeys
 from mesh.runtime.transport.transport import Transport
+from mesh.runtime.upgrades.reloads import ReloadService
+from mesh.runtime.upgrades.versions import VersionService, software_at
 from mesh.runtime.workers.forked_worker import ForkedWorker, fork_workers
 from mesh.runtime.workers.host import WorkerHost
 from mesh.storage.authority import load_or_renew
@@ -104,6 +106,7 @@ from mesh.storage.journal import Journal
 from mesh.storage.lock import FolderLock
 from mesh.storage.recorder import Recorder
 from mesh.storage.set_aside import keep_aside
+from mesh.storage.version_file import read_version
 from mesh.storage.watchdog import Watchdog
 from protocols.blobs.parameters import BlobParameters
 from protocols.errors import ConfigurationError, MeshError, StorageCorrupt
@@ -137,6 +140,7 @@ def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
     try:
         folder = MeshFolder.open(path)
         place = folder.peer_folder(name)
+        read_version(place.path)  # A release that does not fit must not open anything.
         raise_descriptor_limit()
         entry = folder.peer(name)
         files = [] if entry.python else [each for each in entry.agents if each != PROBE]
@@ -239,6 +243,7 @@ class PeerProcess:
         self._watchdog = Watchdog("the disk", end_hung_process)
         self._watchdog.start()
         prepare_stores(folder)
+        self._software = software_at(self._place.path)
         self._store = PeerStore(
             self._place.store, self._material.root, self._keyring.peer, self._watchdog
         )
@@ -267,7 +272,7 @@ class PeerProcess:
 
         def make_core() -> PeerCore:
             return PeerCore(
-                core_settings(self._entry),
+                msgspec.structs.replace(core_settings(self._entry), software=self._software),
                 RecordedKeyring(self._keyring, tape),
                 self._material.credential,
                 self._material.root,
@@ -405,6 +410,12 @@ class PeerProcess:
         self._recovering = Recovering(self._driver, self._core, self._views.name_of)
         self._draining = Draining(self._driver, self._core, self._departures)
         self._health = OwnHealth(self._draining, self._membership, self._workers)
+        self._versions = VersionService(
+            self._core, self._driver, self._place.path, self._workers.code, self._show
+        )
+        self._reloads = ReloadService(
+            self._core, self._driver, self._workers.reload, self._problem_after_reload
+        )
         self._server = self._make_server(boot)
         self._leaderships = Leaderships(self._driver, self._core)
         self._membership.begin(self._driver, self._transport)
@@ -415,7 +426,7 @@ class PeerProcess:
             self._draining, self._membership, self._invitations, self._ballots, self._board,
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
             self._teller, self._leaderships, self._departures, self._recovering, self._reports,
-            self._activity, self._ended_runs, self._leaders,
+            self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
         )  # fmt: skip
         self._driver.attach(self)
         self._driver.answer_in(self._server.flusher)
@@ -457,6 +468,8 @@ class PeerProcess:
                 nursery.start_soon(self._renewal.run)
                 nursery.start_soon(self._leave)
                 nursery.start_soon(self._teller.run)
+                nursery.start_soon(self._versions.run)
+                nursery.start_soon(self._reloads.run)
                 nursery.start_soon(self._ballots.run, self._folder, lambda: self._status()["ready"])
                 if self._serving.in_foreground:
                     nursery.start_soon(self._tell_ready, monitoring)
@@ -576,6 +589,7 @@ class PeerProcess:
             take_renewal=self._issuer.renew,
             hear=self._membership.hear,
             introduced=self._member_keys.credential,
+            active_version=lambda: self._core.version.number,
         )
         self._addresses.use(transport)
         self._renewal = Renewal(
@@ -619,6 +633,8 @@ class PeerProcess:
                 "skill": self._views.skill,
                 "invite": self._invitations.invite,
                 "reload": self._reload,
+                "reload.member": self._reloads.reload_member,
+                **self._versions.verbs(),
                 **self._ballots.verbs(),
                 **self._board.verbs(),
                 **self._membership.verbs(),
@@ -661,7 +677,14 @@ class PeerProcess:
         file = arguments.get("file", "") if isinstance(arguments, dict) else ""
         return await self._workers.reload(str(file))
 
+    async def _problem_after_reload(self) -> str:
+        self._versions.refresh()
+        for ailing in self._workers.ailing:
+            return f"agent {ailing['agent']} was reloaded, but cannot work: {ailing['reason']}"
+        return str((await TopicService(self._core, self._leaders).ready(None))["problem"] or "")
+
     def _status(self) -> dict[str, Any]:
+        self._versions.refresh()
         agents = [
             {"target": process.target, "state": process.state, "error": process.error}
             for process in self._workers.processes

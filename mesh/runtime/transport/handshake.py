@@ -36,6 +36,7 @@ from protocols.credentials import (
 from protocols.invitations.messages import Join, Welcome
 from protocols.machine import SECOND_NS, Now
 from protocols.trust import Revoked
+from protocols.versions import NEWEST_VERSION, OLDEST_VERSION, VersionField
 from protocols.wire import NameField
 
 CONNECTIONS_LIMIT = 128
@@ -56,15 +57,11 @@ FRAMES_PER_TURN = 64
 
 SHARDS_VERSION = 1
 """Peers of this version keep their tasks in shards, and cannot work with partitions."""
-OLDEST_VERSION = 6
-"""Peers of version 5 would ignore hosting limits, and which principal owns a run."""
-NEWEST_VERSION = 6
 FEATURES: tuple[str, ...] = ()
 MIGRATE = ". For this upgrade, stop all peers of the mesh together and run `mesh migrate`"
 NO_ISSUER = "no-issuer"
 """The kind of refusal of who cannot sign: another peer may be able to."""
 
-VersionField = Annotated[int, msgspec.Meta(ge=0, le=2**31)]
 FeaturesField = Annotated[tuple[NameField, ...], msgspec.Meta(max_length=16)]
 CredentialField = Annotated[bytes, msgspec.Meta(max_length=CHAIN_LIMIT)]
 ReasonField = Annotated[str, msgspec.Meta(max_length=512)]
@@ -181,6 +178,7 @@ class HandshakeServer:
         take_join: TakeJoin | None = None,
         take_renewal: TakeRenewal | None = None,
         introduced: Introduced = lambda curve: b"",
+        active_version: Callable[[], int] = lambda: OLDEST_VERSION,
     ) -> None:
         """Takes what it needs to judge.
 
@@ -194,6 +192,7 @@ class HandshakeServer:
             take_join: takes newcomers that come with an invitation; None turns them away.
             take_renewal: signs newer credentials; None where no issuer's key is here.
             introduced: what gossip shows for a CURVE key.
+            active_version: returns the mesh version; a release that lacks it is refused.
         """
         self._counters = HandshakeCounters()
         self._sockets = sockets
@@ -204,6 +203,7 @@ class HandshakeServer:
         self._take_join = take_join
         self._take_renewal = take_renewal
         self._introduced = introduced
+        self._active_version = active_version
         self._data_address = ""
         self._hellos: dict[str, tuple[int, int]] = {}
         self._socket: Socket = sockets.server(zmq.ROUTER, HANDSHAKE_DOMAIN, SOCKET_MESSAGE_LIMIT)
@@ -346,6 +346,12 @@ class HandshakeServer:
                 f"it speaks versions {hello.oldest} to {hello.newest}, this peer {OLDEST_VERSION} "
                 f"to {NEWEST_VERSION}, as stigmesh {installed_version()} does: install the newer "
                 f"of the two releases on both{MIGRATE if hello.newest <= SHARDS_VERSION else ''}",
+            )
+        if hello.newest < (active := self._active_version()):
+            raise CredentialRefused(
+                "no-common-version",
+                f"the upgrade to mesh version {active} was finalised, and the dialling peer "
+                f"supports up to {hello.newest}: install stigmesh {installed_version()} there",
             )
         if not self._let_in(credential, hello.credential, introduced=False):
             raise CredentialRefused("full", "this peer has reached its limit of connected peers")

@@ -32,6 +32,7 @@ from mesh.runtime.transport.zap import AdmittedPeers, ZapHandler
 from protocols.credentials import CLOCK_TOLERANCE_S, CredentialRefused
 from protocols.gossip.commands import Contact
 from protocols.machine import SECOND_NS, Now
+from protocols.versions import OLDEST_VERSION
 
 STOP_PATIENCE_S = 1.0
 SWEEP_EVERY_S = 30.0
@@ -68,6 +69,7 @@ class Transport:
         take_renewal: TakeRenewal | None = None,
         hear: Callable[[bytes], None] = lambda statement: None,
         introduced: Introduced = lambda curve: b"",
+        active_version: Callable[[], int] = lambda: OLDEST_VERSION,
     ) -> None:
         """Takes who this peer is, and whom it knows.
 
@@ -84,6 +86,7 @@ class Transport:
             take_renewal: signs newer credentials; None where no issuer's key is here.
             hear: takes the statement by which this peer was revoked, as a door says.
             introduced: what gossip shows for a CURVE key (`Introductions.credential`).
+            active_version: returns the mesh version.
         """
         self._sockets = Sockets(keys)
         self._admitted = AdmittedPeers(now)
@@ -103,6 +106,7 @@ class Transport:
             take_join=take_join,
             take_renewal=take_renewal,
             introduced=lambda curve: introduced(curve) or dialler.credentials.get(curve, b""),
+            active_version=active_version,
         )
         self._inbound = Inbound(self._sockets, self._admitted, steps)
         self.links = Links(dialler, steps.submit, now, rng, idle_after_ns)

@@ -92,6 +92,7 @@ class WorkerHost:
         self.forbidden: dict[str, str] = {}
         """Why each skill of the user's agents that the hosting limit excludes is not offered."""
         self._built_in: set[str] = set()
+        self._inline_code: set[str] = set()
         self._show = show
         self._processes: list[WorkerProcess] = []
         self._links: dict[LocalConnection, WorkerLink] = {}
@@ -152,6 +153,10 @@ class WorkerHost:
     def processes(self) -> tuple[WorkerProcess, ...]:
         """The worker processes, also those that failed, but none that makes way or tries to."""
         return tuple(p for p in self._processes if not p.is_retired and not p.is_trial)
+
+    def code(self) -> set[str]:
+        """Return the digests of the user's agent files, as workers and this peer loaded them."""
+        return self._inline_code | {each.code for each in self.processes if not each.is_lazy}
 
     @property
     def ailing(self) -> list[dict[str, str]]:
@@ -424,6 +429,7 @@ class WorkerHost:
         worker.memory.append(message.memory)
         worker.returns = message.returns
         if worker.process is not None:
+            worker.process.code = message.code
             worker.process.limit_memory(worker.memory)
             if self._replacements.registered(worker, worker.process, message):
                 return
@@ -464,6 +470,7 @@ class WorkerHost:
                 self._host(worker, agent, skills)
             else:
                 self._inline.add(found)
+                self._inline_code.add(process.code)
                 self._declare()
         process.ready()
 

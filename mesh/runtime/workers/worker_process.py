@@ -54,6 +54,7 @@ class WorkerProcess:
         restarts: how many times in a row it was restarted without living long.
         error: what it said when it failed.
         is_trial: it is not restarted before it was ready once.
+        code: the digest of the source that it has loaded.
         is_retired: it is not restarted at all.
         memory: how many bytes it may hold; 0 for no limit.
         socket: where it finds its peer.
@@ -80,6 +81,7 @@ class WorkerProcess:
         self.restarts = 0
         self.error = ""
         self.is_trial = False
+        self.code = ""
         self.is_retired = False
         self.is_lazy = lazy
         self.memory = self.memory_usual = memory

@@ -33,6 +33,7 @@ STORE = FileKind(
         (),  # From version 3 on, children may be stored apart from their callers.
         (),  # From version 4 on, there may be actors, channels and topics.
         (),  # From version 5 on, there may be access tokens, and runs that their holders own.
+        (),  # From version 6 on, the mesh version says which rows there may be.
     ),
     damage_advice="Check the disk. If `mesh partitions` shows a leader for every partition without "
     "this peer, move the file and its -wal file away, and start the peer again: it joins with new "

@@ -1,0 +1,1 @@
+"""Changing the release, or the agents, of a mesh while it runs."""
