@@ -45,7 +45,7 @@ NewDirOption = Annotated[
         "--dir", metavar="FOLDER", help="The mesh folder. Defaults to $MESH_DIR, then ./.mesh."
     ),
 ]
-CONNECT_S = 20.0
+CONNECT_S = 30.0
 
 
 def init(

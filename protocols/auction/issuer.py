@@ -32,6 +32,7 @@ from protocols.auction.parameters import (
     DEMANDS_LIMIT,
     LOTS_LIMIT,
     TENURE_NS,
+    WINDOW_MOST_NS,
     AuctionParameters,
 )
 from protocols.auction.records import History, LotRecord
@@ -216,13 +217,21 @@ class Issuer:
             demand.key[1],
             units,
             demand.estimate_us,
-            self._parameters.window_ns // MICROSECOND_NS,
+            self._window_us(invited),
             self._parameters.lease_ns // MICROSECOND_NS,
             self._entropy(SEED_BYTES),
             tuple(self._candidate(peer, demand) for peer in invited),
             self.holdings.sum(demand.key),
         )
         return Lot(self._me, invite, demand.key, demand.trace, now)
+
+    def _window_us(self, invited: list[bytes]) -> int:
+        """Return the longest that each phase may last. Bidders reserve their slots by it."""
+        may_extend = any(map(self._is_distant, invited))
+        return (WINDOW_MOST_NS if may_extend else self._parameters.window_ns) // MICROSECOND_NS
+
+    def _is_distant(self, peer: bytes) -> bool:
+        return self.reputations.of(peer).is_distant
 
     def _invited(self, demand: Demand, most: int, now: Instant) -> list[bytes]:
         for avoid in self._avoided(demand, now):
@@ -271,7 +280,10 @@ class Issuer:
             others = self._choose(demand, room, now, avoid)
             if others:
                 invited = tuple(self._candidate(peer, demand) for peer in (self._me, *others))
-                lot.put(self._me, msgspec.structs.replace(lot.invite, candidates=invited))
+                invite = msgspec.structs.replace(
+                    lot.invite, candidates=invited, window_us=self._window_us(others)
+                )
+                lot.put(self._me, invite)
                 return
 
     # Committing
@@ -283,6 +295,7 @@ class Issuer:
         if lot is None or self._is_late(lot, link):
             is_mine = lot_boot(message.lot, self._me) is not None
             if is_mine and self.holdings.get(message.lot, link) is None:
+                self.reputations.set_distant(link, link != self._me)
                 self._outbox.send(link, messages.Release(message.lot, ALL))
             return
         if lot.phase is not COMMITTING or not lot.is_invited(link):
@@ -290,6 +303,10 @@ class Issuer:
         if link in lot.commitments or link in lot.declines:
             return
         lot.commitments[link] = message.commitment
+        if not lot.is_extended:
+            self.reputations.set_distant(link, False)
+        elif len(lot.commitments) == 1:  # Others that are about as far away may still compete.
+            self._timers.put(("lot", lot.id), now.monotonic_ns + self._parameters.window_ns)
         if lot.unasked and link == self._me:
             self._ask_others(lot, message.commitment)
         if lot.all_answered():
@@ -323,19 +340,32 @@ class Issuer:
                 continue
             if demand.lot is not None:
                 demand.has_vacancy = True
+                is_waiting = demand.lot.is_extended and not demand.lot.commitments
+                if is_waiting and not self._is_distant(link):
+                    self._close_window(demand.lot, now)
             elif demand.retry_at is not None:
                 soonest = demand.last_attempt + self._parameters.vacancy_pause_ns
                 demand.retry_at = min(demand.retry_at, max(soonest, now.monotonic_ns))
                 self._pursue(demand, now)
 
+    def _window_over(self, lot: Lot, now: Now) -> None:
+        """Close the window, or extend it once if only distant candidates may still bid."""
+        distant = [] if lot.commitments else list(filter(self._is_distant, lot.silent()))
+        left_ns = lot.invite.window_us * MICROSECOND_NS - self._parameters.window_ns
+        if lot.is_extended:
+            for peer in distant:  # It is not far but silent, so it is not waited for again.
+                self.reputations.set_distant(peer, False)
+        elif distant and left_ns > 0:
+            lot.is_extended = True
+            self._timers.put(("lot", lot.id), now.monotonic_ns + left_ns)
+            return
+        self._close_window(lot, now)
+
     def _close_window(self, lot: Lot, now: Now) -> None:
         """The window is closed: the book goes out, or the lot ends here."""
         demand = self._demands[lot.key]
-        for candidate in lot.candidates:
-            peer = candidate.peer
-            was_asked = peer not in lot.unasked
-            if was_asked and peer not in lot.commitments and peer not in lot.declines:
-                self.reputations.lapse(peer, now.monotonic_ns)
+        for peer in lot.silent():
+            self.reputations.lapse(peer, now.monotonic_ns)
         if not lot.commitments or self._short(demand) <= 0:
             self._abandon(lot, demand, now)
             return
@@ -343,7 +373,8 @@ class Issuer:
             messages.Sealed(bidder, lot.commitments[bidder]) for bidder in sorted(lot.commitments)
         )
         lot.phase = REVEALING
-        self._timers.put(("lot", lot.id), now.monotonic_ns + self._parameters.reveal_window_ns)
+        window_ns = WINDOW_MOST_NS if lot.is_extended else self._parameters.reveal_window_ns
+        self._timers.put(("lot", lot.id), now.monotonic_ns + window_ns)
         book = messages.Book(lot.id, lot.sealed)
         for line in lot.sealed:
             # The other one of a pair knew the book when it was asked, and has shown its bid.
@@ -659,7 +690,7 @@ class Issuer:
                 case ("lot", str(name)):
                     lot = self._lots[name]
                     if lot.phase is COMMITTING:
-                        self._close_window(lot, now)
+                        self._window_over(lot, now)
                     else:
                         self._clear(lot, now)
                 case ("demand", (skill, version, requires)):

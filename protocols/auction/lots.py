@@ -109,6 +109,7 @@ class Lot:
         unanswered: winners whose `Accept` is awaited.
         limits: how many units count of bidders that forfeited some.
         unasked: in a pair, the other bidder until the issuer's own bid is sealed.
+        is_extended: nobody bid within the usual window, and distant candidates were waited for.
         is_pair: nobody bids but the issuer and one other, or one of the two.
     """
 
@@ -119,6 +120,7 @@ class Lot:
         "expires_at",
         "invite",
         "invited",
+        "is_extended",
         "is_pair",
         "key",
         "limits",
@@ -140,6 +142,7 @@ class Lot:
         self.trace = trace
         self.opened_wall_ns = now.wall_ns
         self.phase = COMMITTING
+        self.is_extended = False
         self.commitments: dict[bytes, bytes] = {}
         self.declines: dict[bytes, str] = {}
         self.sealed: tuple[Sealed, ...] = ()
@@ -172,6 +175,11 @@ class Lot:
     def is_invited(self, peer: bytes) -> bool:
         """Whether the peer is a candidate of this lot."""
         return peer in self.invited
+
+    def silent(self) -> list[bytes]:
+        """Return the candidates that were asked, and have neither bid nor declined."""
+        asked = (each.peer for each in self.candidates if each.peer not in self.unasked)
+        return [it for it in asked if it not in self.commitments and it not in self.declines]
 
     def all_answered(self) -> bool:
         """Whether nobody is left to wait for before the book."""

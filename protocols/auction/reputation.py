@@ -29,17 +29,19 @@ class Reputation:
             quick at one and slow at another, and says so of each.
         lapses: promises not kept, less those kept since.
         shunned_until: passed over before this instant, while there are others.
+        is_distant: its bids arrive after the usual window has closed.
         omissions: awards of its that left out a reveal which was seen here. Loss
             looks the same, so they are shown, and have no consequence.
     """
 
-    __slots__ = ("lapses", "omissions", "ratios", "shunned_until")
+    __slots__ = ("is_distant", "lapses", "omissions", "ratios", "shunned_until")
 
     def __init__(self) -> None:
         self.ratios: dict[Skill, int] = {}
         self.lapses = 0
         self.shunned_until: Instant | None = None
         self.omissions = 0
+        self.is_distant = False
 
     def multiplier(self, skill: Skill) -> int:
         """What this peer's claims for a skill are multiplied by, millionths."""
@@ -83,6 +85,11 @@ class Reputations:
         reputation = self._of.get(peer)
         if reputation is not None:
             reputation.shunned_until = None
+
+    def set_distant(self, peer: bytes, is_distant: bool) -> None:
+        """Record whether a lot has to be extended for the peer's bid to arrive."""
+        if self.of(peer).is_distant != is_distant:
+            self._own(peer).is_distant = is_distant
 
     def omit(self, peer: bytes) -> None:
         """An award of the peer's left out a reveal that was seen here."""

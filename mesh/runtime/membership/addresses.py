@@ -29,7 +29,7 @@ TOLD_LIMIT = 64
 """Addresses that were told, and that gossip has not confirmed."""
 REACHED_LIMIT = 32
 """Members that are tried for one question."""
-MET_S = 5.0
+MET_S = 15.0
 """How long it is waited for that a peer, once found, is a live member."""
 RETRY_S = (2.0, 60.0)
 """Pauses between attempts to connect to the addresses of the start: the first, and the longest."""

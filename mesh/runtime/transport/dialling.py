@@ -9,7 +9,6 @@ TCP connection, which means that no process listens; a stopped process, a lost
 packet or a broken route are *unreachable*.
 """
 
-import contextlib
 import enum
 from collections.abc import Callable, Iterable
 
@@ -33,7 +32,7 @@ from protocols.credentials import NO_CURVE, CredentialRefused, decode_chain
 from protocols.gossip.commands import Contact
 
 DIAL_TIMEOUT_S = 3.0
-"""For handshake and data port together."""
+"""For each step of a dial. The longest, opening a connection, takes about five round trips."""
 HIGH_WATER = 128
 """Frames that ZeroMQ holds for one peer; more wait in the link's own queue."""
 SOCKET_BUFFER_LIMIT = 4096
@@ -224,15 +223,19 @@ class Dialler:
         if contact is None or contact.curve == NO_CURVE:
             raise DialFailed(Failure.UNKNOWN)
         data: Address | None = None
-        with trio.move_on_after(DIAL_TIMEOUT_S):
+        with trio.move_on_after(DIAL_TIMEOUT_S) as step:
             address = await numeric(contact.door)
             if not handshakes and self._is_introduced(contact):
-                with contextlib.suppress(DialFailed):
+                try:
                     return await self._connect(contact, Address(address.host, contact.data_port))
-            accepted = await self._handshake(contact, address)
+                except DialFailed as failed:
+                    if failed.failure is Failure.TURNED_AWAY:
+                        _renew(step)
+            accepted = await self._handshake(contact, address, step)
             self._check_credential(contact, accepted.credential)
             self._remember(contact, accepted.credential)
             data = _data_address_of(accepted, address)
+            _renew(step)
             return await self._connect(contact, data)
         if data is not None:
             raise _shut(data, f"no answer within {DIAL_TIMEOUT_S:g} s")
@@ -246,8 +249,8 @@ class Dialler:
         Raises:
             DialFailed: nothing, or what no door says.
         """
-        with trio.move_on_after(DIAL_TIMEOUT_S):
-            return await self._exchange(contact, await numeric(contact.door), said)
+        with trio.move_on_after(DIAL_TIMEOUT_S) as step:
+            return await self._exchange(contact, await numeric(contact.door), said, step)
         raise DialFailed(Failure.UNREACHABLE, f"no answer within {DIAL_TIMEOUT_S:g} s")
 
     async def refuse_if_gone(self, peer: bytes) -> None:
@@ -263,8 +266,12 @@ class Dialler:
         if await nobody_listens(address):
             raise DialFailed(Failure.REFUSED, f"nobody listens at {address}")
 
-    async def _handshake(self, contact: Contact, address: Address) -> handshake.Accepted:
-        answer = await self._exchange(contact, address, handshake.encode_hello(self.credential()))
+    async def _handshake(
+        self, contact: Contact, address: Address, step: trio.CancelScope
+    ) -> handshake.Accepted:
+        answer = await self._exchange(
+            contact, address, handshake.encode_hello(self.credential()), step
+        )
         if isinstance(answer, handshake.TurnedAway):
             if answer.statement:
                 self._hear(answer.statement)
@@ -276,12 +283,15 @@ class Dialler:
             )
         return answer
 
-    async def _exchange(self, contact: Contact, address: Address, said: bytes) -> handshake.Answer:
+    async def _exchange(
+        self, contact: Contact, address: Address, said: bytes, step: trio.CancelScope
+    ) -> handshake.Answer:
         connection = Connection(
             self._sockets, zmq.DEALER, contact.curve, handshake.SOCKET_MESSAGE_LIMIT, self.watch
         )
         try:
             await connection.open(address)
+            _renew(step)
             try:
                 connection.socket.send(said, zmq.NOBLOCK)
             except zmq.Again:
@@ -386,6 +396,11 @@ class Dialler:
         finally:
             connection.close()
         return True
+
+
+def _renew(step: trio.CancelScope) -> None:
+    """Restart the timeout because the other side has answered. A far host needs several of them."""
+    step.deadline = trio.current_time() + DIAL_TIMEOUT_S
 
 
 def _data_address_of(accepted: handshake.Accepted, door_address: Address) -> Address:
