@@ -39,6 +39,7 @@ class LossesAreSeenAtOnce:
         """The leader and the worker of each task that has an attempt."""
         self._lost: dict[str, tuple[SimulatedPeer, Instant]] = {}
         self._started_at: dict[SimulatedPeer, Instant] = {}
+        self._settled: set[str] = set()
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Follows attempts, and the deaths of the peers they are at."""
@@ -55,6 +56,7 @@ class LossesAreSeenAtOnce:
             case TasksSettled():
                 for settled in event.settled:
                     self._ended(world, peer, settled.task)
+                    self._settled.add(settled.task)
             case JobFinished() if event.status in (AWAY, ANEW):
                 self._out.pop(event.task, None)
             case PeerStarted() if peer.starts > 1:
@@ -93,9 +95,14 @@ class LossesAreSeenAtOnce:
             self._lost.clear()
 
     def finish(self, world: World) -> None:
-        """What was lost has been found out."""
-        if self._lost:
-            raise Violation(f"losses-seen: {next(iter(self._lost))} is still out")
+        """Check that every lost attempt that somebody waits for has been noticed.
+
+        A restored disk may start a task again that has already ended. Its partition drops that
+        duplicate when it is imported, so nobody waits for the duplicate's attempt.
+        """
+        for task in self._lost:
+            if not (task in self._settled and world.promises.may_repeat(task)):
+                raise Violation(f"losses-seen: {task} is still out")
 
 
 class NobodyWaitsBehindASlowOne:

@@ -338,6 +338,22 @@ def test_a_loss_that_is_seen_late_is_caught() -> None:
         stage.tell(AttemptsFailed(stage.two.peer, (("t", 1, "lost", "", True),)))
 
 
+@pytest.mark.parametrize("has_ended", [False, True])
+@pytest.mark.parametrize("may_repeat", [False, True])
+def test_only_the_loss_of_an_ended_tasks_duplicate_may_go_unseen(
+    has_ended, may_repeat, monkeypatch
+):
+    stage = Stage(lambda: LossesAreSeenAtOnce(applies=True))
+    monkeypatch.setattr(stage.world.promises, "may_repeat", lambda _: may_repeat)
+    if has_ended:
+        stage.tell(settled())
+    stage.tell(AttemptsStarted(stage.two.peer, "", "work", (JobKey("t", 1),)))
+    stage.checker.event(stage.world, stage.two, PeerStopped("crash"))
+    is_duplicate = has_ended and may_repeat
+    with nullcontext() if is_duplicate else pytest.raises(Violation, match="losses-seen"):
+        stage.finish()
+
+
 def test_blame_of_the_honest_is_caught() -> None:
     stage = Stage(NobodyHonestIsBlamed)
     with pytest.raises(Violation, match="honest-not-blamed"):
