@@ -1490,7 +1490,10 @@ class AsyncCalls(AsyncTopicCalls):
                 break  # The stream has not paused.
             for part in reader.take(told):
                 yield part
-        result = value_of(await self.wait_for(entry, until and max(0, until - clock())))
+        try:
+            result = value_of(await self.wait_for(entry, until and max(0, until - clock())))
+        except TimeoutError:
+            raise TimeoutError(f"task {entry.id} has not ended within {timeout} s") from None
         if isinstance(result, Exception):
             raise result
         pages: Iterable[list[Any]]

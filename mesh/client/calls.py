@@ -1474,7 +1474,10 @@ class Calls(TopicCalls):
                 break  # The stream has not paused.
             for part in reader.take(told):
                 yield part
-        result = value_of(self.wait_for(entry, until and max(0, until - clock())))
+        try:
+            result = value_of(self.wait_for(entry, until and max(0, until - clock())))
+        except TimeoutError:
+            raise TimeoutError(f"task {entry.id} has not ended within {timeout} s") from None
         if isinstance(result, Exception):
             raise result
         pages: Iterable[list[Any]]

@@ -196,6 +196,11 @@ def test_an_actors_turn_streams_to_its_caller_and_to_the_calls_that_it_reads(mes
     assert shown(first) == ["a1.1", "a1.2", "2 more", "yes"]
 
 
+def test_a_stream_that_times_out_names_its_timeout(mesh):
+    with pytest.raises(TimeoutError, match="within 20 s"):
+        list(mesh.client.submit(write, then="wait").stream(timeout=20))
+
+
 def test_the_stream_of_an_unknown_task_is_refused(mesh):
     with pytest.raises(Refused, match="nothing"):
         next(mesh.client.handle("nothing").stream())
