@@ -128,7 +128,7 @@ async def _wait_for_end(
 
         left = None if least is None else max(0.0, least - core.clock())
         try:
-            await carrier.wait(Awaited(changing, is_over), left)
+            await _wait_patiently(carrier, entry, Awaited(changing, is_over), left)
         except NoPeer as error:
             if entry.id or not (entry.is_sent or entry.is_elsewhere):
                 raise
@@ -137,6 +137,26 @@ async def _wait_for_end(
             carrier.note(partial(core.expire, entry))
         elif timeout is not None and core.clock() >= begun + timeout:
             return bool(is_enough(entry) or entry.outcome)
+
+
+async def _wait_patiently(
+    carrier: AsyncCarrier, entry: ClientTask, done: Awaited, timeout: float | None
+) -> None:
+    """Waits like the carrier, but outlasts an outage while an unaccepted task has patience left."""
+    core, patience = carrier.core, entry.order.options.patience
+    begun = core.clock()
+    try:
+        await carrier.wait(done, timeout)
+    except NoPeer:
+        if entry.id or not patience:
+            raise
+        seconds = patience if timeout is None else min(patience, timeout)
+        while (left := begun + seconds - core.clock()) > 0:
+            with contextlib.suppress(NoPeer):
+                if await carrier.wait(done, left):
+                    return
+        if seconds == patience and not core.is_connected:
+            raise
 
 
 async def _wait_for_any(

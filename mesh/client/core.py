@@ -74,6 +74,8 @@ KEYED_WRITES = ("answer", "fork", "send")
 """Commands that change something, and are sent again under their key after a broken connection."""
 DRAINING = "Draining"
 """Why a peer that is being replaced refuses tasks: another one takes them."""
+DRAINING_RETRY_S = 0.5
+"""The pause before a task that every peer has refused as `DRAINING` is submitted again."""
 BUSY = "Busy"
 """Why a peer has no room for now; it says when to ask again."""
 UNCONFIRMED = "Unconfirmed"
@@ -367,6 +369,11 @@ class ClientCore:
     def is_busy(self) -> bool:
         """Whether a task has not ended, or a question has no answer."""
         return bool(self._live or self._asked)
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether it has a home peer."""
+        return self._is_connected
 
     @property
     def is_asking(self) -> bool:
@@ -743,11 +750,18 @@ class ClientCore:
         self.rejection = None
         self._refusals = -FULL_PATIENCE
 
-    def refuse_turned_away(self) -> None:
-        """No other peer takes what a draining home did not: it is refused."""
+    def all_are_draining(self) -> None:
+        """Keeps the refused tasks if the peer may restart or they have patience; ends the rest."""
         entries, error = self._turned_away or ([], Refused(DRAINING, ""))
         self._turned_away = self.rejection = None
-        self._refuse_for_good(entries, error)
+        waiting: dict[Submission, list[ClientTask]] = {}
+        for entry in entries:
+            if error.retry_after is not None or (entry.order.options.patience and not entry.id):
+                waiting.setdefault(entry.order, []).append(entry)
+            else:
+                self._refuse_for_good([entry], error)
+        for group in waiting.values():
+            self._delay(group, error, error.retry_after or DRAINING_RETRY_S)
 
     def _settle(self, tasks: list[SettledTask]) -> None:
         for task in tasks:
@@ -893,7 +907,7 @@ class ClientCore:
             # The peer has waited for the partition before it answered, and that time counts.
             order.busy_since = order.sent_at if waits_for_partition else now
         order.busy = error
-        if not waits_for_partition:
+        if not waits_for_partition and error.kind != DRAINING:
             self._refusals += 1
             self._refused_at = now
         is_full = error.kind == BUSY and self._refusals >= FULL_REFUSALS

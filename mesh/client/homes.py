@@ -153,8 +153,8 @@ class Homes:
     def must_leave(self, core: ClientCore, home: str) -> bool:
         """Whether the home peer's refusal asks for another home.
 
-        Where a peer drains that had been left for that reason before, all of them do: what it did
-        not take is refused. Where one is full that had been left as such, its client waits there.
+        Where a peer drains that had been left for that reason before, all of them do, and the
+        client stays. Where one is full that had been left as such, its client waits there.
         """
         rejection = core.rejection
         if rejection is None:
@@ -168,7 +168,7 @@ class Homes:
         elif rejection.kind == DRAINING:
             if home in self._draining:
                 self._draining.clear()
-                core.refuse_turned_away()
+                core.all_are_draining()
                 return False
             self._draining.add(home)
         return True

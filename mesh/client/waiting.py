@@ -125,7 +125,7 @@ def _wait_for_end(
 
         left = None if least is None else max(0.0, least - core.clock())
         try:
-            carrier.wait(Awaited(changing, is_over), left)
+            _wait_patiently(carrier, entry, Awaited(changing, is_over), left)
         except NoPeer as error:
             if entry.id or not (entry.is_sent or entry.is_elsewhere):
                 raise
@@ -134,6 +134,26 @@ def _wait_for_end(
             carrier.note(partial(core.expire, entry))
         elif timeout is not None and core.clock() >= begun + timeout:
             return bool(is_enough(entry) or entry.outcome)
+
+
+def _wait_patiently(
+    carrier: Carrier, entry: ClientTask, done: Awaited, timeout: float | None
+) -> None:
+    """Waits like the carrier, but outlasts an outage while an unaccepted task has patience left."""
+    core, patience = carrier.core, entry.order.options.patience
+    begun = core.clock()
+    try:
+        carrier.wait(done, timeout)
+    except NoPeer:
+        if entry.id or not patience:
+            raise
+        seconds = patience if timeout is None else min(patience, timeout)
+        while (left := begun + seconds - core.clock()) > 0:
+            with contextlib.suppress(NoPeer):
+                if carrier.wait(done, left):
+                    return
+        if seconds == patience and not core.is_connected:
+            raise
 
 
 def _wait_for_any(

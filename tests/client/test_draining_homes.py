@@ -23,8 +23,8 @@ class Talk:
         self.core.connected()
         self.requests = 0
 
-    def submit(self) -> ClientTask:
-        order = self.core.order("echo", Options(), collect=False)
+    def submit(self, **options) -> ClientTask:
+        order = self.core.order("echo", Options(**options), collect=False)
         entry = self.core.entry(order, 0, encode_inputs({}))
         self.core.submit([entry])
         self.requests += 1
@@ -33,8 +33,10 @@ class Talk:
     def accept(self, task: str) -> None:
         self.core.receive(Accepted(request=self.requests, tasks=[task]))
 
-    def turn_away(self) -> None:
-        self.core.receive(RefusedMessage(request=self.requests, kind=DRAINING, message="it drains"))
+    def turn_away(self, **fields) -> None:
+        self.core.receive(
+            RefusedMessage(request=self.requests, kind=DRAINING, message="it drains", **fields)
+        )
 
     def settle(self, task: str) -> None:
         self.core.receive(Settled(tasks=[SettledTask(task=task, state="done")]))
@@ -89,6 +91,36 @@ def test_where_all_drain_the_task_is_refused(peers: list[str]) -> None:
     assert len(visited) == len(peers) + 1
     assert str(entry.outcome) == "Draining: it drains"
     assert talk.core.rejection is None
+
+
+def refused_everywhere(talk: Talk, **fields) -> None:
+    homes = Homes()
+    talk.turn_away(**fields)
+    assert homes.must_leave(talk.core, "a")
+    talk.core.connected()
+    talk.requests += 1
+    talk.turn_away(**fields)
+    assert not homes.must_leave(talk.core, "a")
+    talk.core.take_outgoing()
+
+
+def test_a_task_waits_for_a_peer_that_may_restart() -> None:
+    talk = Talk()
+    entry = talk.submit()
+    refused_everywhere(talk, retry_after_ms=500)
+    talk.core.resubmit(talk.core.due())
+    assert entry.outcome is None
+    assert talk.core.take_outgoing()
+
+
+def test_a_task_is_refused_as_draining_when_its_patience_is_over() -> None:
+    talk = Talk()
+    entry = talk.submit(patience=30)
+    refused_everywhere(talk)
+    assert entry.outcome is None
+    assert talk.core.until(entry) == entry.order.busy_since + 30
+    talk.core.expire(entry)
+    assert entry.outcome.kind == DRAINING
 
 
 def leave(peer: FakePeer) -> None:

@@ -5,10 +5,13 @@ import http.client
 import json
 import signal
 import socket
+from concurrent.futures import ThreadPoolExecutor
 
 import psutil
 import pytest
 
+from mesh.client import transport
+from mesh.local.errors import NoPeer
 from tests.processes.rig import LocalMesh, finish, start_cli, until
 
 pytestmark = pytest.mark.slow
@@ -86,6 +89,34 @@ def test_the_exporter_is_restarted_and_ends_with_its_peer(tmp_path):
         until(lambda: get("/metrics")[0] == 200, "a new exporter")
         process.kill()
         process.communicate(timeout=30)  # The exporter keeps stderr open for as long as it lives.
+
+
+def test_a_submission_waits_while_the_only_peer_restarts(tmp_path, monkeypatch):
+    monkeypatch.setattr(transport, "FAIL_OVER_S", 60)
+    mesh = created(tmp_path)
+    with ThreadPoolExecutor() as pool, served(mesh) as (process, get), mesh.client() as client:
+        with mesh.client() as other:
+            other.submit("sleep", seconds=4)
+        until(lambda: mesh.status("peer-1")["work"]["running"], "something to drain")
+        process.terminate()
+        until(lambda: get("/readyz")[0] == 503, "the peer to begin stopping")
+        call = pool.submit(client.call, "echo", a=1)
+        assert process.wait(30) == 0
+        with served(mesh):
+            assert call.result(60) == {"a": 1}
+
+
+def test_patience_outlasts_a_slow_restart(tmp_path, monkeypatch):
+    mesh = created(tmp_path)
+    with ThreadPoolExecutor() as pool, served(mesh) as (process, _), mesh.client() as client:
+        monkeypatch.setattr(transport, "FAIL_OVER_S", 0.05)
+        process.kill()
+        process.wait()
+        with pytest.raises(NoPeer):
+            client.options(patience=0.3).call("echo")
+        call = pool.submit(client.options(patience=60).call, "echo", a=1)
+        with served(mesh):
+            assert call.result(60) == {"a": 1}
 
 
 @pytest.mark.parametrize("fault", ["open key", "damaged journal"])

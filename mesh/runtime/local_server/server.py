@@ -223,6 +223,10 @@ class LocalServer:
         trio.lowlevel.notify_closing(former)
         former.close()
 
+    def expect_restart(self) -> None:
+        """Tell the clients whose tasks are refused while this peer stops to try again."""
+        self._tasks.may_restart = True
+
     def leave(self) -> None:
         """This peer is no member any more: its clients find another one, and submit again there."""
         self._welcome = msgspec.structs.replace(self._welcome, left=True)

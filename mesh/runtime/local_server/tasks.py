@@ -77,6 +77,7 @@ UNREAD_BYTES = 16 * 1024 * 1024
 """Bytes of results that a connection has not read yet, above which others wait."""
 LISTED_BYTES = 16 * 1024 * 1024
 """Bytes of results in one list of tasks; a longer one is refused."""
+RESTART_RETRY_MS = 500
 BUSY_RETRY_MS = 100
 _spec_of = converter(Submit, TaskSpec)
 
@@ -152,6 +153,8 @@ class TaskService:
         self._find_peer = find_peer
         self._name_of = name_of
         self._agents_are_up = agents_are_up
+        self.may_restart = False
+        """The peer is stopping without leaving the mesh, so its clients may wait for it."""
         self._new_trace = new_trace
         self._user_of = user_of
         self._hints = ConnectionHints(hints)
@@ -543,6 +546,8 @@ class TaskService:
         if refusal.kind == "UnknownSkill" and not self._agents_are_up():
             # It may be hosted in a moment.
             refusal = msgspec.structs.replace(refusal, retry_after_ms=BUSY_RETRY_MS)
+        elif refusal.kind == "Draining" and self.may_restart:
+            refusal = msgspec.structs.replace(refusal, retry_after_ms=RESTART_RETRY_MS)
         elif refusal.kind == UNAVAILABLE and not connection.closed:
             hint, local_hint = self._hints.fresh(connection), self._hints.local()
             refusal = msgspec.structs.replace(refusal, hint=hint, local_hint=local_hint)

@@ -530,6 +530,8 @@ class PeerProcess:
         self._server.leave()
 
     async def _stop(self, patience: trio.CancelScope) -> None:
+        if not self._draining.has_begun and not self._membership.ended:
+            self._server.expect_restart()
         self._draining.begin()
         self._queries.end()
         patience.deadline = trio.current_time() + self._serving.drain_s
