@@ -64,7 +64,7 @@ def test_a_killed_migration_is_finished_and_its_backup_takes_the_release_back():
         assert newer.mesh("migrate").rows[0]["migrated"] is False
         newer.mesh("down")
 
-        # As docs/how-to/upgrade.md says.
+        # As docs/how-to/migrate.md says.
         for file in (*path.glob("peers/*/partitions.db*"), *path.glob("peers/*/journal.db-wal")):
             file.unlink()
         shutil.copytree(path / "before-partitions" / "peers", path / "peers", dirs_exist_ok=True)

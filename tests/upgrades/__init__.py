@@ -1,0 +1,1 @@
+"""Rolling upgrades, and reloads of all hosts."""
