@@ -1,4 +1,4 @@
-"""Where an archive's files are: in a folder, or in an S3 bucket.
+"""Where the files of an archive or of backups are: in a folder, or in an S3 bucket.
 
 A file appears whole or not at all, and is never replaced. Of several writers that create the same
 name, exactly one succeeds.
@@ -11,13 +11,8 @@ import shutil
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from datetime import timedelta
 from pathlib import Path
 from typing import Protocol
-
-import obstore
-from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
-from obstore.store import S3Store
 
 from mesh.archive.errors import ArchiveError, StoreUnavailable
 from mesh.storage.files import sync_file
@@ -25,7 +20,6 @@ from mesh.storage.files import sync_file
 STAGING = ".staging"
 ABANDONED_S = 24 * 3600
 """A staged file of this age was left by a writer that was killed."""
-RETRIES, RETRY_TIME = 3, timedelta(seconds=20)
 _URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://")
 
 
@@ -41,8 +35,11 @@ class Store(Protocol):
     def local(self, name: str, scratch: Path) -> Path | None:
         """Return a file on this host, in `scratch` if it is a copy, or None if there is none."""
 
+    def delete(self, name: str) -> None:
+        """Delete a file durably, if it exists."""
 
-def store_at(target: str) -> Store:
+
+def store_at(target: str, content: str = "an archive") -> Store:
     """Return the store for a path or an ``s3://`` address.
 
     Raises:
@@ -50,10 +47,15 @@ def store_at(target: str) -> Store:
     """
     url = _URL.match(target)
     if not target or (url is not None and url[1] != "s3"):
-        raise ArchiveError(
-            f"{target!r} cannot hold an archive: give a folder or s3://BUCKET/PREFIX"
-        )
-    return Folder(Path(target)) if url is None else Bucket(target)
+        raise ArchiveError(f"{target!r} cannot hold {content}: give a folder or s3://BUCKET/PREFIX")
+    if url is None:
+        return Folder(Path(target))
+    try:
+        from mesh.archive.bucket import Bucket
+    except ImportError:
+        text = "S3 needs the extra `archive`: pip install 'stigmesh[archive]'"
+        raise ArchiveError(text) from None
+    return Bucket(target)
 
 
 class Folder:
@@ -92,6 +94,12 @@ class Folder:
         with self._explained():
             return self._path / name if (self._path / name).exists() else None
 
+    def delete(self, name: str) -> None:
+        """See `Store`."""
+        with self._explained(), suppress(FileNotFoundError):
+            (self._path / name).unlink()
+            _sync((self._path / name).parent)
+
     def _remove_abandoned(self) -> None:
         for staged in (self._path / STAGING).iterdir():
             with suppress(FileNotFoundError):
@@ -115,61 +123,3 @@ def _sync(path: Path) -> None:
         sync_file(descriptor)
     finally:
         os.close(descriptor)
-
-
-class Bucket:
-    """A prefix in an S3 bucket. The ``AWS_`` environment variables say how to reach it."""
-
-    def __init__(self, url: str) -> None:
-        self._url = url
-        try:
-            self._store = S3Store.from_url(
-                url,
-                retry_config={"max_retries": RETRIES, "retry_timeout": RETRY_TIME},
-            )
-        except (BaseError, ValueError) as error:
-            text = f"{url} cannot be opened: {_reason(error)}. Write s3://BUCKET/PREFIX"
-            raise ArchiveError(f"{text}, and check the AWS_ environment variables") from None
-
-    def names(self, folder: str) -> list[str]:
-        """See `Store`."""
-        with self._explained():
-            pages = obstore.list(self._store, f"{folder}/", chunk_size=1000)
-            return [each["path"].removeprefix(f"{folder}/") for page in pages for each in page]
-
-    def create(self, name: str, source: Path) -> bool:
-        """See `Store`. This is a single PUT with ``If-None-Match``."""
-        with self._explained():
-            try:
-                obstore.put(self._store, name, source, mode="create", use_multipart=False)
-            except (AlreadyExistsError, PreconditionError):
-                return False
-        return True
-
-    def local(self, name: str, scratch: Path) -> Path | None:
-        """See `Store`."""
-        copy = scratch / name
-        with self._explained():
-            try:
-                found = obstore.get(self._store, name)
-            except FileNotFoundError:
-                return None
-            copy.parent.mkdir(parents=True, exist_ok=True)
-            with copy.open("wb") as file:
-                file.writelines(found.stream())
-        return copy
-
-    @contextmanager
-    def _explained(self) -> Iterator[None]:
-        try:
-            yield
-        except (BaseError, OSError) as error:
-            raise StoreUnavailable(
-                f"{self._url} cannot be used: {_reason(error)}. Check that the server runs and has "
-                "the bucket, and the AWS_ environment variables"
-            ) from None
-
-
-def _reason(error: Exception) -> str:
-    """Return obstore's message without the dump that follows it."""
-    return " ".join(str(error).partition("\n\nDebug source")[0].split())

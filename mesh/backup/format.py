@@ -1,0 +1,100 @@
+"""The files of a backup, which docs/reference/formats.md describes.
+
+    data/ID.NUMBER       a part: a list of rows as MessagePack, compressed with zlib
+    manifests/ID.json    lists the parts of each section, with their hashes
+
+The manifest is written last and deleted first, so a backup that has one is complete.
+"""
+
+import hashlib
+from typing import Annotated
+
+import msgspec
+
+from mesh.local.errors import MeshError
+
+FORMAT = 1
+MANIFESTS, DATA = "manifests", "data"
+ID_PATTERN = r"\d{8}T\d{6}\.\d{3}Z-[0-9a-f]{8}"
+"""The time at which a backup began, and the first four bytes of its mesh's id."""
+PART_BYTES = 8 * 1024 * 1024
+"""A part ends with the row that brings it to this size."""
+PART_LIMIT = 512 * 1024 * 1024
+MANIFEST_LIMIT = 64 * 1024 * 1024
+"""The largest part, also when it is decompressed, and the largest manifest that are read."""
+CONTENTS, LEDGER = "contents", "ledger"
+"""The sections with the bytes of the blobs, and with the strong keys."""
+
+
+class BackupError(MeshError):
+    """A backup is missing or damaged, or could not be taken."""
+
+
+class Part(msgspec.Struct, frozen=True):
+    """One file of a section."""
+
+    number: Annotated[int, msgspec.Meta(ge=0)]
+    size: int
+    rows: int
+    sha256: str
+
+
+class Manifest(msgspec.Struct, frozen=True, kw_only=True):
+    """Describes a complete backup.
+
+    Attributes:
+        mesh: The id of the mesh, as text.
+        generations: The generation of each partition.
+        peers: The names of the peers that took part, by their ids as text.
+        absent: The members that did not. What only they had is not in the backup.
+    """
+
+    backup: str
+    mesh: str
+    release: str
+    mesh_version: int
+    started_wall_ns: int
+    ended_wall_ns: int
+    replicas: int
+    generations: list[int]
+    peers: dict[str, str]
+    absent: list[str]
+    sections: dict[str, list[Part]]
+
+    @property
+    def partitions(self) -> int:
+        """The number of partitions."""
+        return len(self.generations)
+
+
+class ManifestFile(msgspec.Struct, frozen=True):
+    """A manifest with the hash of its exact text."""
+
+    format: int
+    sha256: str = ""
+    manifest: msgspec.Raw = msgspec.Raw(b"null")
+
+
+def digest_of(data: bytes) -> str:
+    """Return the hash by which a part or a manifest is checked."""
+    return hashlib.sha256(data).hexdigest()
+
+
+def manifest_name(backup: str) -> str:
+    """Return the name of a backup's manifest in its store."""
+    return f"{MANIFESTS}/{backup}.json"
+
+
+def part_name(backup: str, number: int) -> str:
+    """Return the name of a part in its store."""
+    return f"{DATA}/{backup}.{number:06d}"
+
+
+def partition_section(partition: int) -> str:
+    """Return the name of the section with a partition's rows."""
+    return f"partition/{partition}"
+
+
+def machine_section(machine: str, peer: str) -> str:
+    """Return the name of the section with the records of one peer's state machine."""
+    return f"{machine}/{peer}"

@@ -1,0 +1,132 @@
+"""Finds backups and reads them. Nothing is returned before its hash has been checked."""
+
+import re
+import tempfile
+import zlib
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+from mesh.archive.stores import Store, store_at
+from mesh.backup import format as layout
+from mesh.backup.format import BackupError, Manifest, ManifestFile, Part
+from mesh.core.records import decode_records
+from mesh.core.routing import RECORD_KINDS
+from protocols.partitions.store import Row
+
+_UNREADABLE = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, zlib.error)
+
+
+def backup_store(target: str) -> Store:
+    """Return the store for a folder or an ``s3://`` address."""
+    return store_at(target, "backups")
+
+
+def backup_ids(store: Store) -> list[str]:
+    """Return the ids of the complete backups, oldest first."""
+    names = store.names(layout.MANIFESTS)
+    matches = (re.fullmatch(rf"({layout.ID_PATTERN})\.json", name) for name in names)
+    return sorted(match[1] for match in matches if match)
+
+
+def open_backup(source: str, backup: str | None = None) -> "Backup":
+    """Open a backup in a folder or a bucket, by default the newest.
+
+    Raises:
+        BackupError: There is no such backup, or its manifest is damaged.
+        StoreUnavailable: The folder or the bucket cannot be read.
+    """
+    store = backup_store(source)
+    ids = backup_ids(store)
+    if not ids:
+        raise BackupError(f"{source} has no complete backup. Give the target of `mesh backup`")
+    if backup and backup not in ids:
+        raise BackupError(f"{source} has no backup {backup!r}. `mesh backup --list` shows them")
+    return Backup(store, backup or ids[-1])
+
+
+class Backup:
+    """One backup. Every read raises `BackupError` if it finds damage."""
+
+    def __init__(self, store: Store, backup: str) -> None:
+        self._store = store
+        self._id = backup
+        self.manifest = self._read_manifest()
+
+    def rows(self, partition: int) -> Iterator[Row]:
+        """Yield the rows of a partition in the order of their keys."""
+        return self.section(layout.partition_section(partition))
+
+    def records(self, machine: str, peer: str) -> Iterator[msgspec.Struct]:
+        """Yield the records of a state machine's snapshot.
+
+        Each of the manifest's peers has one of its tasks (the local store), its blobs and its
+        blackboard. That of a blackboard is empty if another peer's has the same content.
+        """
+        kinds = {machine: RECORD_KINDS[machine]}
+        for row in self.section(layout.machine_section(machine, peer)):
+            yield from decode_records([row.value], kinds)[machine]
+
+    def ledger(self) -> bytes:
+        """Return the state of the electors' log, as `Log.state` gave it."""
+        return b"".join(row.value for row in self.section(layout.LEDGER))
+
+    def blobs(self) -> Iterator[Row]:
+        """Yield the name and the content of each blob, once."""
+        return self.section(layout.CONTENTS)
+
+    def section(self, name: str) -> Iterator[Row]:
+        """Yield the rows of a section."""
+        if name not in self.manifest.sections:
+            raise self.damaged(f"it has no section {name}")
+        for part in self.manifest.sections[name]:
+            yield from self._read_part(part)
+
+    def damaged(self, finding: str) -> BackupError:
+        """Return the error for something that is wrong with this backup."""
+        return BackupError(
+            f"the backup {self._id} is damaged: {finding}. Use another copy of it, or another "
+            "backup from `mesh backup --list`"
+        )
+
+    def _read_manifest(self) -> Manifest:
+        name = layout.manifest_name(self._id)
+        try:
+            file = msgspec.json.decode(self._read(name, layout.MANIFEST_LIMIT), type=ManifestFile)
+            if file.format > layout.FORMAT:
+                raise BackupError(
+                    f"the backup {self._id} has format {file.format}, which a newer release "
+                    "wrote. Install that release"
+                )
+            if layout.digest_of(bytes(file.manifest)) != file.sha256:
+                raise self.damaged(f"{name} has a wrong hash")
+            manifest = msgspec.json.decode(file.manifest, type=Manifest)
+        except _UNREADABLE as error:
+            raise self.damaged(f"{name} does not decode ({error})") from None
+        if manifest.backup != self._id:
+            raise self.damaged(f"{name} describes another backup")
+        return manifest
+
+    def _read_part(self, part: Part) -> list[Row]:
+        name = layout.part_name(self._id, part.number)
+        data = self._read(name, layout.PART_LIMIT)
+        if layout.digest_of(data) != part.sha256:
+            raise self.damaged(f"{name} has a wrong hash")
+        try:
+            plain = zlib.decompressobj().decompress(data, layout.PART_LIMIT)
+            return msgspec.msgpack.decode(plain, type=list[Row])
+        except _UNREADABLE as error:
+            raise self.damaged(f"{name} does not decode ({error})") from None
+
+    def _read(self, name: str, limit: int) -> bytes:
+        try:
+            with tempfile.TemporaryDirectory(prefix="mesh-backup-") as scratch:
+                path = self._store.local(name, Path(scratch))
+                if path is None:
+                    raise self.damaged(f"{name} is missing")
+                if path.stat().st_size > limit:
+                    raise self.damaged(f"{name} is over the limit of {limit} bytes")
+                return path.read_bytes()
+        except OSError as error:
+            raise BackupError(f"{name} cannot be read: {error}. Check its permissions") from None
