@@ -6,6 +6,7 @@ are read on each scrape and also once a second, so that no log rotation is misse
 
 import threading
 from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -22,13 +23,13 @@ from mesh.local.ask import NoAnswer, QuestionRefused, ask
 from mesh.local.discovery import NoMesh, PeerEntry, read_mesh, running_pid
 from mesh.local.replication import ask_partitions
 from mesh.runtime.process_table import of_tree, processes
-from mesh.telemetry import reading
+from mesh.telemetry import health_metrics, reading
 from mesh.telemetry.measures import BOUNDS_S, Gauge, Measures
 
 GATHER_S = 1.0
 ASK_S = 1.0
-TOPICS_S = 5.0
-"""A peer waits four seconds for a partition without a leader, and then lists the other topics."""
+LEADERS_S = 6.0
+"""A peer waits four seconds for a partition without a leader, and then answers without it."""
 WORK = (
     ("slots", "mesh_slots", "Number of task attempts that the peer's agents can run at once."),
     ("running", "mesh_jobs_running", "Number of task attempts that are running at the peer."),
@@ -269,9 +270,14 @@ def _states(folder: Path, peers: list[PeerEntry], spent: dict[str, Spent]) -> It
     space = {key: GaugeMetricFamily(name, text, labels=["peer"]) for key, name, text in SPACE}
     seen = processes()
     members_here: list[PeerEntry] = []
+    health: list[tuple[str, health_metrics.Sample]] = []
     for entry in peers:
-        pid = running_pid((folder / entry.pid_file).parent)
-        status = _status(entry) if pid is not None else {}
+        place = (folder / entry.pid_file).parent
+        pid = running_pid(place)
+        status = _answer(entry, "status") if pid is not None else {}
+        ready, trust = (_answer(entry, verb) if status else {} for verb in ("ready", "trust"))
+        own = *health_metrics.of_peer(status, ready, trust), *health_metrics.of_disk(place)
+        health += [(entry.name, sample) for sample in own]
         up.add_metric([entry.name], bool(status))
         if status and status["state"] != "left":
             members_here.append(entry)
@@ -296,16 +302,20 @@ def _states(folder: Path, peers: list[PeerEntry], spent: dict[str, Spent]) -> It
     yield from (up, members, memory, cpu, *work.values(), *space.values())
     if members_here:
         asked = members_here[0]
-        yield from _partitions(asked.name, ask_partitions([Path(asked.socket)], ASK_S) or [])
-        yield from _topics(asked)
+        # In an outage each request waits. One after another, they would outlast the scrape.
+        with ThreadPoolExecutor() as pool:
+            topics = pool.submit(_answer, asked, "topics", LEADERS_S)
+            backlog = pool.submit(_answer, asked, "backlog", LEADERS_S)
+            rows = ask_partitions([Path(asked.socket)]) or []
+        yield from _partitions(asked.name, rows)
+        yield from _topics(asked, topics.result().get("topics", []))
+        shared = *health_metrics.of_partitions(rows), *health_metrics.of_backlog(backlog.result())
+        health += [(asked.name, sample) for sample in shared]
+    yield from health_metrics.families(health)
 
 
-def _topics(asked: PeerEntry) -> Iterator[Metric]:
+def _topics(asked: PeerEntry, rows: list[dict[str, Any]]) -> Iterator[Metric]:
     """These cover the whole mesh. The label ``peer`` is the peer that was asked."""
-    try:
-        rows = ask(Path(asked.socket), "topics", timeout_s=TOPICS_S)["topics"]
-    except (NoAnswer, QuestionRefused):
-        return
     for metrics, labels in ((TOPICS, ["topic"]), (SUBSCRIPTIONS, ["topic", "subscription"])):
         series = {tuple(row[label] for label in labels): row for row in rows if row[labels[-1]]}
         for key, name, text in metrics:
@@ -339,9 +349,9 @@ def _partitions(asked: str, rows: list[dict[str, Any]]) -> Iterator[Metric]:
     yield from (*plain.values(), leader, lag)
 
 
-def _status(entry: PeerEntry) -> dict[str, Any]:
+def _answer(entry: PeerEntry, verb: str, timeout_s: float = ASK_S) -> dict[str, Any]:
     try:
-        answer: dict[str, Any] = ask(Path(entry.socket), "status", timeout_s=ASK_S)
+        answer: dict[str, Any] = ask(Path(entry.socket), verb, {}, timeout_s)
     except (NoAnswer, QuestionRefused):
         return {}
     return answer

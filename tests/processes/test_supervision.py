@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import json
+import re
 import signal
 import socket
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +14,7 @@ import pytest
 from mesh.client import transport
 from mesh.local.errors import NoPeer
 from tests.processes.rig import LocalMesh, finish, start_cli, until
+from tests.telemetry.test_monitoring_files import MONITORING
 
 pytestmark = pytest.mark.slow
 
@@ -56,9 +58,22 @@ def test_a_peer_without_a_quorum_is_live_and_ready_and_a_hung_one_is_not(tmp_pat
         metrics = get("/metrics")[1]
         assert 'mesh_peer_up{peer="peer-1"} 1' in metrics
         assert 'mesh_peer_up{peer="peer-2"}' not in metrics
+        assert 'mesh_partition_quorum{partition="0",peer="peer-1"} 0' in metrics
+        assert 'mesh_electors_alive{peer="peer-1"} 1' in metrics
         process.send_signal(signal.SIGSTOP)
         hung = mesh.cli("probe", "live", "--name", "peer-1", "--timeout", "1", expect=1).row
         assert "did not answer" in hung["why"]
+
+
+def test_a_peer_exports_every_metric_that_the_rules_and_the_dashboard_use(tmp_path):
+    with served(created(tmp_path)) as (_, get):
+        quorum = 'mesh_partition_quorum{partition="0",peer="peer-1"} 1'
+        until(lambda: quorum in get("/metrics")[1], "a leader")
+        metrics = get("/metrics")[1]
+    for file in ("alerts.yml", "dashboard.json"):
+        used = set(re.findall(r"\bmesh_\w+", (MONITORING / file).read_text()))
+        assert used
+        assert used <= set(re.findall(r"\bmesh_\w+", metrics))
 
 
 def test_a_drained_peer_is_live_but_not_ready(tmp_path):

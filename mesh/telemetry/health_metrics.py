@@ -1,0 +1,91 @@
+"""The metrics that alerts rest on: readiness, quorums, disks, backlogs and credentials.
+
+Each function turns a peer's answer into samples. A value that is not known has no sample, because
+a zero would tell an autoscaler or an alert that all is well.
+"""
+
+import contextlib
+import shutil
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+from prometheus_client.core import Metric
+
+from protocols.voting.electorate import quorum
+
+Row = dict[str, Any]
+Sample = tuple[str, dict[str, str], float]
+"""A metric's name, its labels other than ``peer``, and its value."""
+
+GAUGES = {
+    "mesh_peer_ready": "1 if the peer passes its readiness probe, else 0.",
+    "mesh_disk_free_bytes": "Bytes that are free on the file system of the peer's folder.",
+    "mesh_disk_size_bytes": "Size in bytes of the file system of the peer's folder.",
+    "mesh_credential_expiry_timestamp_seconds": "When the peer's credential expires.",
+    "mesh_credential_renewal_timestamp_seconds": "When the peer's credential is due for renewal.",
+    "mesh_electors": "Number of electors.",
+    "mesh_electors_alive": "Number of electors that the peer takes to be alive.",
+    "mesh_electors_quorum": "Number of electors that a decision needs.",
+    "mesh_partition_quorum": "1 if the partition's leader answers and has a majority, else 0.",
+    "mesh_partition_voters": "Number of the partition's voting replicas.",
+    "mesh_partition_voters_alive": "Number of the partition's voting replicas that respond.",
+    "mesh_backlog_tasks": "Number of the skill's tasks in the mesh that are queued or running.",
+    "mesh_backlog_queued_tasks": "Number of the skill's tasks in the mesh that are queued.",
+    "mesh_backlog_oldest_seconds": "Age of the skill's oldest queued task, or 0 if it has none.",
+    "mesh_backlog_missing_partitions": "Number of partitions that the backlog leaves out.",
+}
+
+
+def families(samples: Iterable[tuple[str, Sample]]) -> Iterable[Metric]:
+    """Group samples, each given with the name of its peer, by metric."""
+    found = {name: Metric(name, text, "gauge") for name, text in GAUGES.items()}
+    for peer, (name, labels, value) in samples:
+        found[name].add_sample(name, {"peer": peer, **labels}, value)
+    return found.values()
+
+
+def of_disk(folder: Path) -> Iterator[Sample]:
+    """Measure the file system of a peer's folder."""
+    with contextlib.suppress(OSError):
+        usage = shutil.disk_usage(folder)
+        yield "mesh_disk_free_bytes", {}, usage.free
+        yield "mesh_disk_size_bytes", {}, usage.total
+
+
+def of_peer(status: Row, ready: Row, trust: Row) -> Iterator[Sample]:
+    """Describe one peer by its answers to these three requests. A missing answer is empty."""
+    yield "mesh_peer_ready", {}, ready.get("why") == ""
+    if expiry := status.get("credential_ends"):
+        yield "mesh_credential_expiry_timestamp_seconds", {}, expiry
+    if trust:
+        yield "mesh_credential_renewal_timestamp_seconds", {}, trust["credential"]["renewal"]
+    if electorate := status.get("electorate"):
+        electors, peers = electorate["electors"], (status, *status["members"])
+        alive = {it["id"] for it in peers if it["state"] in ("alive", "suspect", "draining")}
+        yield "mesh_electors", {}, len(electors)
+        yield "mesh_electors_alive", {}, len(alive.intersection(electors))
+        yield "mesh_electors_quorum", {}, quorum(len(electors))
+
+
+def of_partitions(rows: list[Row]) -> Iterator[Sample]:
+    """Describe the quorum of each partition."""
+    for row in rows:
+        labels = {"partition": str(row["partition"])}
+        yield "mesh_partition_quorum", labels, row["leader"] is not None
+        if voters := set(row["voters"]):
+            yield "mesh_partition_voters", labels, len(voters)
+            yield "mesh_partition_voters_alive", labels, len(voters - set(row["silent"]))
+
+
+def of_backlog(answer: Row) -> Iterator[Sample]:
+    """Describe the backlog of each skill."""
+    if not answer:
+        return
+    yield "mesh_backlog_missing_partitions", {}, len(answer["missing"])
+    for row in answer["skills"]:
+        if row["backlog"] or not answer["missing"]:
+            labels = {"skill": row["skill"]}
+            yield "mesh_backlog_tasks", labels, row["backlog"]
+            yield "mesh_backlog_queued_tasks", labels, row["queued"]
+            yield "mesh_backlog_oldest_seconds", labels, row["oldest_seconds"]
