@@ -24,6 +24,7 @@ GAUGES = {
     "mesh_disk_size_bytes": "Size in bytes of the file system of the peer's folder.",
     "mesh_credential_expiry_timestamp_seconds": "When the peer's credential expires.",
     "mesh_credential_renewal_timestamp_seconds": "When the peer's credential is due for renewal.",
+    "mesh_worker_token_expiry_timestamp_seconds": "When the last worker token of a name expires.",
     "mesh_electors": "Number of electors.",
     "mesh_electors_alive": "Number of electors that the peer takes to be alive.",
     "mesh_electors_quorum": "Number of electors that a decision needs.",
@@ -89,3 +90,34 @@ def of_backlog(answer: Row) -> Iterator[Sample]:
             yield "mesh_backlog_tasks", labels, row["backlog"]
             yield "mesh_backlog_queued_tasks", labels, row["queued"]
             yield "mesh_backlog_oldest_seconds", labels, row["oldest_seconds"]
+
+
+class WorkerTokens:
+    """Tracks when worker tokens expire, because nothing renews them.
+
+    They share their registry with all access tokens, so each scrape reads only one page of it. The
+    samples are those of the last complete pass.
+    """
+
+    def __init__(self) -> None:
+        self._cursors = [""]
+        self._found: dict[str, int] = {}
+        self._expiries: dict[str, int] = {}
+
+    def request(self) -> Row:
+        """Return the arguments of the next ``token-list`` request."""
+        return {"after": self._cursors[-1]}
+
+    def take(self, page: Row) -> list[Sample]:
+        """Take its answer, and return the latest expiry among the tokens of each name."""
+        if page and not page["unavailable"]:
+            self._cursors[-1:] = page["more"]
+            for row in page["tokens"]:
+                if "workers" in row and row["state"] in ("active", "expired"):
+                    self._found[row["name"]] = max(row["expiry"], self._found.get(row["name"], 0))
+            if not self._cursors:
+                self._cursors, self._expiries, self._found = [""], self._found, {}
+        return [
+            ("mesh_worker_token_expiry_timestamp_seconds", {"token": name}, expiry)
+            for name, expiry in self._expiries.items()
+        ]

@@ -163,6 +163,7 @@ class MeshCollector(Collector):
         self._lock = threading.Lock()
         self._asking = threading.Lock()
         self._gauge = Gauge()
+        self._tokens = health_metrics.WorkerTokens()
         self._spent: dict[str, Spent] = {}
         self._following = reading.Following(folder, only_events=True)
         if from_past:
@@ -194,7 +195,7 @@ class MeshCollector(Collector):
             yield _latencies(measured)
             yield from _targets(measured)
         with self._asking:
-            yield from _states(self._folder, peers, self._spent)
+            yield from _states(self._folder, peers, self._spent, self._tokens)
 
 
 def _counters(measured: dict[str, Measures]) -> Iterator[Metric]:
@@ -247,7 +248,12 @@ def _targets(measured: dict[str, Measures]) -> Iterator[Metric]:
     yield from (target, ended, missed)
 
 
-def _states(folder: Path, peers: list[PeerEntry], spent: dict[str, Spent]) -> Iterator[Metric]:
+def _states(
+    folder: Path,
+    peers: list[PeerEntry],
+    spent: dict[str, Spent],
+    tokens: health_metrics.WorkerTokens,
+) -> Iterator[Metric]:
     up = GaugeMetricFamily(
         "mesh_peer_up", "1 if the peer answers on its local socket, else 0.", labels=["peer"]
     )
@@ -306,11 +312,12 @@ def _states(folder: Path, peers: list[PeerEntry], spent: dict[str, Spent]) -> It
         with ThreadPoolExecutor() as pool:
             topics = pool.submit(_answer, asked, "topics", LEADERS_S)
             backlog = pool.submit(_answer, asked, "backlog", LEADERS_S)
+            page = pool.submit(_answer, asked, "token-list", LEADERS_S, **tokens.request())
             rows = ask_partitions([Path(asked.socket)]) or []
         yield from _partitions(asked.name, rows)
         yield from _topics(asked, topics.result().get("topics", []))
         shared = *health_metrics.of_partitions(rows), *health_metrics.of_backlog(backlog.result())
-        health += [(asked.name, sample) for sample in shared]
+        health += [(asked.name, sample) for sample in (*shared, *tokens.take(page.result()))]
     yield from health_metrics.families(health)
 
 
@@ -349,9 +356,11 @@ def _partitions(asked: str, rows: list[dict[str, Any]]) -> Iterator[Metric]:
     yield from (*plain.values(), leader, lag)
 
 
-def _answer(entry: PeerEntry, verb: str, timeout_s: float = ASK_S) -> dict[str, Any]:
+def _answer(
+    entry: PeerEntry, verb: str, timeout_s: float = ASK_S, **arguments: Any
+) -> dict[str, Any]:
     try:
-        answer: dict[str, Any] = ask(Path(entry.socket), verb, {}, timeout_s)
+        answer: dict[str, Any] = ask(Path(entry.socket), verb, arguments, timeout_s)
     except (NoAnswer, QuestionRefused):
         return {}
     return answer

@@ -54,3 +54,19 @@ def test_a_backlog_is_reported_as_empty_only_if_all_partitions_answered():
         "mesh_backlog_queued_tasks busy": 3,
         "mesh_backlog_oldest_seconds busy": 9,
     }
+
+
+def test_the_newest_worker_token_of_a_name_counts_once_all_pages_are_read():
+    def page(*rows, more=(), unavailable=()):
+        return {"tokens": rows, "more": more, "unavailable": unavailable}
+
+    old = {"name": "fleet", "workers": [], "state": "expired", "expiry": 1}
+    new, revoked = old | {"state": "active", "expiry": 5}, old | {"state": "revoked", "expiry": 9}
+    caller = {"name": "ada", "state": "active", "expiry": 2}
+    expected = {"mesh_worker_token_expiry_timestamp_seconds fleet": 5}
+    tokens = health_metrics.WorkerTokens()
+    assert tokens.take(page(new, caller, more=["cursor"])) == []
+    assert tokens.request() == {"after": "cursor"}
+    assert values(tokens.take(page(old, revoked))) == expected
+    assert values(tokens.take(page(unavailable=[3]))) == expected
+    assert tokens.take(page(revoked)) == []

@@ -130,3 +130,11 @@ groups:
         annotations:
           summary: "The credential of {{ $labels.peer }} expires within a week."
           description: "Run `mesh renew` on its host."
+
+      - alert: MeshWorkerTokenExpiring
+        expr: max by (job, token) (mesh_worker_token_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The worker token {{ $labels.token }} expires within two weeks."
+          description: "Create another with `mesh invite --workers`, and restart the workers with it."

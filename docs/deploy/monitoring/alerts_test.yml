@@ -232,3 +232,17 @@ tests:
             exp_annotations:
               summary: "The credential of anna expires within a week."
               description: "Run `mesh renew` on its host."
+
+  - interval: 1m
+    input_series:
+      - {series: 'mesh_worker_token_expiry_timestamp_seconds{job="mesh",peer="anna",token="fleet"}', values: '1210199x200'}
+      - {series: 'mesh_worker_token_expiry_timestamp_seconds{job="mesh",peer="bert",token="fleet"}', values: '1210199x200'}
+    alert_rule_test:
+      - {alertname: MeshWorkerTokenExpiring, eval_time: 14m, exp_alerts: []}
+      - alertname: MeshWorkerTokenExpiring
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: mesh, token: fleet, severity: warning}
+            exp_annotations:
+              summary: "The worker token fleet expires within two weeks."
+              description: "Create another with `mesh invite --workers`, and restart the workers with it."
