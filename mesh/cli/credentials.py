@@ -19,6 +19,7 @@ from mesh.cli.local_peers import (
     ID_SHOWN,
     ask_peer,
     id_of,
+    is_live,
     open_folder,
     running_peers,
     some_peer,
@@ -69,6 +70,14 @@ def revoke(
         bool,
         typer.Option("--force", help="Revoke at once, even if partitions lose their majority."),
     ] = False,
+    member_only: Annotated[
+        bool,
+        typer.Option(
+            "--member-only",
+            help="Keep the credentials and tokens that this issuer has signed valid. Only for a "
+            "host whose disk was destroyed, not stolen.",
+        ),
+    ] = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -81,12 +90,14 @@ def revoke(
 
     if (peer is None) == (serial is None):
         raise typer.BadParameter("name a PEER, or a credential by --serial")
+    if member_only and peer is None:
+        raise typer.BadParameter("--member-only needs a PEER")
     folder = open_folder(at)
     entry, told = some_peer(folder, avoid=peer)
     subject = peer_of_text(id_of(entry, peer)) if peer is not None else b""
     issuers = {issuer["id"] for issuer in told["issuers"]} | authorities.issuers_here(folder)
-    is_issuer = bool(subject) and text_id(subject) in issuers
-    if is_issuer or root_key is not None:
+    is_issuer = bool(subject) and text_id(subject) in issuers and not member_only
+    if is_issuer or (root_key is not None and not member_only):
         signer = authorities.root(folder, root_key)
     else:
         signer = authorities.issuer(folder, told)
@@ -224,7 +235,7 @@ def add_issuer(
 
     folder = open_folder(at)
     entry, _ = some_peer(folder)
-    found = id_of(entry, peer)
+    found = id_of(entry, peer, is_live)
     status = ask_peer(entry, "status", None)
     if any(row["id"] == found and row.get("hosting_limit") for row in (status, *status["members"])):
         fail(
@@ -245,12 +256,17 @@ def list_issuers(at: DirOption = None, as_json: JsonOption = False) -> None:
     folder = open_folder(at)
     entry, told = some_peer(folder)
     names = {row["id"]: row["name"] for row in ask_peer(entry, "peers", None)}
+    serving = _serving_issuers(told)
     rows = [
         {
             "id": issuer["id"],
             "name": names.get(issuer["id"]),
             "ends": issuer["ends"],
-            "state": "revoked" if issuer["revoked"] else "issuer",
+            "state": "revoked"
+            if issuer["revoked"]
+            else "issuer"
+            if issuer["id"] in serving
+            else "retired",
         }
         for issuer in told["issuers"]
     ]
@@ -320,10 +336,12 @@ def rotate(
     entry, told = some_peer(folder)
     old = authorities.root(folder, root_key)
     place = root_key or folder.root_key
-    if not folder.issuer_key.exists():
+    if not folder.issuer_key.exists() and not {each.id for each in folder.peers()} & set(
+        _serving_issuers(told)
+    ):
         raise ConfigurationError(
-            f"{folder.path} has no issuer.key, whose credential the new root signs: run this in "
-            "the folder where the mesh was founded, with --root-key FILE if that key is elsewhere"
+            f"no peer of {folder.path} is an issuer, and the new root needs one: run `mesh issuer "
+            f"add {entry.name}` first, or rotate the key on an issuer's host"
         )
     new_seed = succession.next_root(place)
     new = authorities.of_root(folder, new_seed)
@@ -365,12 +383,19 @@ def _renew_all(folder: Any) -> list[str]:
     return renewed
 
 
+def _serving_issuers(told: dict[str, Any]) -> dict[str, dict[str, Any]]:
+    """Return the appointed issuers that are revoked neither as issuers nor as members, by id."""
+    gone = {row["id"] for row in told["revocations"]}
+    return {it["id"]: it for it in told["issuers"] if not it["revoked"] and it["id"] not in gone}
+
+
 def _name_issuers(folder: Any, entry: Any, told: dict[str, Any], new: Any) -> list[str]:
     """Has the new root name whoever may sign credentials; the ids of those that were named."""
     from mesh.storage import authorities
 
-    authorities.reissue(folder, new)
-    named = [row for row in told["issuers"] if not row["revoked"]]
+    if folder.issuer_key.exists():
+        authorities.reissue(folder, new)
+    named = _serving_issuers(told).values()
     for row in named:
         statement, _ = new.naming(authorities.key_of(row["id"]), row["ends"])
         ask_peer(entry, "proclaim", {"statement": statement})

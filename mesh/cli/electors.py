@@ -12,6 +12,7 @@ from mesh.cli.local_peers import (
     ID_SHOWN,
     ask_peer,
     id_of,
+    is_live,
     open_folder,
     running_peers,
     some_peer,
@@ -103,15 +104,27 @@ def replace(
 
 
 def recover(
-    peers: Peers, root_key: RootKey = None, at: DirOption = None, as_json: JsonOption = False
+    peers: Peers,
+    allow_empty: Annotated[
+        bool,
+        typer.Option(
+            "--allow-empty", help="Give up the strong board if no elector can be reached."
+        ),
+    ] = False,
+    root_key: RootKey = None,
+    at: DirOption = None,
+    as_json: JsonOption = False,
 ) -> None:
     """Appoint new electors when so many are permanently lost that there is no quorum."""
     folder = open_folder(at)
-    row = recover_electorate(folder, root_key, peers)
+    row = recover_electorate(folder, root_key, peers, allow_empty)
     if as_json:
         print_json(row)
         return
     print(f"epoch {row['epoch']}: {len(row['electors'])} electors, f={row['tolerates']}")
+    if not row["height"]:
+        print("no block of the log has survived here, so the strong board starts empty")
+        return
     print(
         f"the log continues after block {row['height']}; anything that only the lost electors had "
         "committed is gone"
@@ -165,7 +178,7 @@ def change_electors(
     told = ask_peer(entry, "electorate", None)
     today: list[str] = told["electors"]
     leaving = [_elector_of(entry, today, text) for text in removed]
-    coming = [id_of(entry, text) for text in added]
+    coming = [id_of(entry, text, is_live) for text in added]
     if already := [text for text, each in zip(added, coming, strict=True) if each in today]:
         raise ConfigurationError(f"{already[0]} is an elector already")
     places = dict(zip(leaving, coming, strict=False))
@@ -195,13 +208,16 @@ def change_electors(
     }
 
 
-def recover_electorate(folder: Any, root_key: Path | None, peers: list[str]) -> dict[str, Any]:
+def recover_electorate(
+    folder: Any, root_key: Path | None, peers: list[str], allow_empty: bool = False
+) -> dict[str, Any]:
     """Signs a list that takes over without the electors of today, and waits until it decides.
 
     Args:
-        folder: where a peer runs that has the log; of those that run the furthest one counts.
+        folder: where a peer runs. The longest log among its electors counts, if it has any.
         root_key: the file of the root's key, if it is not in the folder.
         peers: names or ids of members: all electors from now on.
+        allow_empty: whether to give up the log of electors that may only be unreachable.
 
     Returns:
         What the verb prints.
@@ -209,7 +225,6 @@ def recover_electorate(folder: Any, root_key: Path | None, peers: list[str]) -> 
     Raises:
         ConfigurationError: the key is not there, a quorum is, or such a list makes no sense.
     """
-    from mesh.local.leaving import THERE
     from mesh.storage.electorate import present_root
     from protocols.errors import ConfigurationError
     from protocols.identity import peer_of_text
@@ -218,23 +233,26 @@ def recover_electorate(folder: Any, root_key: Path | None, peers: list[str]) -> 
 
     root = present_root(folder, root_key)
     told = [(ask_peer(entry, "electorate", None), entry) for entry in running_peers(folder)]
-    having = [each for each in told if each[1].id in each[0]["electors"]]
-    if not having:
-        raise ConfigurationError(
-            "no elector runs in this folder, and recovery needs an elector's copy of the log: run "
-            "this on a host where `mesh electors ls` shows one"
-        )
-    last, entry = max(having, key=lambda each: (each[0]["epoch"], each[0]["log_height"]))
-    states = {row["id"]: row["state"] for row in ask_peer(entry, "peers", None)}
+    last, entry = max(
+        told, key=lambda it: (it[1].id in it[0]["electors"], it[0]["epoch"], it[0]["log_height"])
+    )
     today: list[str] = last["electors"]
-    left = [each for each in today if states.get(each) in THERE]
+    # A peer that has just started has met nobody yet, so the missing ones are dialled.
+    missing = [
+        row for row in ask_peer(entry, "reach", None, SETTLE_S)["missing"] if row["id"] in today
+    ]
+    there = {row["id"]: row["name"] for row in ask_peer(entry, "peers", None) if is_live(row)}
+    there |= {row["id"]: row["name"] for row in missing if not row["failure"]}
+    left = [each for each in today if each in there]
     if len(left) >= last["quorum"]:
         raise ConfigurationError(
             f"recovery is not needed: {len(left)} of the {len(today)} electors are not known to "
             f"be down, and a quorum is {last['quorum']}. Use `mesh electors replace` or `remove`, "
             "which lose no data"
         )
-    electors = [id_of(entry, text) for text in peers]
+    if entry.id not in today:
+        _refuse_needless_loss([there[each] for each in left], [] if allow_empty else missing)
+    electors = [id_of(entry, text, is_live) for text in peers]
     _check_list(electors)
     if entry.id not in electors:
         raise ConfigurationError(
@@ -257,6 +275,23 @@ def recover_electorate(folder: Any, root_key: Path | None, peers: list[str]) -> 
     }
 
 
+def _refuse_needless_loss(survivors: list[str], missing: list[dict[str, Any]]) -> None:
+    """Refuse a recovery at a peer without the log, if an elector may still have it."""
+    from protocols.errors import ConfigurationError
+
+    if survivors:
+        raise ConfigurationError(
+            "no elector runs in this folder, so a recovery here would lose the strong board: run "
+            f"this on the host of {' or '.join(survivors)}, which still has it"
+        )
+    if unsure := [row["name"] or row["id"] for row in missing if row["failure"] != "refused"]:
+        raise ConfigurationError(
+            f"only the electors have the strong board, and {', '.join(unsure)} may just be cut off "
+            "from this host. If all of them are lost for good, pass --allow-empty to go on without "
+            "its keys and leases"
+        )
+
+
 def name_anew(folder: Any, entry: Any, root_key: Path) -> bool:
     """Has the present root, which succeeded another, sign the electors of today.
 
@@ -273,8 +308,8 @@ def name_anew(folder: Any, entry: Any, root_key: Path) -> bool:
     from protocols.identity import peer_of_text
     from protocols.voting.electorate import make_bundle
 
-    if not folder.electorate.exists():
-        return True
+    if ask_peer(entry, "status", None)["electorate"] is None:
+        return False
     told = ask_peer(entry, "electorate", None)
     epoch, electors = told["epoch"] + 1, tuple(map(peer_of_text, told["electors"]))
     bundle = make_bundle(present_root(folder, root_key), epoch, electors)
@@ -358,7 +393,7 @@ def _elector_of(entry: Any, today: list[str], text: str) -> str:
     """An elector by its name or id; one that gossip has forgotten has only its id."""
     from protocols.errors import ConfigurationError
 
-    found = text if text in today else id_of(entry, text)
+    found = text if text in today else id_of(entry, text, lambda row: row["id"] in today)
     if found not in today:
         raise ConfigurationError(f"{text} is not an elector: `mesh electors ls` lists the electors")
     return found

@@ -1,6 +1,6 @@
 """Helpers for querying the peers of a mesh folder on this machine."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -86,17 +86,24 @@ def ask_peer(entry: Any, verb: str, arguments: Any, timeout_s: float = ASK_S) ->
         fail(f"{entry.name}: {error}", FAILED)
 
 
-def id_of(entry: Any, text: str) -> str:
-    """The id behind a name or an id; a name must be one member's only."""
+def is_live(member: dict[str, Any]) -> bool:
+    """Return whether a row of ``peers`` is of a member that has neither died nor left."""
+    return member["state"] not in ("dead", "left")
+
+
+def id_of(entry: Any, text: str, prefer: Callable[[dict[str, Any]], bool] | None = None) -> str:
+    """Return the id behind a name or an id. Of several namesakes, `prefer` must pick one."""
     from protocols.errors import ConfigurationError
     from protocols.identity import peer_of_text
 
     members = ask_peer(entry, "peers", None)
-    found = sorted({row["id"] for row in members if text in (row["name"], row["id"])})
+    found = [row for row in members if text in (row["name"], row["id"])]
+    found = list(filter(prefer, found)) or found
     if len(found) == 1:
-        return str(found[0])
+        return str(found[0]["id"])
     if found:
-        raise ConfigurationError(f"several members are called {text!r}: {', '.join(found)}")
+        ids = ", ".join(sorted(f"{row['id']} ({row['state']})" for row in found))
+        raise ConfigurationError(f"several members are called {text!r}, so pass an id: {ids}")
     try:
         peer_of_text(text)
     except ValueError:

@@ -7,17 +7,13 @@ from typing import Any
 
 import msgspec
 
-from mesh.storage.authority import ISSUER_LIFE_S, issuer_credential, new_serial
+from mesh.storage.authority import ISSUER_LIFE_S, issuer_credential, named_by
 from mesh.storage.files import refusing_unwritable, write_atomically
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import SEED_BYTES, create_key, load_key, load_peer_keys, public_of
 from protocols.credentials import (
-    NO_CURVE,
-    ROLE_ISSUER,
-    Credential,
     SignedCredential,
     decode_credential,
-    issue,
 )
 from protocols.errors import ConfigurationError
 from protocols.identity import Ed25519Keyring, Keyring, peer_of_text, text_id
@@ -50,14 +46,6 @@ class Authority(msgspec.Struct, frozen=True):
         return encode(seal(self.keyring, IssuerNamed(encode(signed)))), credential.not_after_s
 
 
-def named_by(root: Keyring, mesh: bytes, issuer: bytes, earliest_s: int = 0) -> SignedCredential:
-    """Return a root's credential for an issuer's key, from now or from `earliest_s` on."""
-    from_s = max(int(time.time()), earliest_s)
-    ends_s = from_s + ISSUER_LIFE_S
-    roles = (ROLE_ISSUER,)
-    return issue(root, Credential(mesh, issuer, NO_CURVE, roles, (), from_s, ends_s, new_serial()))
-
-
 def root(folder: MeshFolder, path: Path | None = None) -> Authority:
     """The root, by the key in the folder or in a file elsewhere.
 
@@ -69,7 +57,7 @@ def root(folder: MeshFolder, path: Path | None = None) -> Authority:
     if not place.exists():
         raise ConfigurationError(
             f"this command needs the mesh's root key, but {place} does not exist: run it where "
-            "the mesh was created, or give the key file with --root-key"
+            "the key is, or give the key file with --root-key"
         )
     return Authority(Ed25519Keyring(load_key(place, "root-key"), mesh), mesh)
 

@@ -24,7 +24,7 @@ from mesh.storage.keys import (
     load_peer_keys,
     public_of,
 )
-from mesh.storage.succession import load_successions
+from mesh.storage.succession import current_root, load_successions
 from protocols.credentials import (
     NO_CURVE,
     OVER,
@@ -182,6 +182,14 @@ def sign_peer(
     return founded(encoded, load_successions(folder))
 
 
+def named_by(root: Keyring, mesh: bytes, issuer: bytes, earliest_s: int = 0) -> SignedCredential:
+    """Return a root's credential for an issuer's key, from now or from `earliest_s` on."""
+    from_s = max(int(time.time()), earliest_s)
+    ends_s = from_s + ISSUER_LIFE_S
+    roles = (ROLE_ISSUER,)
+    return issue(root, Credential(mesh, issuer, NO_CURVE, roles, (), from_s, ends_s, new_serial()))
+
+
 def sign_by(
     issuer: Keyring,
     named: SignedCredential,
@@ -243,14 +251,15 @@ def load_peer(folder: MeshFolder, peer_name: str) -> PeerMaterial:
 
 def _readmission(folder: MeshFolder, peer_name: str) -> str:
     """What to do for a peer whose credential has ended."""
-    if folder.issuer_key.exists():
+    if has_issuer_key(folder):
         return (
             "`mesh up` renews it with the issuer key in this folder; if the peer is running, use "
             f"`mesh renew {peer_name}`"
         )
     return (
         f"run `mesh invite` at an issuer, then run `mesh join TOKEN --dir {folder.path} --name "
-        f"{peer_name}` here to readmit the peer with its existing keys"
+        f"{peer_name}` here to readmit the peer with its existing keys. If no issuer is left, "
+        f"copy the root key to {folder.root_key}, and start the peer"
     )
 
 
@@ -263,12 +272,41 @@ def load_or_renew(folder: MeshFolder, peer_name: str) -> PeerMaterial:
     try:
         material = load_peer(folder, peer_name)
     except NotAdmitted as error:
-        if error.kind not in OVER or not folder.issuer_key.exists():
-            raise
-        return renew(folder, peer_name)
-    if renewal_due(material) and folder.issuer_key.exists():
+        if error.kind in OVER and has_issuer_key(folder):
+            return renew(folder, peer_name)
+        if error.kind in OVER and folder.root_key.exists():
+            return _renew_by_root(folder, peer_name)
+        raise
+    if renewal_due(material) and has_issuer_key(folder):
         return renew(folder, peer_name)
     return material
+
+
+def has_issuer_key(folder: MeshFolder) -> bool:
+    """Return whether the folder has an issuer's key that the current root has appointed."""
+    if not (folder.issuer_key.exists() and folder.issuer_credential.exists()):
+        return False
+    return issuer_credential(folder).signer == current_root(folder)
+
+
+def _renew_by_root(folder: MeshFolder, peer_name: str) -> PeerMaterial:
+    """Renew an expired credential through an issuer whose key is used once and never stored."""
+    mesh, place = load_key(folder.root_public, "root-public"), folder.peer_folder(peer_name)
+    root = Ed25519Keyring(load_key(folder.root_key, "root-key"), mesh)
+    if root.peer != current_root(folder):
+        raise ConfigurationError(
+            f"the credential of {peer_name} has expired, and {folder.root_key} is not the current "
+            "root key, as far as this folder knows: replace it, or readmit the peer with "
+            "`mesh join`"
+        )
+    issuer, old = (
+        Ed25519Keyring(os.urandom(32), mesh),
+        decode_chain(place.credential.read_bytes())[2],
+    )
+    named = named_by(root, mesh, issuer.peer)
+    chain = sign_by(issuer, named, mesh, old.subject, old.curve, old.roles)
+    write_atomically(place.credential, founded(chain, load_successions(folder)))
+    return load_peer(folder, peer_name)
 
 
 def renewal_due(material: PeerMaterial) -> bool:

@@ -24,7 +24,8 @@ def found_electorate(folder: MeshFolder) -> None:
     Raises:
         ConfigurationError: the folder cannot be used.
     """
-    if folder.electorate.exists() or not folder.root_key.exists():
+    # A folder that joined has no issuer.key, and founds nothing when the root key is put into it.
+    if folder.electorate.exists() or not (folder.root_key.exists() and folder.issuer_key.exists()):
         return
     electors = tuple(peer_of_text(entry.id) for entry in folder.peers())[:ELECTORS_LIMIT]
     if electors:
@@ -47,8 +48,7 @@ def present_root(folder: MeshFolder, place: Path | None = None) -> Root:
     if roots[-1] != signer.keyring.peer:
         raise ConfigurationError(
             f"{place or folder.root_key} is not the current root key (this folder knows of "
-            f"{len(successions)} root rotations): run this where `mesh root rotate` was last run, "
-            "or give the current key with --root-key"
+            f"{len(successions)} root rotations): give the current key with --root-key"
         )
     return Root(signer.mesh, signer.keyring, successions)
 

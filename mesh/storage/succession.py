@@ -17,6 +17,7 @@ from protocols.credentials import Succession
 from protocols.errors import ConfigurationError
 from protocols.identity import Ed25519Keyring
 from protocols.statements import RootSucceeded, consent_of
+from protocols.succession import named_in
 from protocols.wire import Signed, encode, seal
 
 _decoder = msgspec.msgpack.Decoder(tuple[Succession, ...])
@@ -67,6 +68,23 @@ def keep(folder: MeshFolder, encoded: bytes) -> None:
         ConfigurationError: the folder cannot be written to.
     """
     write_atomically(folder.roots, encode(_decoder.decode(encoded)))
+
+
+def catch_up(folder: MeshFolder, successions: tuple[Succession, ...]) -> None:
+    """Store rotations that were made on another host, so that the new root key works here too.
+
+    Raises:
+        ConfigurationError: the file cannot be read or written.
+    """
+    if successions and len(successions) > len(load_successions(folder)):
+        keep(folder, encode(successions))
+
+
+def current_root(folder: MeshFolder) -> bytes:
+    """Return the public key of the latest root that the folder knows of."""
+    successions = load_successions(folder)
+    said = named_in(successions[-1]) if successions else None
+    return said.successor if said else load_key(folder.root_public, "root-public")
 
 
 def put_in_place(folder: MeshFolder, place: Path) -> Path:

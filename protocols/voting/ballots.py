@@ -563,9 +563,13 @@ class Ballots:
         self._replies.forget(peer)
 
     def _peer_down(self, peer: bytes, now: Now) -> None:
+        was_teller = self._is_teller(self._roll)
         self._down[peer] = None
         self._up.pop(peer, None)
         self._untold.pop(peer, None)
+        if not was_teller and self._is_teller(self._roll):
+            for other in self._up:  # The elector that is gone may not have told them.
+                self._tell_roll(other, now)
         self._go_on_all(now)
 
     def _go_on_all(self, now: Now) -> None:
@@ -606,8 +610,15 @@ class Ballots:
 
     def _tell_electorate(self, peer: bytes, known: Roll | None, now: Now) -> None:
         """A peer learns who decides from one at least of `known` that is honest."""
-        if known is not None and self._me in known.electors[: known.tolerates + 1]:
+        if self._is_teller(known):
             self._tell_roll(peer, now)
+
+    def _is_teller(self, roll: Roll | None) -> bool:
+        """Whether this peer is among the first f + 1 electors that are alive."""
+        if roll is None:
+            return False
+        alive = [each for each in roll.electors if each == self._me or each in self._up]
+        return self._me in alive[: roll.tolerates + 1]
 
     def _tell_roll(self, peer: bytes, now: Now) -> None:
         """A peer is told until it says that it knows: nobody else would tell one that missed it."""

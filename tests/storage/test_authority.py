@@ -6,11 +6,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from mesh.storage import authorities, authority
+from mesh.storage import authorities, authority, succession
 from mesh.storage.authority import create_mesh, enrol, load_peer, renew, renewal_due
+from mesh.storage.electorate import found_electorate
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import load_key, public_of
-from protocols.credentials import decode_credential, verify_chain
+from protocols.credentials import Succession, decode_credential, verify_chain
 from protocols.errors import ConfigurationError
 from protocols.identity import Ed25519Keyring, text_id
 from protocols.statements import decode_statement
@@ -175,3 +176,35 @@ def test_a_revoked_issuer_key_is_passed_over_for_a_local_peer_that_is_an_issuer(
     named = msgspec.msgpack.encode(authorities.named_by(root.keyring, root.mesh, peer))
     trust["issuers"] = [{"id": text_id(peer), "revoked": False, "credential": named}]
     assert authorities.issuer(folder, trust).keyring.peer == peer
+
+
+def test_the_root_key_alone_renews_an_expired_credential(folder, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(authority, "PEER_LIFE_S", 30)
+        keys = enrol(folder, "peer-1", roles=["no-replicas"]).keys
+    folder.issuer_key.unlink()
+    later_ns = time.time_ns() + 3600 * 10**9
+    monkeypatch.setattr(time, "time_ns", lambda: later_ns)
+    safe = folder.root_key.rename(folder.path / "safe")
+    with pytest.raises(ConfigurationError, match="copy the root key"):
+        authority.load_or_renew(folder, "peer-1")
+    safe.rename(folder.root_key)
+    renewed = authority.load_or_renew(folder, "peer-1")
+    assert (renewed.keys, authority.roles_in(renewed.credential)) == (keys, ("peer", "no-replicas"))
+
+
+def test_the_root_key_founds_no_second_electorate_in_a_folder_that_joined(folder):
+    enrol(folder, "peer-1")
+    folder.issuer_key.unlink()
+    found_electorate(folder)
+    assert not folder.electorate.exists()
+
+
+def test_a_rotation_on_another_host_retires_the_founders_issuer_key(folder):
+    mesh = authorities.root(folder).mesh
+    said = succession.succession(mesh, succession.seed_of(folder.root_key), b"n" * 32, 2**31)
+    assert authority.has_issuer_key(folder)
+    succession.catch_up(folder, (Succession(said.body, said.signature),))
+    assert not authority.has_issuer_key(folder)
+    authorities.reissue(folder, authorities.of_root(folder, b"n" * 32))
+    assert authority.has_issuer_key(folder)

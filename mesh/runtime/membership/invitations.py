@@ -30,8 +30,8 @@ JOINS_WINDOW_NS = 10 * SECOND_NS
 UNVERIFIED = ("malformed", "other-mesh", "wrong-curve-key", "unknown-invitation")
 """Refusals for which no signature is looked at; they cost no newcomer its turn."""
 NO_ISSUER = (
-    "this peer cannot sign credentials: its folder has no issuer.key, or it has a hosting limit; "
-    "ask a peer of the folder where the mesh was founded (`mesh invite --dir` there)"
+    "this peer cannot sign credentials: it is not an issuer, or it has a hosting limit; ask a peer "
+    "that `mesh issuer ls` lists, or one in the folder where the mesh was founded"
 )
 OUTCAST = TurnedAway(
     "revoked", "this peer's key was revoked: remove its folder and join again with a new key"

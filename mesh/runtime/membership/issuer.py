@@ -6,7 +6,7 @@ The issuer's key is the one in its folder, or its own, where a root named it an 
 from collections.abc import Callable, Sequence
 
 from mesh.core.peer import PeerCore
-from mesh.storage.authority import issuer_credential, sign_by, sign_peer
+from mesh.storage.authority import has_issuer_key, issuer_credential, sign_by, sign_peer
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import load_key
 from protocols.credentials import (
@@ -59,7 +59,7 @@ class Issuer:
 
     def _has_key(self) -> bool:
         """Whether the folder has an issuer's key that was not revoked."""
-        if not (self._folder.issuer_key.exists() and self._folder.issuer_credential.exists()):
+        if not has_issuer_key(self._folder):
             return False
         credential = decode_credential(issuer_credential(self._folder).body)
         return credential is not None and not self._core.trust.is_issuer_revoked(credential)

@@ -293,3 +293,12 @@ def test_a_ballot_whose_electors_are_lost_ends_as_soon_as_others_take_over() -> 
     mesh.run(0.001)
     (ended,) = mesh.peers[0].ended
     assert "ask again" in ended.reason
+
+
+def test_newcomers_are_told_the_electors_when_the_founder_is_down():
+    made = machine(1, n=3)
+    early, late = signer(4).peer, signer(5).peer
+    assert Send(early, RollShown(bundle(3))) not in made.submit(up(early), NOW)
+    assert Send(early, RollShown(bundle(3))) in made.submit(down(signer(0).peer), NOW)
+    assert Send(late, RollShown(bundle(3))) in made.submit(up(late), NOW)
+    assert Send(late, RollShown(bundle(6, 2))) in made.submit(AdoptElectorate(bundle(6, 2)), NOW)
