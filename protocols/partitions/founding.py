@@ -23,7 +23,7 @@ from protocols.partitions.parameters import (
     REPLICATION_FACTORS,
 )
 from protocols.partitions.placement import Site, choose, voters_for
-from protocols.partitions.routes import FIRST_GENERATION, NONCE_BYTES
+from protocols.partitions.routes import FIRST_GENERATION, NONCE_BYTES, Generation
 from protocols.partitions.store import Change, ChangeRows, Write
 from protocols.raft.configuration import Configuration
 from protocols.raft.storage import HardState, Snapshot
@@ -44,12 +44,14 @@ def found(
     partitions: int = DEFAULT_PARTITIONS,
     replication: int = REPLICATION_FACTORS[0],
     sole_voter: bytes = b"",
+    generation: Generation = FIRST_GENERATION,
 ) -> Write:
     """Return the write that makes a founder's empty store ready for its first start.
 
     Every founder must be given the same arguments, apart from `me`. Founding a store again after
     its peer has run would bring back replicas that have forgotten their votes, and is never safe.
     Of two founders, `sole_voter` is the one that votes; by default it is the one with the lower id.
+    Partitions that are restored from a backup start in a later `generation`.
 
     Raises:
         ConfigurationError: A number is out of range, or the founders are not distinct peers that
@@ -75,7 +77,7 @@ def found(
             record = ReplicaRecord(
                 partition,
                 me + nonce,
-                FIRST_GENERATION,
+                generation,
                 LogRecord(2 * partition + 1, start_index=1, start_term=1),
                 rows_space=2 * partition + 2,
                 hard_state=HardState(1),

@@ -151,7 +151,7 @@ class Custodian:
         self.breakers = breakers = Breakers()
         self.pools = pools = Pools(me, parameters, outbox, breakers, catalogue, rng)
         self.exclusion = exclusion = Exclusion(me, boot, drawn, pools.dirty, outbox, store)
-        self.gate = gate = Gate(exclusion, self.backlog, pools.dirty, outbox)
+        self.gate = gate = Gate(exclusion, self.backlog, pools.dirty, outbox, leaders.partition_of)
         self.outcomes = outcomes = Outcomes(
             parameters, store, exclusion, gate, catalogue, breakers, timers, outbox, rng
         )

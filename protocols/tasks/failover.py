@@ -11,6 +11,7 @@ from protocols.tasks.custodian import Custodian
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.placement.pause import PAUSED
 from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.rows import Rows, RowsOf
@@ -165,6 +166,8 @@ class Failover:
         custodian, partition, number = self._custodian, loading.partition, loading.led.partition
         self._leaders.started(loading.led)
         custodian.partitions.by_number[number] = partition
+        if PAUSED in partition.registers:
+            custodian.gate.paused.add(number)
         custodian.loader.restore(partition, loading.tasks, loading.unreadable, now)
         custodian.pager.leadership_started(partition, now)
         custodian.indexer.leadership_started(partition)
@@ -202,6 +205,7 @@ class Failover:
         custodian.settlements.leadership_ended(number)
         tasks = {task.id: task for task in store.tasks.values() if task.partition == number}
         custodian.leave(tasks.values())
+        custodian.gate.resume(number)
         custodian.pager.leadership_ended(number)
         untold = custodian.outbox.lose(number, custodian.pager.remaining(), now.monotonic_ns)
         paged_out = [

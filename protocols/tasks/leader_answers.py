@@ -22,6 +22,7 @@ from protocols.tasks import blob_readers
 from protocols.tasks.actors import administration
 from protocols.tasks.custodian import Custodian
 from protocols.tasks.messages import NOT_HERE, PENDING, LeaderAnswer, LeaderRequest, Redirect
+from protocols.tasks.placement import pause
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.tables import UNREADABLE
 from protocols.tasks.requests.leader_requests import BODY_BYTES
@@ -40,6 +41,7 @@ HANDLERS: dict[type[msgspec.Struct], Handler] = {
     tokens.CheckTokens: tokens.check,
     tokens.ListTokens: tokens.list_tokens,
     blob_readers.BlobAccess: blob_readers.blob_access,
+    pause.PauseRequest: pause.answer,
     topics.Publish: topics.publish,
     topics.ListTopics: topics.list_topics,
     topics.SetRetention: topics.set_retention,

@@ -24,6 +24,7 @@ from protocols.tasks.messages import DONE, SwapAnswer
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.placement.exclusive import is_between_steps
 from protocols.tasks.placement.gate import Gate, Request
+from protocols.tasks.placement.pause import WAITS_FOR
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.state.schedule import SCHEDULE
@@ -161,6 +162,9 @@ class Gatekeeper:
     def _admits(self, task: Task, now: Now) -> bool:
         bounds, envelope = task.bounds, task.envelope
         if envelope.skill == SCHEDULE:
+            # A new schedule has to claim its name in time, even during a pause.
+            if task.account.fired_wall_ns and self._waits_for_resume(task):
+                return False
             if until := self._firing.fire(task, now):
                 self._put_off(task, until)
             return False
@@ -181,6 +185,8 @@ class Gatekeeper:
         # A result from the cache needs no slot, so it does not wait behind the backlog.
         if self._cached(task, now) is None and self._gate.backlog.turns_away(task):
             return False
+        if self._waits_for_resume(task):
+            return False
         # A workflow that resumes after a suspension has already had its turn.
         rate = None if is_between_steps(task) else bounds.skill.rate
         return (
@@ -189,6 +195,11 @@ class Gatekeeper:
             and (not bounds.budgets or self._budgets.admits(task, now))
             and (rate is None or self._rates.admits(task, rate, now.monotonic_ns))
         )
+
+    def _waits_for_resume(self, task: Task) -> bool:
+        if is_paused := self._gate.is_paused(task):
+            task.waits_for = WAITS_FOR
+        return is_paused
 
     def _note_digest(self, task: Task) -> None:
         bounds, envelope = task.bounds, task.envelope

@@ -8,6 +8,7 @@ Invariants:
     held-aside: a task at the gate is in the state accepted, and is in no queue.
 """
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -36,6 +37,7 @@ class Gate:
         held: The tasks that are waiting here.
         touched: The tasks that the gatekeeper has to check.
         turn_ends: For each task that has a turn under a rate limit, when that turn expires.
+        paused: The partitions whose tasks all wait here (`pause.py`).
     """
 
     def __init__(
@@ -44,8 +46,11 @@ class Gate:
         backlog: "Backlog",
         dirty: dict[Pool, None],
         outbox: CustodianOutbox,
+        partition_of: Callable[[str], int],
     ) -> None:
         self.backlog = backlog
+        self._partition_of = partition_of
+        self.paused: set[int] = set()
         self._exclusion = exclusion
         self._dirty = dirty
         self._outbox = outbox
@@ -58,12 +63,27 @@ class Gate:
         """Hold a task that is ready to run if it has to be checked, and otherwise pass it on."""
         envelope = task.envelope
         may_move = envelope.is_version_open and not task.is_resuming
-        if envelope.bounds is None and not may_move and not self.backlog.turns_away(task):
+        is_checked = envelope.bounds is not None or may_move or self.is_paused(task)
+        if not is_checked and not self.backlog.turns_away(task):
             self._exclusion.enter(task, is_first)
             return
         task.is_aside = True
         task.pool.aside += 1
         self.held[task] = self.touched[task] = None
+
+    def is_paused(self, task: Task) -> bool:
+        """Return whether the partition that a task is in, or will be moved to, is paused."""
+        if not self.paused:
+            return False
+        is_local = task.partition == LOCAL
+        return (self._partition_of(task.id) if is_local else task.partition) in self.paused
+
+    def resume(self, partition: int) -> None:
+        """Stop holding tasks for a partition whose pause or leadership has ended."""
+        if partition in self.paused:
+            paused = [task for task in self.held if self.is_paused(task)]
+            self.paused.remove(partition)
+            self.touched |= {task: None for task in paused if not self.is_paused(task)}
 
     def touch(self, task: Task) -> None:
         """Have a task checked, because it or its attempt has started, paused or ended."""

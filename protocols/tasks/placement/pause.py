@@ -1,0 +1,42 @@
+"""The pause in which a restored mesh can start: tasks are accepted, but none leaves the gate.
+
+`mesh restore --paused` writes a register into every partition, so the pause survives restarts and
+failovers. Nothing else sets it, which makes a repeated or late request to resume harmless.
+"""
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from protocols.machine import Now
+
+if TYPE_CHECKING:
+    from protocols.tasks.custodian import Custodian
+    from protocols.tasks.replication.partition import Partition
+
+PAUSED = "paused"
+"""The name of the register."""
+WAITS_FOR = "`mesh restore --resume`"
+
+
+class PauseRequest(msgspec.Struct, frozen=True, array_like=True, tag="restore.pause"):
+    """Asks whether a partition is paused, and optionally ends its pause."""
+
+    resume: bool
+
+
+class PauseState(msgspec.Struct, frozen=True, array_like=True):
+    """Whether the partition was paused when the request arrived."""
+
+    is_paused: bool
+
+
+def answer(
+    custodian: "Custodian", partition: "Partition", asked: PauseRequest, now: Now
+) -> PauseState:
+    """Carry out a request. The attempts that it allows leave only after its commit."""
+    is_paused = PAUSED in partition.registers
+    if is_paused and asked.resume:
+        partition.set_register(PAUSED, None)
+        custodian.gate.resume(partition.number)
+    return PauseState(is_paused)
