@@ -18,7 +18,7 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from functools import partial
 from typing import Any, TypeVar
 
@@ -71,6 +71,8 @@ EXIT_BAD_AGENT = 3
 """An agent file cannot be used; starting the worker again cannot help."""
 EXIT_REFUSED = 4
 """The peer would not have this worker."""
+INHERITED = "fd:"
+"""Starts a socket's address if it is the number of a descriptor that is connected already."""
 WAITING_S = 1.0
 """A coroutine job is reported to the peer, this often, once it has waited at least this long."""
 
@@ -501,12 +503,28 @@ def main() -> None:
     parser.add_argument("--socket", required=True, help="the local socket of the peer")
     parser.add_argument("--parent", type=int, default=0, help="end with this process")
     parser.add_argument("--chosen", default="", help="the interpreter that was chosen for it")
+    parser.add_argument("--slots", type=int, default=0, help="the slots of every skill")
+    parser.add_argument("--label", action="append", default=[], help="a label for every agent")
     parser.add_argument("targets", nargs="+", metavar="FILE[:NAME]")
     options = parser.parse_args()
-    serve(options.socket, options.targets, options.parent, options.chosen)
+    serve(
+        options.socket,
+        options.targets,
+        options.parent,
+        options.chosen,
+        options.slots,
+        options.label,
+    )
 
 
-def serve(at: str, targets: list[str], parent: int = 0, chosen: str = "") -> None:
+def serve(
+    at: str,
+    targets: list[str],
+    parent: int = 0,
+    chosen: str = "",
+    slots: int = 0,
+    labels: Sequence[str] = (),
+) -> None:
     """Makes this process the worker of the peer at a socket; arguments as on the command line."""
     process.clean_output()
     # Else any handler's error may be Ctrl-C, and Ctrl-C any handler's error.
@@ -524,13 +542,25 @@ def serve(at: str, targets: list[str], parent: int = 0, chosen: str = "") -> Non
         print(f"mesh worker: cannot load {' '.join(targets)}:", file=sys.stderr)
         traceback.print_exc()
         process.leave(EXIT_BAD_AGENT)
+    for agent in agents:
+        agent.labels = tuple(sorted({*agent.labels, *labels}))
+        for skill in agent.skills.values():
+            skill.slots = slots or skill.slots
+    Worker(_connect(at), agents, loop, may_inline=not chosen, code=code_digest(targets)).run()
+
+
+def _connect(at: str) -> socket.socket:
+    if at.startswith(INHERITED):
+        sock = socket.socket(fileno=int(at.removeprefix(INHERITED)))
+        sock.set_inheritable(False)
+        return sock
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         sock.connect(at)
     except OSError as error:
         print(f"mesh worker: no peer at {at}: {error}", file=sys.stderr)
         process.leave(1)
-    Worker(sock, agents, loop, may_inline=not chosen, code=code_digest(targets)).run()
+    return sock
 
 
 if __name__ == "__main__":

@@ -30,6 +30,7 @@ from mesh.cli.options import (
     ReplicasOption,
     RetentionOption,
     RoleOption,
+    addresses_of,
     roles_to_grant,
 )
 from mesh.cli.output import FAILED, NO_PEER, dir_words, fail, print_json, say
@@ -98,13 +99,23 @@ def init(
 
 def invite(
     valid: Annotated[
-        str,
+        str | None,
         typer.Option(
             "--valid",
             metavar="TIME",
-            help="How long the token is valid, such as 90s, 15m, 2h or 7d.",
+            help="How long the token is valid, such as 90s, 15m, 2h or 7d. Defaults to 15m, "
+            "or to 365d with --workers.",
         ),
-    ] = "15m",
+    ] = None,
+    workers: Annotated[
+        bool, typer.Option("--workers", help="Print a reusable token for `mesh worker` instead.")
+    ] = False,
+    name: Annotated[
+        str | None,
+        typer.Option(
+            "--name", metavar="NAME", help="With --workers: the token's name in `mesh token ls`."
+        ),
+    ] = None,
     doors: Annotated[
         list[str] | None,
         typer.Option(
@@ -138,19 +149,31 @@ def invite(
         invitation_keyring,
     )
 
+    limit = requested_limit(skills, actor_types, subscriptions)
+    if workers:
+        from mesh.cli.worker import invite_workers
+
+        if roles:
+            raise typer.BadParameter("a worker is not a member, so --workers can grant no role")
+        folder = open_folder(at)
+        entry = _inviting_peer(folder, peer)
+        invite_workers(folder, entry, name, valid, limit, doors or [], as_json)
+        return
+    if name is not None:
+        raise typer.BadParameter("--name needs --workers; a peer is named by `mesh join --name`")
+    valid = "15m" if valid is None else valid
     valid_s = int(parse_seconds(valid))
     folder = open_folder(at)
     entry = _inviting_peer(folder, peer)
     mesh = peer_of_text(folder.read().mesh)
     secret = os.urandom(SECRET_BYTES)  # drawn here: the peer learns the public half only
     key = invitation_keyring(secret, mesh).peer.hex()
-    limit = requested_limit(skills, actor_types, subscriptions)
     roles = roles_to_grant(roles, no_replicas or bool(limit))
     wanted = {"key": key, "valid_s": valid_s, "roles": roles} | (
         {"hosting_limit": limit} if limit else {}
     )
     told = _ask_to_invite(folder, entry, wanted)
-    addresses = _addresses([*(doors or []), *told["doors"]], "--door")
+    addresses = addresses_of([*(doors or []), *told["doors"]], "--door")
     if len(addresses) > DOORS_LIMIT:
         raise typer.BadParameter(
             f"a token has room for {DOORS_LIMIT} addresses, not {len(addresses)}"
@@ -352,7 +375,7 @@ def serve(
         folder = open_folder(at)
         wanted = ServeFile(dir=str(folder.path))
     wanted = with_hosts(wanted, host or "", advertise or "")
-    doors = _addresses([*wanted.connect, *(known_at or [])], "--connect")
+    doors = addresses_of([*wanted.connect, *(known_at or [])], "--connect")
     wanted = msgspec.structs.replace(wanted, connect=list(doors))
     if monitor is not None:
         try:
@@ -445,7 +468,7 @@ def connect(
     as_json: JsonOption = False,
 ) -> None:
     """Connect to a member at its new address. One member is enough to find all the others."""
-    (door,) = _addresses([address], "HOST:PORT")
+    (door,) = addresses_of([address], "HOST:PORT")
     entry, _ = some_peer(open_folder(at))
     row = {"by": entry.name, **ask_peer(entry, "connect", {"address": door}, CONNECT_S)}
     if as_json:
@@ -458,17 +481,3 @@ def connect(
             "yet: `mesh doctor` shows which port is blocked",
             FAILED,
         )
-
-
-def _addresses(words: list[str], hint: str) -> tuple[str, ...]:
-    """Addresses as they were typed, each once."""
-    from mesh.runtime.transport.sockets import Address
-
-    found: dict[str, None] = {}
-    for word in words:
-        text = word if "://" in word else f"tcp://{word}"
-        try:
-            found[str(Address.parse(text))] = None
-        except ValueError:
-            raise typer.BadParameter(f"{word[:80]!r} is not HOST:PORT", param_hint=hint) from None
-    return tuple(found)

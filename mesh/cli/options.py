@@ -223,3 +223,17 @@ RetentionOption = Annotated[
         least=1,
     ),
 ]
+
+
+def addresses_of(words: list[str], hint: str) -> tuple[str, ...]:
+    """Addresses as they were typed, each once."""
+    from mesh.runtime.transport.address import Address
+
+    found: dict[str, None] = {}
+    for word in words:
+        text = word if "://" in word else f"tcp://{word}"
+        try:
+            found[str(Address.parse(text))] = None
+        except ValueError:
+            raise typer.BadParameter(f"{word[:80]!r} is not HOST:PORT", param_hint=hint) from None
+    return tuple(found)

@@ -138,6 +138,8 @@ def _time(seconds: int) -> str:
 
 
 def _permits(row: dict[str, Any]) -> str:
+    if "workers" in row:
+        return f"workers={','.join(row['workers']) or '*'}"
     lists = ("skills", "topics", "actors", "roles")
     words = [f"{field}={','.join(row[field])}" for field in lists if row[field]]
     words += [f"{unit}={amount}" for unit, amount in (row["budget"] or {}).items()]

@@ -223,6 +223,7 @@ MESH = Group(
             "invite": Verb("hosts:invite"),
             "join": Verb("hosts:join"),
             "serve": Verb("hosts:serve"),
+            "worker": Verb("worker:worker"),
             "connect": Verb("hosts:connect"),
             "recover": Verb("recover:recover"),
             "upgrade": _UPGRADE,

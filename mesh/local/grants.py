@@ -44,6 +44,8 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         expiry: When it stops working, in seconds since 1970.
         read_only: Whether it may only read.
         all_runs: Whether it sees and steers the runs of every principal.
+        workers: Set only for a worker token, to its hosting limit, which is empty for none. No
+            client can use such a token.
     """
 
     id: str = ""
@@ -60,6 +62,7 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     expiry: int = 0
     read_only: bool = False
     all_runs: bool = False
+    workers: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         """Fill in the principal and the person from the name."""

@@ -15,7 +15,7 @@ from mesh.runtime.access.token_text import Bearer, verify_text
 from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import SECOND_NS, Now
-from protocols.tasks.tokens.proofs import unauthorized
+from protocols.tasks.tokens.proofs import INVALID, unauthorized
 from protocols.tasks.tokens.requests import BATCH_TOKENS, CheckTokens, Standing, Standings
 from protocols.tasks.tokens.rows import ACTIVE, REVOKED, UNKNOWN, partition_of_token
 from protocols.trust import Trust
@@ -117,7 +117,9 @@ class TokenService:
         self._being_asked: set[int] = set()
         self._is_watching = False
 
-    async def open(self, text: str, on_end: Callable[[Refused], None]) -> TokenUse:
+    async def open(
+        self, text: str, on_end: Callable[[Refused], None], *, by_worker: bool = False
+    ) -> TokenUse:
         """Start to use a token. `on_end` is called once if it ends before the use is closed.
 
         Raises:
@@ -125,6 +127,8 @@ class TokenService:
         """
         host = self.host
         bearer = verify_text(text, host.trust, host.keyring)
+        if by_worker != isinstance(bearer.grant.workers, tuple):
+            raise unauthorized(INVALID)
         reason = bearer.token.why_ended(host.trust, host.clock().wall_ns)
         if reason or bearer.token.id in self._revoked:
             raise unauthorized(reason or REVOKED)

@@ -128,11 +128,17 @@ class Flusher:
 class LocalConnection:
     """A connected socket, non-blocking, with an outgoing buffer."""
 
+    is_remote = False
+    """Whether the other side is a `mesh worker`, which may be on another machine."""
+
     def __init__(
         self, sock: socket.socket, flusher: Flusher, outgoing_limit: int = OUTGOING_LIMIT
     ) -> None:
         sock.setblocking(False)
         self._sock = sock
+        self._begin(flusher, outgoing_limit, user_behind(sock))
+
+    def _begin(self, flusher: Flusher, outgoing_limit: int, user: int) -> None:
         self._flusher = flusher
         self._limit = outgoing_limit
         self._outgoing = bytearray()
@@ -140,7 +146,7 @@ class LocalConnection:
         self._blocked = trio.Event()
         self.closed = self._is_receiving = self._is_broken = False
         self._number = next(_numbers)
-        self.user = user_behind(sock)
+        self.user = user
         """The system user on the other side."""
         # What the server knows of the other side.
         self.pack: Callable[[LocalMessage], bytes] = pack
@@ -165,6 +171,10 @@ class LocalConnection:
     def submitter(self) -> str:
         """All connections of one process share a lane."""
         return f"process {self.pid}" if self.pid else f"connection {self._number}"
+
+    def screen(self, message: LocalMessage) -> LocalMessage | None:
+        """Return a received message as the services may see it, or None if they may not."""
+        return message
 
     def asked(self, request: int) -> None:
         """One that `waits_at_end` waits for an answer to this request."""

@@ -20,7 +20,14 @@ import msgspec
 import trio
 
 from mesh.limits import NotAValue, check_value
-from mesh.local.codec import ARGUMENTS_DEPTH, WITHDRAW, ProtocolError, Unpacker, encode_value
+from mesh.local.codec import (
+    ARGUMENTS_DEPTH,
+    WITHDRAW,
+    ProtocolError,
+    Unpacker,
+    encode_value,
+    for_peer,
+)
 from mesh.local.json_lines import LineReader, Reader, by_first_byte
 from mesh.local.messages import (
     PROTOCOL,
@@ -292,12 +299,13 @@ class LocalServer:
                 turn_away(sock)
                 continue
             connection = LocalConnection(sock, self.flusher, self._outgoing_limit)
-            connection.caught_up = partial(self._tasks.tell_more, connection)
             self._connections[connection] = None
-            nursery.start_soon(self._serve_connection, connection)
+            nursery.start_soon(self.serve_connection, connection)
 
-    async def _serve_connection(self, connection: LocalConnection) -> None:
-        reader: Reader | None = None
+    async def serve_connection(self, connection: LocalConnection) -> None:
+        """Serve a connection of the local socket, or of a remote worker, until it is closed."""
+        connection.caught_up = partial(self._tasks.tell_more, connection)
+        reader: Reader | None = for_peer() if connection.is_remote else None
 
         async def received(data: bytes) -> None:
             nonlocal reader
@@ -314,7 +322,7 @@ class LocalServer:
             await connection.serve(received)
         finally:
             connection.close()
-            del self._connections[connection]
+            self._connections.pop(connection, None)
             if (guard := self._guards.pop(connection, None)) is not None:
                 guard.close()
             self.forget(connection)
@@ -387,8 +395,8 @@ class LocalServer:
             self._expel(connection, "Malformed", "the first message must be `hello`")
         elif connection in self._guards:
             self._guards[connection].receive(message)
-        else:
-            self.receive(connection, message)
+        elif (allowed := connection.screen(message)) is not None:
+            self.receive(connection, allowed)
 
     def _receive_other(self, connection: LocalConnection, message: LocalMessage) -> None:
         match message:

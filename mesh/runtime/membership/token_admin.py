@@ -9,15 +9,23 @@ from typing import Annotated, Any
 import msgspec
 
 from mesh.local.grants import LIFETIME_LIMIT_S, TOKEN_LIMIT, TOKEN_PREFIX, Grant
-from mesh.runtime.access.token_text import SECRET_BYTES, grant_of, hash_of, text_of, verify_text
+from mesh.runtime.access.token_text import (
+    SECRET_BYTES,
+    Bearer,
+    grant_of,
+    hash_of,
+    text_of,
+    verify_text,
+)
 from mesh.runtime.access.tokens import TokenService
+from mesh.runtime.access.worker_token import PREFIX, read_token
 from mesh.runtime.local_server.arguments import checked
 from protocols.credentials import SignedCredential
 from protocols.errors import Refused
 from protocols.identity import Keyring, text_id
 from protocols.machine import SECOND_NS
 from protocols.tasks.tokens import requests
-from protocols.tasks.tokens.proofs import Description, read_description, sign_proof
+from protocols.tasks.tokens.proofs import Description, read_description, sign_proof, verify_proof
 from protocols.tasks.tokens.requests import ResumeTokens, RevokeTokens, Standings, TokenPage
 from protocols.tasks.tokens.rows import ID_PATTERN, REVOKED, partition_of_token, prefix_of_name
 from protocols.wire import NAME_LIMIT, NameField, encode
@@ -63,11 +71,17 @@ class TokenAdmin:
         return f"{user[:NAME_LIMIT]}@{self._peer_name}"
 
     async def _create(self, arguments: Any, user: str) -> dict[str, Any]:
+        asked, secret = checked(arguments, _Create), self._host.entropy(SECRET_BYTES)
+        _, grant, proof = await self.issue(asked.grant, asked.expires_s, secret, user)
+        return {"token": text_of(proof, secret), "grant": msgspec.to_builtins(grant)}
+
+    async def issue(self, grant: Grant, expires_s: float, secret: bytes, user: str) -> Bearer:
         """Sign a token, and return it once its partition has recorded it."""
-        asked, host = checked(arguments, _Create), self._host
+        host = self._host
         wall_s = host.clock().wall_ns / SECOND_NS
-        expiry = math.ceil(wall_s + asked.expires_s)
-        text = self._signed(msgspec.structs.replace(asked.grant, id="", expiry=expiry), int(wall_s))
+        expiry = math.ceil(wall_s + expires_s)
+        grant = msgspec.structs.replace(grant, id="", expiry=expiry)
+        text = self._signed(grant, int(wall_s), secret)
         token, grant, proof = verify_text(text, host.trust, host.keyring)
         if reason := token.why_ended(host.trust, int(wall_s) * SECOND_NS):
             raise _no_issuer(f"this peer's issuer key is no longer valid ({reason})")
@@ -75,19 +89,19 @@ class TokenAdmin:
         partition = partition_of_token(token.id, await self._leaders.count())
         # If the outcome is unknown, nobody gets the text, so no usable token has been created.
         await self._leaders.ask(partition, request, Standings, is_write=False)
-        return {"token": text, "grant": msgspec.to_builtins(grant)}
+        return Bearer(token, grant, proof)
 
-    def _signed(self, grant: Grant, wall_s: int) -> str:
+    def _signed(self, grant: Grant, wall_s: int, secret: bytes) -> str:
         try:
             grant.check()
         except ValueError as error:
             raise Refused("InvalidInput", str(error)) from None
-        if re.match(ID_PATTERN, grant.name) or grant.name.startswith(TOKEN_PREFIX):
+        if re.match(ID_PATTERN, grant.name) or grant.name.startswith((TOKEN_PREFIX, PREFIX)):
             raise Refused("InvalidInput", "a token's name must not look like a token or its id")
         if (signer := self._signer()) is None:
             raise _no_issuer("this peer is not an issuer")
         keyring, named = signer
-        secret, roots = self._host.entropy(SECRET_BYTES), self._host.trust.successions
+        roots = self._host.trust.successions
         description = Description(encode(grant), wall_s, hash_of(secret), named, roots)
         text = text_of(sign_proof(description, keyring), secret)
         if len(text) > TOKEN_LIMIT:
@@ -120,6 +134,8 @@ class TokenAdmin:
             return ""
         if which.startswith(TOKEN_PREFIX):
             return verify_text(which, self._host.trust, self._host.keyring).grant.id
+        if which.startswith(PREFIX):
+            return verify_proof(read_token(which).proof, self._host.trust, self._host.keyring).id
         return which if re.match(ID_PATTERN, which) else prefix_of_name(which)
 
     def _row(

@@ -91,6 +91,9 @@ from mesh.runtime.process.launcher import LOOPBACK, PROBE, prepare_stores
 from mesh.runtime.process.metrics_process import MetricsProcess
 from mesh.runtime.process.own_health import OwnHealth
 from mesh.runtime.process.serve_file import AS_UP, Serving
+from mesh.runtime.remote.inviting import invite_workers
+from mesh.runtime.remote.service import Host, WorkerService, doors_of
+from mesh.runtime.remote.wire import Doors
 from mesh.runtime.telling import Teller, teller_of
 from mesh.runtime.transport.member_keys import MemberKeys
 from mesh.runtime.transport.sockets import ANY_PORT, Address, CurveKeys
@@ -417,6 +420,13 @@ class PeerProcess:
             self._core, self._driver, self._workers.reload, self._problem_after_reload
         )
         self._server = self._make_server(boot)
+        remote = WorkerService(
+            Host(
+                self._transport.door, self._server, self._tokens, self._me,
+                lambda: self._membership.credential, self._doors, self._is_leaving,
+            )
+        )  # fmt: skip
+        self._transport.door.accept_workers(remote, self._material.root)
         self._leaderships = Leaderships(self._driver, self._core)
         self._membership.begin(self._driver, self._transport)
         self._activity = ActivityLog(
@@ -608,6 +618,12 @@ class PeerProcess:
         door = str(self._views.status()["address"])
         return self._name, Seed(self._core.peer, door, self._material.keys.curve_public)
 
+    def _doors(self) -> Doors:
+        return doors_of(self._core, self._me()[1])
+
+    def _is_leaving(self) -> bool:
+        return self._is_to_stop.is_set() or self._draining.told()["state"] != "serving"
+
     def _card(self) -> dict[str, Any]:
         shown = ("name", "id", "address", "pid")
         status = self._views.status()
@@ -623,6 +639,7 @@ class PeerProcess:
             labels=list(self._entry.labels),
             terms=True,
         )
+        tokens = TokenAdmin(self._tokens, self._issuer.signer, self._views.name_of(self._core.peer))
         return LocalServer(
             self._driver,
             self._workers,
@@ -659,9 +676,8 @@ class PeerProcess:
             },
             people={
                 **self._questions.verbs(),
-                **TokenAdmin(
-                    self._tokens, self._issuer.signer, self._views.name_of(self._core.peer)
-                ).verbs(),
+                **tokens.verbs(),
+                "invite-workers": partial(invite_workers, tokens, self._doors),
             },
             lookups={
                 "task": self._views.task,

@@ -12,9 +12,10 @@ connection proved to hold, revocation, and a common version.
 
 Whoever knows a peer's CURVE key may connect, and may begin a message that never ends (see
 `tcp_statistics`). A hello takes milliseconds and a few kilobytes, so a connection that goes
-on is ended (`HandshakeLimits`).
+on is ended (`HandshakeLimits`). Only workers stay connected, once their token has been accepted.
 """
 
+import contextlib
 from collections.abc import Callable
 from typing import Annotated
 
@@ -23,8 +24,9 @@ import trio
 import zmq
 
 from mesh.runtime.installed import installed_version
-from mesh.runtime.transport.sockets import Socket, Sockets, until_readable
+from mesh.runtime.transport.sockets import Socket, Sockets, descriptor, events, until_readable
 from mesh.runtime.transport.tcp_statistics import TcpConnections
+from mesh.runtime.transport.worker_frames import KEY_QUESTION, WORKER_MARK, WorkerFrames, masked
 from mesh.runtime.transport.zap import HANDSHAKE_DOMAIN, AdmittedPeers
 from protocols.credentials import (
     CHAIN_LIMIT,
@@ -45,6 +47,12 @@ LIFETIME_S = 10.0
 """How long such a connection may last."""
 BYTES_LIMIT = 128 * 1024
 """What may come over it."""
+WORKER_UNHEARD_LIMIT = 4 * 1024 * 1024
+"""The bytes of a worker's connection that may wait to be heard, or be an unfinished message."""
+FRAME_OVERHEAD = 64
+"""More than ZeroMQ adds to a frame. The surplus covers its own heartbeats."""
+_NOBLOCK, _MORE = int(zmq.NOBLOCK), int(zmq.NOBLOCK | zmq.SNDMORE)
+_POLLIN, _SRCFD = int(zmq.POLLIN), int(zmq.SRCFD)
 LOOK_EVERY_S = 0.1
 MESSAGE_LIMIT = 4096
 SOCKET_MESSAGE_LIMIT = MESSAGE_LIMIT + 64
@@ -209,6 +217,29 @@ class HandshakeServer:
         self._socket: Socket = sockets.server(zmq.ROUTER, HANDSHAKE_DOMAIN, SOCKET_MESSAGE_LIMIT)
         self._limits = HandshakeLimits(sockets, self._socket, lifetime_s)
         self._port = 0
+        self._workers: WorkerFrames | None = None
+        self._socket.setsockopt(zmq.ROUTER_MANDATORY, 1)
+
+    def accept_workers(self, workers: WorkerFrames, mesh: bytes) -> None:
+        """Pass on the frames of workers, and tell them this port's key if they ask."""
+        self._workers = self._limits.workers = workers
+        self._limits.key_answer = masked(self._sockets.keys.public, mesh)
+
+    def send_to_worker(self, route: bytes, frame: bytes) -> bool:
+        """Send a frame, or drop it if the worker is gone. Return False if its queue is full."""
+        if self._socket.closed:
+            return True
+        try:
+            self._socket.send(route, _MORE)
+            self._socket.send(frame, _NOBLOCK)
+        except zmq.ZMQError as error:
+            return not isinstance(error, zmq.Again)
+        finally:
+            if (
+                events(self._socket) & _POLLIN
+            ):  # Sending has used up the edge that wakes the reader.
+                trio.lowlevel.notify_closing(descriptor(self._socket))
+        return True
 
     def bind(self, host: str, port: int, data_address: str) -> int:
         """Listens, and returns the port.
@@ -234,7 +265,8 @@ class HandshakeServer:
 
     async def _answer_all(self) -> None:
         while True:
-            await until_readable(self._socket)
+            with contextlib.suppress(trio.ClosedResourceError):
+                await until_readable(self._socket)
             for _ in range(FRAMES_PER_TURN):
                 try:
                     # A sender chooses how many parts a message has; two are a hello.
@@ -247,7 +279,12 @@ class HandshakeServer:
                     self._counters.unreadable += 1
                     self._admitted.turn_away(str(body.get("User-Id")))
                     continue
-                self._hear(sender, str(body.get("User-Id")), body.bytes)
+                key, data = str(body.get("User-Id")), body.bytes
+                if self._workers is not None and self._workers.is_attached(key):
+                    self._limits.heard_worker(int(body.get(_SRCFD)), key, len(data))
+                    self._workers.receive(key, sender, data)
+                else:
+                    self._hear(sender, key, data)
 
     @property
     def counters(self) -> HandshakeCounters:
@@ -265,6 +302,9 @@ class HandshakeServer:
     def _hear(self, sender: bytes, key: str, data: bytes) -> None:
         if self._admitted.is_turned_away(key) or not self._within_rate(key):
             self._counters.ignored += 1
+            return
+        if self._workers is not None and data.startswith(WORKER_MARK):
+            self._workers.receive(key, sender, data)
             return
         try:
             request = _request_decoder.decode(data)
@@ -419,6 +459,32 @@ class HandshakeLimits:
         self._lifetime_s = lifetime_s
         self._since: dict[int, float] = {}
         self._somebody = trio.Event()
+        self.workers: WorkerFrames | None = None
+        self.key_answer = b""
+        self._kept: dict[int, str] = {}
+        """The keys of the connections that may stay, because they are workers'."""
+        self._heard: dict[str, int] = {}
+
+    def heard_worker(self, number: int, key: str, size: int) -> None:
+        """Count a frame of an attached worker, and let one connection with its key stay."""
+        if key in self._heard:
+            self._heard[key] += size + FRAME_OVERHEAD
+        elif self._since.pop(number, None) is not None:
+            self._kept[number], self._heard[key] = key, 0
+
+    def _release(self, number: int) -> None:
+        if self.workers is not None and number in self._kept:
+            key = self._kept.pop(number)
+            del self._heard[key]
+            self.workers.disconnected(key)
+
+    def _look_at_workers(self, workers: WorkerFrames) -> None:
+        for number, key in list(self._kept.items()):
+            said = self._connections.open[number].received()
+            self._heard[key] = min(self._heard[key], said)
+            if said - self._heard[key] > WORKER_UNHEARD_LIMIT or not workers.is_attached(key):
+                self._release(number)
+                self._since[number] = trio.current_time()
 
     async def run(self, port: int) -> None:
         """Watches the connections to this port until cancelled."""
@@ -428,6 +494,7 @@ class HandshakeLimits:
                 while True:
                     number, _, has_come = await self._connections.next(port)
                     self._since.pop(number, None)
+                    self._release(number)
                     if has_come:
                         self._since[number] = trio.current_time()
                         if len(self._since) > CONNECTIONS_LIMIT:
@@ -443,9 +510,14 @@ class HandshakeLimits:
             now = trio.current_time()
             for number, since in list(self._since.items()):
                 said = self._connections.open[number].received()
-                if now - since > self._lifetime_s or said > BYTES_LIMIT:
+                if said == len(KEY_QUESTION) and self.key_answer:
+                    self._connections.open[number].send(self.key_answer)
                     self._end(number)
-            if not self._since:
+                elif now - since > self._lifetime_s or said > BYTES_LIMIT:
+                    self._end(number)
+            if self.workers is not None:
+                self._look_at_workers(self.workers)
+            if not (self._since or self._kept):
                 self._somebody = trio.Event()
 
     def _end(self, number: int) -> None:

@@ -12,12 +12,12 @@ not in ZeroMQ's I/O thread, where a slow name server would hold up every link.
 import errno
 import ipaddress
 import socket as os_socket
-from typing import NamedTuple
 
 import msgspec
 import trio
 import zmq
 
+from mesh.runtime.transport.address import Address as Address
 from protocols.errors import ConfigurationError, ResourceUnavailable
 
 Socket = zmq.Socket[bytes]
@@ -61,36 +61,6 @@ class CurveKeys(msgspec.Struct, frozen=True):
 
     def __repr__(self) -> str:
         return f"CurveKeys({self.public.hex()})"
-
-
-class Address(NamedTuple):
-    """Where a socket listens. `host` is a name, an IP address, or one of `ANY_HOSTS`."""
-
-    host: str
-    port: int
-
-    @classmethod
-    def parse(cls, text: str) -> "Address":
-        """Reads ``tcp://host:port``.
-
-        Raises:
-            ValueError: it is anything else.
-        """
-        scheme, _, rest = text.partition("://")
-        host, _, port = rest.rpartition(":")
-        if host.startswith("[") and host.endswith("]"):
-            host = host[1:-1]
-        elif ":" in host:
-            host = ""
-        if scheme != "tcp" or not host or not (port.isascii() and port.isdigit()):
-            raise ValueError(f"{text[:80]!r} is not tcp://host:port")
-        if not 0 < int(port) < 65536 or any(c in host for c in " ;/@[]\0"):
-            raise ValueError(f"{text[:80]!r} is not tcp://host:port")
-        return cls(host, int(port))
-
-    def __str__(self) -> str:
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"tcp://{host}:{self.port}"
 
 
 async def resolve(address: Address) -> Address:

@@ -146,6 +146,11 @@ class Transport:
         bound = self._handshakes.bind(host, door_port, self.data_address)
         return str(Address(shown, shown_door or bound))
 
+    @property
+    def door(self) -> HandshakeServer:
+        """The server of the handshake port, which workers use too."""
+        return self._handshakes
+
     def transmit(self, peer: bytes, messages: tuple[bytes, ...]) -> None:
         """Sends messages to a peer, at most once."""
         self.links.transmit(peer, messages)

@@ -16,6 +16,7 @@ import os
 import sys
 import threading
 import traceback
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NoReturn
 
@@ -71,7 +72,7 @@ class ForkedWorker:
         try:
             self.pid = os.fork()
             if not self.pid:
-                _live(orders, parent)
+                _live(orders, lambda: _await_order(orders, parent))
         except OSError:
             os.close(self._orders)
             raise
@@ -97,7 +98,7 @@ class ForkedWorker:
 def fork_workers(count: int) -> list[ForkedWorker]:
     """So many workers, or fewer where they cannot be forked."""
     forked: list[ForkedWorker] = []
-    if sys.platform == "linux" and threading.active_count() == 1:
+    if _may_fork():
         try:
             while len(forked) < count:
                 forked.append(ForkedWorker())
@@ -106,19 +107,44 @@ def fork_workers(count: int) -> list[ForkedWorker]:
     return forked
 
 
+def fork_connected(descriptor: int, arguments: list[str], targets: Sequence[str]) -> int:
+    """Fork a worker that has a connected socket. Return its pid, or 0 where forks are not safe."""
+
+    def work() -> None:
+        with open(os.devnull, "rb") as null:
+            os.dup2(null.fileno(), 0)
+        os.dup2(2, 1)
+        os.set_inheritable(descriptor, True)
+        _become_worker(arguments, targets, worker.main)
+
+    if not _may_fork():
+        return 0
+    if not (pid := os.fork()):
+        _live(descriptor, work)
+    return pid
+
+
+def _may_fork() -> bool:
+    return sys.platform == "linux" and threading.active_count() == 1
+
+
 # In the child.
 
 
-def _live(orders: int, parent: int) -> NoReturn:
+def _await_order(orders: int, parent: int) -> None:
+    with open(orders, "rb") as pipe:
+        said = pipe.read()
+    if said:  # else its peer did not come so far
+        _work(msgspec.msgpack.decode(said, type=_Order), parent)
+
+
+def _live(kept: int, work: Callable[[], None]) -> NoReturn:
     status = 1
     try:
         os.setsid()
-        os.closerange(3, orders)
-        os.closerange(orders + 1, os.sysconf("SC_OPEN_MAX"))
-        with open(orders, "rb") as pipe:
-            said = pipe.read()
-        if said:  # else its peer did not come so far
-            _work(msgspec.msgpack.decode(said, type=_Order), parent)
+        os.closerange(3, kept)
+        os.closerange(kept + 1, os.sysconf("SC_OPEN_MAX"))
+        work()
         status = 0
     except SystemExit as end:  # of an agent's file, while it is imported
         if isinstance(end.code, int | None):
@@ -141,7 +167,11 @@ def _work(order: _Order, parent: int) -> None:
     os.environb.update(order.environment)
     socket, target = os.fsdecode(order.socket), os.fsdecode(order.target)
     arguments = arguments_of(Path(socket), parent, target)
-    if any(name in sys.modules for name in names_beside(target)):
+    _become_worker(arguments, [target], lambda: worker.serve(socket, [target], parent))
+
+
+def _become_worker(arguments: list[str], targets: Sequence[str], serve: Callable[[], None]) -> None:
+    if any(name in sys.modules for target in targets for name in names_beside(target)):
         os.execv(sys.executable, command(arguments))  # noqa: S606  # no shell is wanted
     _show_as(command([]))
     # Held here, for freeing them would write to pages that are shared.
@@ -150,7 +180,7 @@ def _work(order: _Order, parent: int) -> None:
     forgotten.append(sys.modules["__main__"])
     sys.modules["__main__"] = worker  # what `multiprocessing` imports in its children
     sys.argv = [str(worker.__file__), *arguments]
-    worker.serve(socket, [target], parent)
+    serve()
     forgotten.clear()
 
 

@@ -1,0 +1,61 @@
+"""The text of a worker token. No error quotes it.
+
+It wraps an access token whose "secret" is a public key. Only the holder has the private key, so no
+peer ever learns enough to act as a worker.
+"""
+
+import base64
+import zlib
+from typing import Annotated
+
+import msgspec
+
+from protocols.errors import ConfigurationError
+
+PREFIX = "mesh_worker_"
+TEXT_LIMIT = 16_384
+DOORS_LIMIT = 8
+_CHECK_BYTES = 4
+_Key = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
+
+
+class WorkerToken(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """The mesh's id, the issuer's proof, the private key, and some peers with their CURVE keys."""
+
+    mesh: _Key
+    proof: bytes
+    seed: _Key
+    doors: tuple[tuple[str, _Key], ...]
+
+    def __repr__(self) -> str:
+        return "WorkerToken(<hidden>)"
+
+    def text(self) -> str:
+        """Return the token as people pass it on."""
+        body = msgspec.msgpack.encode(self)
+        return PREFIX + base64.urlsafe_b64encode(body + _checksum(body)).decode().rstrip("=")
+
+
+def read_token(text: str) -> WorkerToken:
+    """Decode a token without verifying it.
+
+    Raises:
+        ConfigurationError: It is not a worker token, or it is damaged.
+    """
+    text = "".join(text.split())
+    if not text.startswith(PREFIX) or len(text) > TEXT_LIMIT:
+        raise ConfigurationError(
+            f"this is not a worker token, which starts with {PREFIX}: create one with "
+            "`mesh invite --workers`"
+        )
+    try:
+        data = base64.urlsafe_b64decode(text.removeprefix(PREFIX) + "==")
+        if _checksum(data[:-_CHECK_BYTES]) == data[-_CHECK_BYTES:]:
+            return msgspec.msgpack.decode(data[:-_CHECK_BYTES], type=WorkerToken)
+    except (ValueError, RecursionError, msgspec.MsgspecError):
+        pass
+    raise ConfigurationError("the worker token is damaged: copy the whole token again")
+
+
+def _checksum(body: bytes) -> bytes:
+    return zlib.crc32(body).to_bytes(_CHECK_BYTES, "big")

@@ -1,0 +1,113 @@
+"""A remote worker's stream, which the peer's services use like any local connection."""
+
+import os
+from collections.abc import Awaitable, Callable
+
+import trio
+from msgspec.structs import replace
+
+from mesh.local import messages as local
+from mesh.runtime.local_server.connection import (
+    CAUGHT_UP_BYTES,
+    OUTGOING_LIMIT,
+    Flusher,
+    LocalConnection,
+)
+from mesh.runtime.local_server.tasks import refusal_message
+from mesh.runtime.remote import wire
+from mesh.runtime.remote.guard import REASON_LIMIT, WorkerGuard
+from protocols.errors import Refused
+
+FINAL = ("Forbidden", "SkillConflict")
+"""The refusals of a whole connection that trying again does not fix."""
+DROPPED = "the peer closed the link, as it does when a cancelled or timed-out attempt does not stop"
+
+
+class RemoteConnection(LocalConnection):
+    """Carries the local protocol over a worker's link instead of a socket, behind a guard."""
+
+    is_remote = True
+
+    def __init__(
+        self,
+        flusher: Flusher,
+        guard: WorkerGuard,
+        transmit: Callable[[wire.Message], None],
+        end: Callable[[wire.Closed], None],
+    ) -> None:
+        self._begin(flusher, OUTGOING_LIMIT, os.geteuid())
+        self.guard = guard
+        self._transmit = transmit
+        self._end = end
+        self._window = wire.Window(wire.TO_WORKER_BYTES)
+        self._incoming = bytearray()
+        self._last_word: wire.Closed | None = None
+        self._has_news = trio.Event()
+
+    def take(self, message: wire.Data | wire.Taken | wire.Closed) -> None:
+        """Take a message of the link."""
+        if isinstance(message, wire.Taken):
+            self._window.widen(message)
+            self.flush()
+        elif isinstance(message, wire.Closed):
+            self._last_word = wire.Closed(message.reason[:REASON_LIMIT])
+            self._has_news.set()
+        elif self._window.admits(message):
+            self._incoming += message.data
+            self._has_news.set()
+        else:
+            self._end(wire.Closed("the worker sent more than its window allows"))
+
+    def screen(self, message: local.LocalMessage) -> local.LocalMessage | None:
+        """Return what the guard lets through, and answer the rest."""
+        try:
+            allowed = self.guard.screen(message)
+        except Refused as refused:
+            allowed = refusal_message(getattr(message, "request", 0), refused)
+        if isinstance(allowed, local.Answer | local.Refused):
+            self._tell(allowed)
+            return None
+        return allowed
+
+    def send(self, message: local.LocalMessage, *, may_linger: bool = False) -> None:
+        """Send a message of the peer's services."""
+        self.guard.sent(message)
+        if isinstance(message, local.Welcome):
+            message = replace(message, labels=[])  # The peer's labels describe another machine.
+        self._tell(message, may_linger)
+
+    def _tell(self, message: local.LocalMessage, may_linger: bool = False) -> None:
+        if isinstance(message, local.Refused) and not message.request:
+            self._end(wire.Closed(message.message[:REASON_LIMIT], message.kind in FINAL))
+        else:
+            super().send(message, may_linger=may_linger)
+
+    def flush(self) -> None:
+        """Send as much as the worker has room for."""
+        self._marked = False
+        if self.closed or not self._outgoing:
+            return
+        for chunk in self._window.cut(self._outgoing):
+            self._transmit(chunk)
+        if len(self._outgoing) <= CAUGHT_UP_BYTES:
+            self.caught_up()
+
+    def close(self) -> None:
+        """End the link, which makes the worker kill its handlers."""
+        if not self.closed:
+            self.closed = True
+            self._has_news.set()
+            self._end(wire.Closed(DROPPED))
+
+    async def serve(self, received: Callable[[bytes], Awaitable[None]]) -> None:
+        """Hand over the worker's bytes until the link ends."""
+        while not self.closed:
+            await self._has_news.wait()
+            self._has_news = trio.Event()
+            data, self._incoming = bytes(self._incoming), bytearray()
+            if (taken := self._window.report()) is not None:
+                self._transmit(taken)
+            if data:
+                await received(data)
+            if self._last_word is not None and not self._incoming:
+                self._end(self._last_word)

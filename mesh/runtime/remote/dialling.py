@@ -1,0 +1,110 @@
+"""Finds a peer for a worker. This blocks, so the supervisor runs it in a thread."""
+
+import random
+import socket
+from collections.abc import Collection, Iterator, Sequence
+
+import zmq
+
+from mesh.runtime.access.worker_token import WorkerToken
+from mesh.runtime.remote.link import CONNECT_S, Link, LinkLost, NoHandshake
+from mesh.runtime.remote.wire import Doors
+from mesh.runtime.transport.address import Address
+from mesh.runtime.transport.worker_frames import KEY_QUESTION, SIGNATURE_BYTES, masked
+
+KEY_BYTES = 32
+REASONS_SHOWN = 4
+
+
+class Dialler:
+    """Knows where peers may be.
+
+    Attributes:
+        doors: The latest list that a peer has sent.
+    """
+
+    def __init__(self, token: WorkerToken, name: str, connect: Sequence[str]) -> None:
+        self.doors: Doors = ()
+        self._token = token
+        self._name = name
+        self._connect = connect
+        self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
+
+    def dial(self, linked: Collection[bytes]) -> Link:
+        """Attach to a random peer other than those with these CURVE keys.
+
+        Raises:
+            LinkLost: No peer has accepted the worker.
+        """
+        known = dict(self._token.doors + self.doors)
+        given, learned = _shuffled(self._connect), _shuffled(dict(self.doors))
+        order = learned + given if linked else given + learned
+        reasons = {}
+        for door in dict.fromkeys(order + _shuffled(known)):
+            try:
+                addresses = _resolved(door)
+            except (OSError, ValueError) as error:
+                reasons[door], addresses = str(error), []
+            for address in addresses:
+                try:
+                    return self._attach(address, known.get(door), known.values(), linked)
+                except (LinkLost, OSError, zmq.ZMQError) as error:
+                    if isinstance(error, LinkLost) and error.is_final:
+                        raise
+                    reasons[door] = str(error)
+        shown = sorted(reasons.items())[:REASONS_SHOWN]
+        raise LinkLost("; ".join(f"{door}: {reason}" for door, reason in shown))
+
+    def _attach(
+        self,
+        address: Address,
+        expected: bytes | None,
+        others: Collection[bytes],
+        linked: Collection[bytes],
+    ) -> Link:
+        for key in self._keys(address, expected, others, linked):
+            link = Link(self._context, str(address), key)
+            try:
+                link.attach(self._token, self._name)
+            except (LinkLost, zmq.ZMQError) as error:
+                link.close()
+                if not isinstance(error, NoHandshake):
+                    raise
+            else:
+                return link
+        raise LinkLost("this is not the handshake port of a peer of the token's mesh")
+
+    def _keys(
+        self,
+        address: Address,
+        expected: bytes | None,
+        others: Collection[bytes],
+        linked: Collection[bytes],
+    ) -> Iterator[bytes]:
+        """Yield the keys to try. None has to be trusted, because the credential is verified."""
+        if expected is not None and expected not in linked:
+            yield expected
+        told = self._ask_for_key(address)
+        yield from ({told} if told else set(others)) - {expected or b"", *linked}
+
+    def _ask_for_key(self, address: Address) -> bytes:
+        """Return the key that a port claims to have. Only a peer on Linux answers."""
+        with socket.create_connection(address, CONNECT_S) as sock, sock.makefile("rb") as stream:
+            sock.sendall(KEY_QUESTION)
+            stream.read(SIGNATURE_BYTES)
+            try:
+                answer = stream.read(KEY_BYTES)
+            except TimeoutError:
+                return b""
+        return masked(answer, self._token.mesh) if len(answer) == KEY_BYTES else b""
+
+
+def _shuffled(doors: Collection[str]) -> list[str]:
+    return random.sample(list(doors), len(doors))
+
+
+def _resolved(door: str) -> list[Address]:
+    """Return every address behind a name, which may stand for several peers."""
+    host, port = Address.parse(door)
+    found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    return [Address(each, port) for each in _shuffled({str(each[4][0]) for each in found})]

@@ -1,0 +1,206 @@
+"""Decides which messages of a remote worker reach the peer's services. It does no I/O.
+
+Whatever is not named here is forbidden. A worker may offer the skills that its token allows, and
+do what `ctx` does for the attempts that it was given.
+"""
+
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.local import messages as local
+from mesh.local.codec import WITHDRAW
+from mesh.local.streams import PARTS
+from mesh.runtime.workers.hosted_skills import skill_spec
+from protocols.errors import Refused
+from protocols.hosting import HostingLimit
+from protocols.machine import SECOND_NS
+from protocols.tasks.replication.tables import UNREADABLE
+from protocols.tasks.skills import SkillSpec, forbidden_part
+from protocols.wire import NAME_LIMIT, encode
+
+CONTEXT_VERBS = frozenset({
+    "board.get", "board.scan", "board.write", "board.changes", "board.sql", "board.search",
+    "board.events", "strong", "blob.put", "blob.fetch", "blob.read", "blob.ls", "blob.rm",
+    "decide", "publish", "send",
+})  # fmt: skip
+RESERVED_SPACE = "mesh/"
+"""The blackboard's keys that configure the mesh, such as its policies."""
+AGENTS_LIMIT, SKILLS_LIMIT, SLOTS_LIMIT = 256, 1024, 65_536
+REQUESTS_LIMIT = 4096
+"""The requests of one worker that wait for their answers, not counting steps and calls."""
+REASON_LIMIT = 4096
+
+
+class _Attempt(NamedTuple):
+    """What the children of an attempt inherit, whatever its worker says."""
+
+    principal: str
+    space: str
+    depth: int
+
+
+class _Edit(msgspec.Struct):
+    key: str = ""
+
+
+class _Arguments(msgspec.Struct):
+    """The arguments of a request that the guard looks at."""
+
+    task: str = ""
+    holder: str | None = None
+    edits: tuple[_Edit, ...] = ()
+
+
+class WorkerGuard:
+    """Sees the messages of one worker in both directions."""
+
+    def __init__(self, name: str, limit: HostingLimit) -> None:
+        self._name = name
+        self._limit = limit
+        self._jobs: dict[int, tuple[str, int]] = {}
+        self._attempts: dict[tuple[str, int], dict[int, _Attempt]] = {}
+        """By task and attempt, and then by job: two leaders may have assigned the same attempt."""
+        self._children: dict[str, set[str]] = {}
+        """The calls that have not ended, with the names under which their ends will be reported."""
+        self._replays: dict[int, str] = {}
+        self._requests: set[int] = set()
+        self._agents: set[str] = set()
+        self._declared = 0
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the worker has nothing to do."""
+        return not (self._jobs or self._replays)
+
+    def sent(self, message: local.LocalMessage) -> None:
+        """Take note of what the peer tells the worker."""
+        match message:
+            case local.Run():
+                for job in message.jobs:
+                    key = self._jobs[job.job] = (job.task, job.attempt)
+                    inherited = _Attempt(job.principal, job.space, job.depth + 1)
+                    self._attempts.setdefault(key, {})[job.job] = inherited
+            case local.Accepted():
+                for task in message.tasks:
+                    self._children.setdefault(task, set()).add(message.custodian)
+            case local.Settled():
+                for each in message.tasks:
+                    if others := self._children.pop(each.task, set()) - {each.custodian}:
+                        self._children[each.task] = others
+            case local.Answer() | local.Refused():
+                self._requests.discard(message.request)
+            case local.Replay():
+                self._replays[message.request] = message.task
+
+    def screen(self, message: local.LocalMessage) -> local.LocalMessage | None:
+        """Return the message to pass on, an `Answer` for the worker, or None to drop it.
+
+        Raises:
+            Refused: The worker may not send this.
+        """
+        match message:
+            case local.Ended():
+                for end in message.ends:
+                    self._ended(end.job)
+            case local.Keep() | local.Recall():
+                self._attempt(message.task, message.attempt)
+            case local.Submit():
+                inherited = self._attempt(message.parent, message.attempt)
+                return replace(message, **inherited._asdict(), local=False, again=False, homes=[])
+            case local.Ask():
+                return self._ask(message)
+            case local.Part():
+                return message if (message.task, message.attempt) in self._attempts else None
+            case local.Cancel() if message.task in self._children and not message.force:
+                pass
+            case local.Replayed():
+                self._replays.pop(message.request, None)
+            case local.Park() | local.Progress() | local.Log() | local.Waiting() | local.Stuck():
+                pass  # They name jobs by number, and the host ignores those of other workers.
+            case _:
+                return self._about_itself(message)
+        return message
+
+    def _about_itself(self, message: local.LocalMessage) -> local.LocalMessage:
+        match message:
+            case local.Ping() | local.Goodbye() | local.Refused():
+                return message
+            case local.Hello():
+                # A process id would let it pass for one of the peer's own workers.
+                return local.Hello(role="worker", protocol=message.protocol, name=self._name)
+            case local.Register():
+                self._count(message.agent, max(1, len(message.skills)))
+                return replace(message, skills=[self._allowed(each) for each in message.skills])
+            case local.Price():
+                self._count(message.agent)
+                return replace(message, prices=message.prices[:SKILLS_LIMIT])
+            case local.Health():
+                self._count(message.agent)
+                return replace(message, sick=message.sick[:REASON_LIMIT])
+        raise _forbidden(f"send this {type(message).__name__} message")
+
+    def _ended(self, job: int) -> None:
+        if (key := self._jobs.pop(job, None)) is not None:
+            del self._attempts[key][job]
+            if not self._attempts[key]:
+                del self._attempts[key]
+
+    def _attempt(self, task: str, attempt: int) -> _Attempt:
+        if (task, attempt) not in self._attempts:
+            raise _forbidden("act for an attempt that it is not running")
+        return next(iter(self._attempts[task, attempt].values()))
+
+    def _count(self, agent: str, skills: int = 0) -> None:
+        self._agents.add(agent)
+        self._declared += skills
+        if len(self._agents) > AGENTS_LIMIT or self._declared > SKILLS_LIMIT:
+            raise _forbidden(f"have more than {AGENTS_LIMIT} agents or {SKILLS_LIMIT} skills")
+        if len(agent) > NAME_LIMIT:
+            raise _forbidden(f"have an agent whose name has more than {NAME_LIMIT} characters")
+
+    def _allowed(self, skill: local.SkillDeclaration) -> local.SkillDeclaration:
+        try:
+            # Other peers would blame this one for passing on a description that is out of range.
+            spec = msgspec.msgpack.decode(encode(skill_spec(skill)), type=SkillSpec)
+        except msgspec.ValidationError as error:
+            raise _forbidden(f"declare {skill.name[:NAME_LIMIT]} like this: {error}") from None
+        if part := forbidden_part(self._limit, spec):
+            raise Refused(
+                "Forbidden",
+                f"the worker token does not allow {part}: remove it from the agents, or create a "
+                "token that allows it with `mesh invite --workers --skills …`",
+            )
+        if not 0 < skill.slots <= SLOTS_LIMIT:
+            raise _forbidden(f"offer fewer than 1 or more than {SLOTS_LIMIT} slots for a skill")
+        return replace(skill, inline=False)
+
+    def _ask(self, ask: local.Ask) -> local.Ask | local.Answer:
+        if ask.verb == WITHDRAW:
+            return ask
+        if ask.verb not in CONTEXT_VERBS and ask.verb not in (PARTS, "export"):
+            raise _forbidden(f"use the request {ask.verb[:NAME_LIMIT]!r}")
+        try:
+            arguments = msgspec.msgpack.decode(ask.arguments, type=_Arguments)
+        except UNREADABLE as error:
+            raise Refused("InvalidInput", str(error)) from None
+        if ask.verb == PARTS and arguments.task not in self._children:
+            # The child may have ended while this request was on its way.
+            return local.Answer(request=ask.request, value=local.NIL)
+        if self.is_idle:
+            raise _forbidden("use the mesh while it runs no attempt")
+        if ask.verb == "export" and arguments.task not in self._replays.values():
+            raise _forbidden("read a history that it was not asked to replay")
+        if arguments.holder is not None:
+            raise _forbidden("store or remove a blob for somebody else")
+        if any(edit.key.startswith(RESERVED_SPACE) for edit in arguments.edits):
+            raise _forbidden(f"write the blackboard's keys under {RESERVED_SPACE}")
+        if len(self._requests) >= REQUESTS_LIMIT or ask.request in self._requests:
+            raise Refused("Busy", "too many requests are waiting for their answers", SECOND_NS)
+        self._requests.add(ask.request)
+        return ask
+
+
+def _forbidden(what: str) -> Refused:
+    return Refused("Forbidden", f"a worker may not {what}")

@@ -1,0 +1,177 @@
+"""The process in which a worker's handlers run, as its supervisor sees it.
+
+It is an ordinary worker process, connected to the supervisor instead of a peer. The supervisor
+passes whole messages on, and reads just enough of them to know what is running and what is offered.
+"""
+
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+from collections.abc import Iterator, Sequence
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from mesh.agent.worker import INHERITED
+from mesh.local.codec import LENGTH_BYTES, RECEIVE_BYTES, ProtocolError
+from mesh.local.messages import MESSAGE_LIMIT, Ended, JobEnd
+from mesh.runtime.workers.forked_worker import command, fork_connected
+
+
+class _Job(msgspec.Struct):
+    job: int
+
+
+class _Header(msgspec.Struct):
+    """The fields of local messages that the supervisor needs."""
+
+    type: str
+    request: int = 0
+    jobs: list[_Job | int] = []
+    ends: list[_Job] = []
+    agent: str = ""
+    more: bool = False
+    memory: int = 0
+
+
+_decoder = msgspec.msgpack.Decoder(_Header)
+
+
+class HandlerProcess:
+    """One run of the handlers' process.
+
+    Attributes:
+        is_registered: It has declared all its agents.
+        unsent: The peer's messages that it has not read yet.
+        pong: The number of the last ping that the peer has answered.
+    """
+
+    def __init__(self, targets: Sequence[str], options: Sequence[str], *, may_fork: bool) -> None:
+        """Start the process. A fork starts sooner, and shares memory with the supervisor."""
+        self.socket, theirs = socket.socketpair()
+        self.socket.setblocking(False)
+        self._spawned: subprocess.Popen[bytes] | None = None
+        with theirs:
+            at = f"{INHERITED}{theirs.fileno()}"
+            arguments = ["--socket", at, "--parent", str(os.getpid()), *options, *targets]
+            self._pid = fork_connected(theirs.fileno(), arguments, targets) if may_fork else 0
+            if not self._pid:
+                self._spawned = subprocess.Popen(
+                    command(arguments), stdin=subprocess.DEVNULL, stdout=2,
+                    pass_fds=[theirs.fileno()], start_new_session=True,
+                )  # fmt: skip
+                self._pid = self._spawned.pid
+        self.is_registered = False
+        self.unsent = bytearray()
+        self.pong = 0
+        self._from_peer, self._from_handlers = bytearray(), bytearray()
+        self._offer: dict[tuple[str, str | int], bytes] = {}
+        self._memory: list[int] = []
+        self._jobs: set[int] = set()
+        self._replays: set[int] = set()
+        self._status: int | None = None
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether it has reported the end of everything that it was given."""
+        return not (self._jobs or self._replays)
+
+    def introduce(self) -> bytes:
+        """Start over with a new peer, and return the messages that offer it the agents."""
+        assert self.is_idle, "attempts do not move between peers"
+        self._from_peer.clear()
+        return b"".join(self._offer.values())
+
+    def give(self, data: bytes) -> None:
+        """Take bytes from the peer."""
+        self._from_peer += data
+        for header, frame in _cut(self._from_peer):
+            if header.type == "run":
+                self._jobs.update([each.job for each in header.jobs if isinstance(each, _Job)])
+            elif header.type == "replay":
+                self._replays.add(header.request)
+            elif header.type == "pong":
+                self.pong = header.request
+            self.unsent += frame
+
+    def flush(self) -> None:
+        """Pass on as much as the process takes. If it has ended, `read` says so."""
+        if self.unsent:
+            with contextlib.suppress(OSError):
+                del self.unsent[: self.socket.send(self.unsent)]
+
+    def read(self) -> bytes | None:
+        """Return its next whole messages, or None if it has ended."""
+        try:
+            data = self.socket.recv(RECEIVE_BYTES)
+            self._from_handlers += data
+            messages = list(_cut(self._from_handlers))
+        except BlockingIOError:
+            return b""
+        except (OSError, ProtocolError):
+            return None
+        for header, frame in messages:
+            if header.type == "ended":
+                self._jobs.difference_update([each.job for each in header.ends])
+            elif header.type == "replayed":
+                self._replays.discard(header.request)
+            elif header.type in ("hello", "price", "health"):
+                self._offer[header.type, header.agent] = frame
+            elif header.type == "register":
+                self._offer[header.type, len(self._memory)] = frame
+                self._memory.append(header.memory)
+                self.is_registered = not header.more
+        return b"".join([frame for _, frame in messages]) if data else None
+
+    def crashed(self, kind: str, why: str) -> Ended:
+        """Return the ends of the attempts that it will never report."""
+        crash = partial(JobEnd, status="crashed", error_kind=kind, error_message=why)
+        return Ended(ends=[crash(job=job) for job in sorted(self._jobs)])
+
+    def is_over_memory_limit(self) -> bool:
+        """Return whether it uses more than its agents allow together. Only Linux tells."""
+        if self.is_registered and all(self._memory):
+            with contextlib.suppress(OSError):
+                pages = int(Path(f"/proc/{self._pid}/statm").read_bytes().split()[1])
+                return pages * os.sysconf("SC_PAGE_SIZE") > sum(self._memory)
+        return False
+
+    def has_ended(self) -> bool:
+        """Return whether it has exited. A process that it has forked may keep its socket open."""
+        self._wait(os.WNOHANG)
+        return self._status is not None
+
+    def kill(self) -> int | None:
+        """Kill the process and its group, and return its exit status."""
+        if not self.has_ended():
+            os.kill(self._pid, signal.SIGKILL)  # A new fork may not have its own group yet.
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.killpg(self._pid, signal.SIGKILL)
+        self.socket.close()
+        self._wait(0)
+        return self._status
+
+    def _wait(self, flags: int) -> None:
+        if self._spawned is not None:
+            self._status = self._spawned.poll() if flags else self._spawned.wait()
+        elif self._status is None and (ended := os.waitpid(self._pid, flags))[0]:
+            self._status = os.waitstatus_to_exitcode(ended[1])
+
+
+def _cut(buffer: bytearray) -> Iterator[tuple[_Header, bytes]]:
+    """Remove the whole messages from a buffer, and yield each with its length prefix."""
+    while len(buffer) >= LENGTH_BYTES:
+        end = LENGTH_BYTES + int.from_bytes(buffer[:LENGTH_BYTES], "big")
+        if end > LENGTH_BYTES + MESSAGE_LIMIT:
+            raise ProtocolError(f"a message has more than {MESSAGE_LIMIT} bytes")
+        if end > len(buffer):
+            return
+        frame = bytes(buffer[:end])
+        del buffer[:end]
+        try:
+            yield _decoder.decode(memoryview(frame)[LENGTH_BYTES:]), frame
+        except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
+            raise ProtocolError(f"a message cannot be read: {error}") from None

@@ -1,0 +1,167 @@
+"""A worker's end of its link to one peer. A link is used by one thread at a time."""
+
+import os
+import time
+from collections.abc import Iterator
+
+import zmq
+from zmq.utils import z85
+
+from mesh.runtime.access.worker_token import WorkerToken
+from mesh.runtime.remote import wire
+from protocols.credentials import CredentialRefused
+from protocols.hosting import limit_in
+from protocols.identity import Ed25519Keyring
+from protocols.succession import verify_founded
+
+CONNECT_S = 3.0
+ATTACH_S = 10.0
+FRAMES_PER_TURN = 256
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_NOBLOCK, _EVENTS, _POLLIN = int(zmq.NOBLOCK), int(zmq.EVENTS), int(zmq.POLLIN)
+
+
+def now() -> float:
+    """Return the seconds of a clock that goes on while a laptop sleeps."""
+    return time.clock_gettime(_CLOCK)
+
+
+class LinkLost(Exception):
+    """A link has ended, or could not be opened. If that `is_final`, the worker must give up."""
+
+    def __init__(self, reason: str, is_final: bool = False) -> None:
+        super().__init__(reason)
+        self.is_final = is_final
+
+
+class NoHandshake(LinkLost):
+    """Nobody at the address has the CURVE key that was tried."""
+
+
+class Link:
+    """One connection, with a key of its own. It never reconnects.
+
+    Attributes:
+        key: The peer's CURVE key.
+        monitor: Becomes readable when the connection has ended.
+        outgoing: The bytes of the local protocol that `flush` has not sent yet.
+        closing: Why the peer should end the link once it has those bytes, if it should.
+        ends_s: When the link counts as lost, unless a heartbeat is answered before.
+    """
+
+    def __init__(self, context: "zmq.Context[zmq.Socket[bytes]]", address: str, key: bytes) -> None:
+        """Start to connect to a numeric address."""
+        self.key = key
+        self.peer, self.load = "", 0
+        self.doors: wire.Doors = ()
+        self.outgoing = bytearray()
+        self.closing = ""
+        self._has_said_so = False
+        self.ends_s = now() + ATTACH_S
+        self._window = wire.Window(wire.TO_PEER_BYTES)
+        public, secret = zmq.curve_keypair()
+        self._own_key: bytes = z85.decode(public)
+        self.socket = context.socket(zmq.DEALER)
+        options: dict[int, int | bytes] = {
+            zmq.CURVE_PUBLICKEY: public,
+            zmq.CURVE_SECRETKEY: secret,
+            zmq.CURVE_SERVERKEY: key,
+            # Whoever guessed this id could take the link over, and ZeroMQ's own ids are serial.
+            zmq.ROUTING_ID: b"w" + os.urandom(16),
+            zmq.RECONNECT_IVL: -1,
+            zmq.CONNECT_TIMEOUT: int(CONNECT_S * 1000),
+            zmq.MAXMSGSIZE: 2 * wire.TO_WORKER_BYTES,
+            zmq.IPV6: int("[" in address),
+            zmq.LINGER: 0,
+            zmq.RCVHWM: 0,
+            zmq.SNDHWM: 0,
+        }
+        for option, value in options.items():
+            self.socket.setsockopt(option, value)
+        self.monitor = self.socket.get_monitor_socket(
+            zmq.EVENT_CLOSED | zmq.EVENT_DISCONNECTED, f"inproc://{self._own_key.hex()}"
+        )
+        self._address = address
+
+    def attach(self, token: WorkerToken, name: str) -> None:
+        """Prove that this worker has the token, and verify that the peer is one of its mesh.
+
+        Raises:
+            LinkLost: One of the two has failed.
+        """
+        keyring = Ed25519Keyring(token.seed, token.mesh)
+        signature = keyring.sign(wire.DOMAIN, self._own_key + self.key)
+        self.socket.connect(self._address)
+        self._send(wire.Attach(wire.VERSION, name, token.proof, keyring.peer, signature))
+        if not isinstance(identity := self._await_message(), wire.Identity):
+            raise NoHandshake("no peer of the token's mesh answers there")
+        try:
+            shown = verify_founded(identity.credential, token.mesh, time.time_ns(), keyring)
+        except CredentialRefused as refused:
+            raise LinkLost(f"the peer's credential is not valid: {refused.message}") from None
+        if shown.curve != self.key or limit_in(shown.roles):
+            raise LinkLost("the peer's credential does not let it accept workers")
+        answer = self._await_message()
+        if isinstance(answer, wire.Closed):
+            raise LinkLost(answer.reason, answer.is_final)
+        if not isinstance(answer, wire.Attached):
+            raise LinkLost("the peer did not confirm the token: `mesh doctor` there may say why")
+        self.peer, self.load, self.doors = answer.peer, answer.load, answer.doors
+        self.ends_s = now() + wire.LEASE_S
+        self.beat()
+
+    def _await_message(self) -> wire.Message | None:
+        zmq.select([self.socket, self.monitor], [], [], max(0.0, self.ends_s - now()))
+        return wire.decode(self.socket.recv(), wire.FROM_PEER) if self._has_frame() else None
+
+    def _has_frame(self) -> bool:
+        return bool(int(self.socket.get(_EVENTS)) & _POLLIN)
+
+    def read(self) -> Iterator[bytes]:
+        """Handle the messages that have arrived, and yield the bytes of the local protocol.
+
+        Raises:
+            LinkLost: The peer has ended the link.
+        """
+        for _ in range(FRAMES_PER_TURN):
+            if not self._has_frame():
+                return
+            match message := wire.decode(self.socket.recv(), wire.FROM_PEER):
+                case wire.Data():
+                    if not self._window.admits(message):
+                        raise LinkLost("the peer sent more than its window allows")
+                    yield message.data
+                case wire.Taken():
+                    self._window.widen(message)
+                case wire.Beat():
+                    self.ends_s = message.sent_s + wire.LEASE_S
+                case wire.Peers():
+                    self.doors = message.doors
+                case wire.Closed():
+                    raise LinkLost(message.reason, message.is_final)
+
+    def flush(self, has_room: bool) -> None:
+        """Send what the window allows. If the worker `has_room`, let the peer send more too."""
+        for chunk in self._window.cut(self.outgoing):
+            self._send(chunk)
+        if self.closing and not (self.outgoing or self._has_said_so):
+            self._has_said_so = True
+            self._send(wire.Closed(self.closing))
+        if has_room and (taken := self._window.report()) is not None:
+            self._send(taken)
+
+    def beat(self) -> None:
+        """Send a heartbeat."""
+        self._send(wire.Beat(now()))
+
+    def _send(self, message: wire.Message) -> None:
+        try:
+            self.socket.send(wire.encode(message), _NOBLOCK)
+        except zmq.Again:
+            self.ends_s = 0.0  # The queue has no limit, so the connection is gone.
+
+    def close(self) -> None:
+        """Close the connection."""
+        self.socket.disable_monitor()
+        self.monitor.close(0)
+        self.socket.close()

@@ -1,0 +1,231 @@
+"""A peer's end of its workers' links: it checks their tokens, watches them, and forgets them.
+
+A link is *opening* while its token is checked, then a *standby*, and *active* from its first
+`Data`. Nothing about it is stored, or told to another peer.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+import trio
+
+from mesh.core.peer import PeerCore
+from mesh.runtime.access.token_text import text_of
+from mesh.runtime.access.tokens import LEASE_NS, TokenService, TokenUse
+from mesh.runtime.local_server.server import LocalServer
+from mesh.runtime.log import get_logger
+from mesh.runtime.remote import wire
+from mesh.runtime.remote.connection import RemoteConnection
+from mesh.runtime.remote.guard import WorkerGuard
+from mesh.runtime.transport.handshake import HandshakeServer
+from protocols.errors import Refused
+from protocols.hosting import HostingLimit, limit_of
+from protocols.invitations.messages import Seed
+from protocols.machine import SECOND_NS
+from protocols.tasks.tokens.proofs import INVALID, unauthorized
+from protocols.tasks.tokens.rows import SUSPENDED
+
+LINKS_LIMIT = 1024
+CREDENTIAL_S = 60.0
+"""How long a link lasts after its token was last confirmed."""
+UNSENT_LIMIT, UNSENT_BYTES = 16_384, 2 * wire.WINDOW_BYTES
+"""The frames of one link that wait for room in ZeroMQ's queue, and their size."""
+RESEND_S = 0.005
+LEAVING = "the peer is stopping or draining"
+
+
+class Host(NamedTuple):
+    """What the service needs of its peer."""
+
+    door: HandshakeServer
+    server: LocalServer
+    tokens: TokenService
+    me: Callable[[], tuple[str, Seed]]
+    credential: Callable[[], bytes]
+    doors: Callable[[], wire.Doors]
+    is_leaving: Callable[[], bool]
+
+
+def doors_of(core: PeerCore, me: Seed) -> wire.Doors:
+    """Return where workers can attach: this peer, and live members without a hosting limit."""
+    doors = {me.curve: me.door}
+    for member in core.gossip.members():
+        contact = core.contact(member.peer) if member.state == "alive" else None
+        if contact is not None and contact.door and not core.gossip.hosting_limit(member.peer):
+            doors.setdefault(contact.curve, contact.door)
+    return tuple([(door, key) for key, door in doors.items()][: wire.PEERS_LIMIT])
+
+
+class _Link:
+    def __init__(self, key: str, route: bytes, name: str) -> None:
+        self.key = key
+        self.route = route
+        self.name = name
+        self.limit: HostingLimit | None = None
+        """What it may host, once its token has been accepted."""
+        self.connection: RemoteConnection | None = None
+        self.doors: wire.Doors = ()
+        self.silent_beats = self.unsent_bytes = 0
+        self.unsent: deque[bytes] = deque()
+        self.life = trio.CancelScope()
+
+
+class WorkerService:
+    """The remote workers of one peer. While there are none, it does nothing."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._spawn = host.tokens.host.spawn
+        self._links: dict[str, _Link] = {}
+        self._is_watching = False
+        self._log = get_logger("mesh.workers")
+
+    def is_attached(self, key: str) -> bool:
+        """Return whether a token has been accepted for this key."""
+        return key in self._links and self._links[key].limit is not None
+
+    def disconnected(self, key: str) -> None:
+        """Forget a worker whose connection has ended."""
+        if key in self._links:
+            self._end(self._links[key], wire.Closed("the connection was closed"))
+
+    def receive(self, key: str, route: bytes, frame: bytes) -> None:
+        """Take a worker's frame."""
+        message, link = wire.decode(frame, wire.FROM_WORKER), self._links.get(key)
+        if link is None and isinstance(message, wire.Attach):
+            link = self._links[key] = _Link(key, route, message.name)
+            self._transmit(link, wire.Identity(self._host.credential()))
+            self._spawn(partial(self._serve, link, message))
+        if link is None or link.limit is None or route != link.route:
+            return
+        link.silent_beats = 0
+        if isinstance(message, wire.Beat):
+            self._transmit(link, message)
+        elif isinstance(message, wire.Data | wire.Taken | wire.Closed):
+            if link.connection is None:
+                link.connection = RemoteConnection(
+                    self._host.server.flusher, WorkerGuard(link.name, link.limit),
+                    partial(self._transmit, link), partial(self._end, link),
+                )  # fmt: skip
+                self._spawn(partial(self._work, link.connection))
+            link.connection.take(message)
+
+    async def _work(self, connection: RemoteConnection) -> None:
+        try:
+            await self._host.server.serve_connection(connection)
+        except (Refused, ArithmeticError, LookupError, TypeError, ValueError) as error:
+            # The services were written for trusted workers. A bad value ends only this link.
+            self._log.warning("worker-message-failed", worker=connection.name, error=repr(error))
+
+    # The credential.
+
+    async def _serve(self, link: _Link, attach: wire.Attach) -> None:
+        if not self._is_watching:
+            self._is_watching = True
+            self._spawn(self._watch)
+        try:
+            with link.life:
+                self._check(link, attach)
+                await self._keep_confirmed(link, text_of(attach.proof, attach.key))
+            closed = wire.Closed(f"the token could not be confirmed for {CREDENTIAL_S:g} s")
+        except Refused as refused:
+            may_resume = refused.message == unauthorized(SUSPENDED).message
+            closed = wire.Closed(refused.message, refused.kind == "Unauthorized" and not may_resume)
+        self._end(link, closed)
+
+    def _check(self, link: _Link, attach: wire.Attach) -> None:
+        host = self._host
+        if attach.version != wire.VERSION:
+            text = f"the peer speaks version {wire.VERSION} of the workers' protocol, and the "
+            raise Refused("Unavailable", f"{text}worker {attach.version}: upgrade the older one")
+        signed = bytes.fromhex(link.key) + host.me()[1].curve
+        if not host.tokens.host.keyring.verify(wire.DOMAIN, attach.key, signed, attach.signature):
+            raise unauthorized(INVALID)
+        if len(self._links) > LINKS_LIMIT:
+            raise Refused("Busy", f"the peer has {LINKS_LIMIT} workers already: add more peers")
+        if why := self._why_closed():
+            raise Refused("Unavailable", why)
+
+    def _why_closed(self) -> str:
+        if limit_of(self._host.credential()):
+            return "a peer with a hosting limit accepts no workers"
+        return LEAVING if self._host.is_leaving() else ""
+
+    async def _keep_confirmed(self, link: _Link, token: str) -> None:
+        """Hold a use of the token, and bridge a short outage of the partition that confirms it."""
+        while True:
+            try:
+                await self._use(link, token)
+            except Refused as refused:
+                if link.limit is None or refused.kind == "Unauthorized":
+                    raise
+            ends = trio.current_time() + CREDENTIAL_S - LEASE_NS / SECOND_NS
+            link.life.deadline = min(link.life.deadline, ends)
+            await trio.sleep(wire.BEAT_S)
+
+    async def _use(self, link: _Link, token: str) -> None:
+        """Wait until the token's use ends, and raise the reason."""
+        report, ended = trio.open_memory_channel[Refused](1)
+        use = await self._host.tokens.open(token, report.send_nowait, by_worker=True)
+        try:
+            link.life.deadline = float("inf")
+            if link.limit is None:
+                self._accept(link, use)
+            raise await ended.receive()
+        finally:
+            use.close()
+
+    def _accept(self, link: _Link, use: TokenUse) -> None:
+        link.limit, link.doors = use.grant.workers or (), self._host.doors()
+        load = sum([each.connection is not None for each in self._links.values()])
+        self._transmit(link, wire.Attached(self._host.me()[0], load, link.doors))
+
+    # The link.
+
+    async def _watch(self) -> None:
+        """Count periods instead of time, so that a peer that stood still blames no worker."""
+        while self._links:
+            await trio.sleep(wire.BEAT_S)
+            doors, why = self._host.doors(), self._why_closed()
+            for link in list(self._links.values()):
+                link.silent_beats += 1
+                if link.silent_beats > wire.SILENT_BEATS:
+                    self._end(link, wire.Closed("the worker's heartbeats did not arrive"))
+                elif why and (link.connection is None or link.connection.guard.is_idle):
+                    self._end(link, wire.Closed(why))
+                elif link.limit is not None and link.doors != doors:
+                    link.doors = doors
+                    self._transmit(link, wire.Peers(doors))
+        self._is_watching = False
+
+    def _transmit(self, link: _Link, message: wire.Message) -> None:
+        if self._links.get(link.key) is not link:
+            return
+        frame = wire.encode(message)
+        if not link.unsent and self._host.door.send_to_worker(link.route, frame):
+            return
+        link.unsent.append(frame)
+        link.unsent_bytes += len(frame)
+        if len(link.unsent) > UNSENT_LIMIT or link.unsent_bytes > UNSENT_BYTES:
+            self._end(link, wire.Closed("the worker does not read what it is sent"))
+        elif len(link.unsent) == 1:
+            self._spawn(partial(self._resend, link))
+
+    async def _resend(self, link: _Link) -> None:
+        while link.unsent:
+            await trio.sleep(RESEND_S)
+            while link.unsent and self._host.door.send_to_worker(link.route, link.unsent[0]):
+                link.unsent_bytes -= len(link.unsent.popleft())
+
+    def _end(self, link: _Link, closed: wire.Closed) -> None:
+        if self._links.get(link.key) is not link:
+            return
+        del self._links[link.key]
+        link.unsent.clear()
+        link.life.cancel()
+        self._host.door.send_to_worker(link.route, wire.encode(closed))
+        if link.connection is not None:
+            self._log.info("worker-detached", worker=link.name, reason=closed.reason)
+            link.connection.close()

@@ -1,0 +1,274 @@
+"""The main process of `mesh worker`: it keeps two links, and connects its handlers to one of them.
+
+No handler runs here, so a busy one delays no heartbeat, and a stuck one can be killed. All slots
+are offered over the *active* link. When that is lost, running attempts are killed before the
+*standby* link takes its place, so the worker never runs more than its slots.
+"""
+
+import contextlib
+import random
+import signal
+import socket
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any, Protocol
+
+import zmq
+
+from mesh.agent.worker import EXIT_BAD_AGENT
+from mesh.local.codec import ProtocolError, pack
+from mesh.local.messages import Goodbye, Ping
+from mesh.runtime.remote.dialling import Dialler
+from mesh.runtime.remote.handlers import HandlerProcess
+from mesh.runtime.remote.link import Link, LinkLost, now
+from mesh.runtime.remote.wire import BEAT_S, LEASE_S, WINDOW_BYTES
+from protocols.errors import ConfigurationError
+
+LINKS = 2
+CHOICE_S = 0.5
+"""How long the first link waits for a second one, whose peer may have fewer workers."""
+REDIAL_S, STANDBY_REDIAL_S = 1.0, 5.0
+RESTART_S = (0.1, 10.0)
+"""The first and the longest pause before handlers that keep failing to start are tried again."""
+_IN, _OUT = int(zmq.POLLIN), int(zmq.POLLOUT)
+
+
+class Reporter(Protocol):
+    """Tells the operator what the worker does."""
+
+    def working_for(self, peer: str) -> None:
+        """The worker takes work from this peer, or from none. This is repeated every second."""
+
+    def warn(self, text: str) -> None:
+        """Something has gone wrong, and the worker goes on."""
+
+
+class Supervisor:
+    """One worker, from its start until it has drained."""
+
+    def __init__(
+        self,
+        dialler: Dialler,
+        handlers: HandlerProcess,
+        restart: Callable[[], HandlerProcess],
+        reporter: Reporter,
+        drain_s: float,
+    ) -> None:
+        self._dialler = dialler
+        self._handlers: HandlerProcess | None = handlers
+        self._restart = restart
+        self._reporter = reporter
+        self._drain_s = drain_s
+        self._links: list[Link] = []
+        self._active: Link | None = None
+        self._dialling: Future[Link] | None = None
+        self._dial_at = self._choose_at = self._beat_at = self._restart_at = self._pause_s = 0.0
+        self._stop_at = float("inf")
+        self._pings = self._signals = 0
+        self._is_draining = self._is_settled = False
+        self._peer = ""
+        self._woken, self._wake = socket.socketpair()
+
+    def run(self) -> None:
+        """Work until SIGTERM or SIGINT, and then drain. A second signal stops at once.
+
+        Raises:
+            ConfigurationError: The token or the agents are refused for good.
+        """
+        self._wake.setblocking(False)
+        signal.set_wakeup_fd(self._wake.fileno())
+        for number in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(number, self._signalled)
+        try:
+            while not (self._signals and self._has_drained()):
+                if not self._is_draining:
+                    self._keep_links()
+                    self._keep_handlers()
+                self._relay(self._wait())
+                self._keep_time()
+        finally:
+            if self._handlers is not None:
+                self._handlers.kill()
+            self._reporter.working_for("")
+
+    def _signalled(self, *_: object) -> None:
+        self._signals += 1
+
+    def _has_drained(self) -> bool:
+        link, handlers = self._active, self._handlers
+        if link is None or handlers is None:
+            return True
+        if self._signals > 1 or now() >= self._stop_at:
+            if not handlers.is_idle:
+                self._reporter.warn("stopping attempts that have not finished")
+            return True
+        if not self._is_draining:
+            self._is_draining, self._stop_at = True, now() + self._drain_s
+            link.outgoing += pack(Goodbye(reason="the worker is stopping"))
+        if handlers.is_idle and not self._is_settled:
+            self._ping(link)  # Its answer shows that all results have arrived, and no job follows.
+        self._is_settled = handlers.is_idle
+        return self._is_settled and handlers.pong == self._pings
+
+    def _ping(self, link: Link) -> None:
+        self._pings += 1
+        link.outgoing += pack(Ping(request=self._pings))
+
+    # Links.
+
+    def _keep_links(self) -> None:
+        if self._dialling is not None and self._dialling.done():
+            dialled, self._dialling = self._dialling, None
+            self._take(dialled)
+        if self._links:
+            self._dialler.doors = self._links[0].doors
+        if self._dialling is None and self._lacks_link() and now() >= self._dial_at:
+            self._dialling = Future()
+            linked = [link.key for link in self._links]
+            threading.Thread(target=self._dial, args=(self._dialling, linked), daemon=True).start()
+
+    def _lacks_link(self) -> bool:
+        return not self._links or len(self._links) < min(LINKS, len(self._dialler.doors))
+
+    def _dial(self, dialled: Future[Link], linked: list[bytes]) -> None:
+        try:
+            dialled.set_result(self._dialler.dial(linked))
+        except Exception as error:  # noqa: BLE001  # The main thread raises it.
+            dialled.set_exception(error)
+        self._wake.send(b"\0")
+
+    def _take(self, dialled: Future[Link]) -> None:
+        try:
+            link = dialled.result()
+        except LinkLost as lost:
+            if not self._links:
+                _give_up_if_final(lost)
+                self._reporter.warn(
+                    f"no peer accepts this worker yet, so it keeps trying ({lost}). If the peers "
+                    "have moved, name one with --connect HOST:PORT"
+                )
+            self._redial_after(STANDBY_REDIAL_S if self._links else REDIAL_S)
+            return
+        self._choose_at = now() + CHOICE_S if link.load and not self._links else 0.0
+        self._links.append(link)
+
+    def _redial_after(self, pause_s: float) -> None:
+        self._dial_at = now() + pause_s * random.uniform(0.5, 1.5)
+
+    def _lose(self, link: Link, why: Exception) -> None:
+        _give_up_if_final(why)
+        self._links.remove(link)
+        link.close()
+        was_refused = link is self._active and not self._peer
+        self._redial_after(STANDBY_REDIAL_S if was_refused else REDIAL_S / 10)
+        if not self._links and self._dialling is not None:
+            # The search for a standby leaves out this peer, which may be the only reachable one.
+            self._dialling.add_done_callback(_close_dialled)
+            self._dialling = None
+        if link is self._active:
+            self._active = None
+            self._reporter.warn(f"left {link.peer}: {why}")
+            if self._handlers is not None and not self._handlers.is_idle:
+                self._end_handlers("was killed to stop its attempts")
+
+    # Handlers.
+
+    def _keep_handlers(self) -> None:
+        if self._handlers is None and now() >= self._restart_at:
+            self._handlers = self._restart()
+        handlers, usable = self._handlers, [link for link in self._links if not link.closing]
+        if self._active or not (usable and handlers and handlers.is_registered):
+            return
+        if now() >= self._choose_at or not self._lacks_link():
+            self._active = min(usable, key=lambda link: link.load)
+            self._active.outgoing += handlers.introduce()
+            self._ping(self._active)
+
+    def _end_handlers(self, what: str = "", kind: str = "WorkerCrashed") -> None:
+        handlers, self._handlers = self._handlers, None
+        assert handlers is not None, "only a running process ends"
+        status = handlers.kill()
+        if status == EXIT_BAD_AGENT and not handlers.is_registered:
+            raise ConfigurationError(
+                "the agents cannot be loaded: fix the error that is shown above"
+            )
+        why = f"the handlers' process {what or f'ended with status {status}'}"
+        self._reporter.warn(why)
+        least_s, most_s = RESTART_S
+        self._pause_s = min(most_s, max(least_s, 2 * self._pause_s)) if handlers.is_idle else 0.0
+        self._restart_at = now() + self._pause_s
+        if self._active is not None:
+            # A crash uses up a retry, unlike a lost link, or one bad task would go round for ever.
+            self._active.outgoing += pack(Goodbye(reason=why)) + pack(handlers.crashed(kind, why))
+            self._active.closing, self._active = why, None
+
+    # The loop.
+
+    def _wait(self) -> dict[Any, int]:
+        """Send what can be sent, and wait for input or for the next deadline."""
+        handlers, active = self._handlers, self._active
+        watched: list[tuple[Any, int]] = [(self._woken.fileno(), _IN)]
+        if handlers is not None:
+            handlers.flush()
+            reads = _IN if active is None or len(active.outgoing) < WINDOW_BYTES else 0
+            watched.append((handlers.socket.fileno(), reads | (_OUT if handlers.unsent else 0)))
+        for link in self._links:
+            link.flush(has_room=handlers is None or len(handlers.unsent) < WINDOW_BYTES)
+            watched += [(link.socket, _IN), (link.monitor, _IN)]
+        time = now()
+        deadlines = (self._dial_at, self._choose_at, self._restart_at, self._stop_at)
+        due = min(self._beat_at, *[each for each in deadlines if each > time], time + BEAT_S)
+        return dict(zmq.zmq_poll(watched, max(0, int((due - time) * 1000) + 1)))
+
+    def _relay(self, ready: dict[Any, int]) -> None:
+        if self._woken.fileno() in ready:
+            self._woken.recv(256)
+        handlers = self._handlers
+        if handlers is not None and ready.get(handlers.socket.fileno(), 0) & ~_OUT:
+            if (data := handlers.read()) is None:
+                self._end_handlers()
+            elif self._active is not None:
+                self._active.outgoing += data
+        for link in list(self._links):
+            try:
+                self._read(link, ready)
+            except (LinkLost, ProtocolError) as lost:
+                self._lose(link, lost)
+
+    def _read(self, link: Link, ready: dict[Any, int]) -> None:
+        for data in link.read() if link.socket in ready else ():
+            if link is self._active and self._handlers is not None:
+                self._handlers.give(data)
+                self._is_settled = self._is_settled and self._handlers.is_idle
+        if link.monitor in ready:
+            raise LinkLost("the connection was closed")
+        if now() >= link.ends_s:
+            raise LinkLost(f"it has not answered for {LEASE_S:g} s")
+
+    def _keep_time(self) -> None:
+        if is_due := now() >= self._beat_at:
+            self._beat_at = now() + BEAT_S
+            for link in self._links:
+                link.beat()
+            if self._handlers is not None and self._handlers.has_ended():
+                self._end_handlers()
+            elif self._handlers is not None and self._handlers.is_over_memory_limit():
+                self._end_handlers(
+                    "was killed for using more memory than its agents allow", "OutOfMemory"
+                )
+        is_offered = self._handlers is not None and self._handlers.pong == self._pings
+        peer = self._active.peer if self._active and is_offered and not self._signals else ""
+        if is_due or peer != self._peer:
+            self._peer = peer
+            self._reporter.working_for(peer)
+
+
+def _give_up_if_final(why: Exception) -> None:
+    if isinstance(why, LinkLost) and why.is_final:
+        raise ConfigurationError(str(why))
+
+
+def _close_dialled(dialled: Future[Link]) -> None:
+    with contextlib.suppress(LinkLost):
+        dialled.result().close()

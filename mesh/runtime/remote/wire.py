@@ -1,0 +1,137 @@
+"""The messages between a worker and a peer, and the flow control of the stream that they carry."""
+
+from typing import Annotated
+
+import msgspec
+
+from mesh.runtime.transport.worker_frames import WORKER_MARK
+
+VERSION = 1
+DOMAIN = "worker-link"
+"""The signature domain of `Attach.signature`."""
+WINDOW_BYTES = 512 * 1024
+"""The bytes of a stream that may be sent before the other side has taken them."""
+TO_PEER_BYTES, TO_WORKER_BYTES = 4000, 128 * 1024
+"""The size of one `Data`. The handshake port accepts only small frames."""
+BEAT_S = 1.0
+LEASE_S = 10.0
+"""A worker stops its attempts this long after it sent the last heartbeat that was answered."""
+SILENT_BEATS = 15
+"""A peer gives a worker up after this many periods without a message, so after `LEASE_S`."""
+PEERS_LIMIT = 64
+NAME_PATTERN = r"\A[A-Za-z0-9][A-Za-z0-9._-]{0,127}\Z"
+
+Key = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
+Door = tuple[Annotated[str, msgspec.Meta(max_length=256)], Key]
+"""The address of a peer's handshake port, and its CURVE key."""
+Doors = Annotated[tuple[Door, ...], msgspec.Meta(max_length=PEERS_LIMIT)]
+
+
+class Message(msgspec.Struct, frozen=True, array_like=True):
+    """The base of the link's messages. A later release may append fields and add kinds."""
+
+
+class Attach(Message, frozen=True, tag="attach"):
+    """A worker's first message. The token's `key` has signed its CURVE key and the peer's."""
+
+    version: int
+    name: Annotated[str, msgspec.Meta(pattern=NAME_PATTERN)]
+    proof: bytes
+    key: Key
+    signature: bytes
+
+
+class Identity(Message, frozen=True, tag="identity"):
+    """A peer's first message. The worker believes nothing until it has verified this chain."""
+
+    credential: bytes
+
+
+class Attached(Message, frozen=True, tag="attached"):
+    """The token is accepted. `load` is the number of workers that take work from this peer."""
+
+    peer: str
+    load: int
+    doors: Doors
+
+
+class Peers(Message, frozen=True, tag="peers"):
+    """The peers that accept workers have changed."""
+
+    doors: Doors
+
+
+class Data(Message, frozen=True, tag="data"):
+    """The next bytes of the local protocol."""
+
+    data: bytes
+
+
+class Taken(Message, frozen=True, tag="taken"):
+    """The receiver has dealt with this many more bytes of the stream."""
+
+    count: Annotated[int, msgspec.Meta(ge=0)]
+
+
+class Beat(Message, frozen=True, tag="beat"):
+    """A heartbeat with the worker's own time, which the peer sends back."""
+
+    sent_s: float
+
+
+class Closed(Message, frozen=True, tag="closed"):
+    """Ends the link. If the reason `is_final`, no other peer would decide otherwise."""
+
+    reason: str
+    is_final: bool = False
+
+
+FROM_WORKER = msgspec.msgpack.Decoder(Attach | Data | Taken | Beat | Closed)
+FROM_PEER = msgspec.msgpack.Decoder(Identity | Attached | Peers | Data | Taken | Beat | Closed)
+
+
+def encode(message: Message) -> bytes:
+    """Return the frame of a message."""
+    return WORKER_MARK + msgspec.msgpack.encode(message)
+
+
+def decode(frame: bytes, decoder: "msgspec.msgpack.Decoder[Message]") -> Message | None:
+    """Return the message in a frame, or None if this release cannot read it."""
+    try:
+        return decoder.decode(memoryview(frame)[len(WORKER_MARK) :])
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
+        return None
+
+
+class Window:
+    """One end's flow control. ZeroMQ's queues have no limit, so this is what bounds them."""
+
+    def __init__(self, chunk_bytes: int) -> None:
+        self._chunk_bytes = chunk_bytes
+        self._room = WINDOW_BYTES
+        self._unreported = 0
+
+    def cut(self, outgoing: bytearray) -> list[Data]:
+        """Remove as much from a buffer as may be sent now, and return it as messages."""
+        chunks = []
+        while size := min(len(outgoing), self._room, self._chunk_bytes):
+            chunks.append(Data(bytes(outgoing[:size])))
+            del outgoing[:size]
+            self._room -= size
+        return chunks
+
+    def widen(self, taken: Taken) -> None:
+        """Make room for what the other side has taken."""
+        self._room = min(WINDOW_BYTES, self._room + taken.count)
+
+    def admits(self, data: Data) -> bool:
+        """Count received bytes, and return whether the other side was allowed to send them."""
+        self._unreported += len(data.data)
+        return self._unreported <= WINDOW_BYTES
+
+    def report(self) -> Taken | None:
+        """Return what to send once all received bytes are taken, if they are worth a message."""
+        if self._unreported < WINDOW_BYTES // 4:
+            return None
+        count, self._unreported = self._unreported, 0
+        return Taken(count)

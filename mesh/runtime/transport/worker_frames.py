@@ -1,0 +1,30 @@
+"""How workers share the handshake port with peers; see docs/protocols/workers.md."""
+
+import hashlib
+from typing import Protocol
+
+WORKER_MARK = b"W"
+"""The first byte of a worker's frame. A peer's frame starts with a MessagePack array."""
+KEY_QUESTION = b"\xffkey?"
+"""Asks for the port's CURVE key. ZeroMQ takes it for half a greeting, and waits for the rest."""
+SIGNATURE_BYTES = 10
+"""What ZeroMQ itself sends on every new connection, before the answer to `KEY_QUESTION`."""
+
+
+def masked(key: bytes, mesh: bytes) -> bytes:
+    """Hide a public key from whoever does not know the mesh's id, or reveal it again."""
+    mask = hashlib.sha256(b"stigmesh/door-key" + mesh).digest()
+    return bytes(a ^ b for a, b in zip(key, mask, strict=True))
+
+
+class WorkerFrames(Protocol):
+    """Takes the frames of workers. A `key` is the CURVE key that a connection has proved."""
+
+    def is_attached(self, key: str) -> bool:
+        """Return whether a token has been accepted for this key."""
+
+    def receive(self, key: str, route: bytes, frame: bytes) -> None:
+        """Take a frame. Answers are sent to `route`."""
+
+    def disconnected(self, key: str) -> None:
+        """Take note that the connection of an attached worker has ended."""

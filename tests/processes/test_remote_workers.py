@@ -1,0 +1,165 @@
+"""`mesh worker` with real peers."""
+
+import os
+import signal
+
+import psutil
+import pytest
+from msgspec.structs import replace
+
+from mesh.local.errors import TaskFailed
+from mesh.local.exit_statuses import NEEDS_REPAIR
+from mesh.runtime.access.worker_token import read_token
+from mesh.runtime.remote.wire import SILENT_BEATS
+from tests.processes.fleet import first_line, invite, started, working
+from tests.processes.rig import PATIENCE_S, finish, local_mesh, until
+
+
+@pytest.fixture(scope="module")
+def mesh(tmp_path_factory):
+    with local_mesh(tmp_path_factory.mktemp("fleet"), 1) as mesh:
+        yield mesh
+
+
+@pytest.fixture(scope="module")
+def token(mesh):
+    return invite(mesh)
+
+
+@pytest.fixture
+def client(mesh):
+    with mesh.client() as client:
+        yield client
+
+
+def began(folder, count=1):
+    """Wait for attempts of `held`, and return their processes."""
+    until(lambda: len(list(folder.glob("began-*"))) >= count, f"{count} attempts")
+    return [int(mark.name.split("-")[1]) for mark in folder.glob("began-*")]
+
+
+def until_gone(pid):
+    until(lambda: not psutil.pid_exists(pid), "the handlers to be killed")
+
+
+def refusal(token, **options):
+    with started(token, **options) as worker:
+        ran = finish(worker)
+    assert (ran.status, ran.out) == (NEEDS_REPAIR, ""), ran.err
+    return ran.err
+
+
+def test_handlers_have_the_whole_context_without_a_port_or_a_membership(client, token):
+    with working(token, "--label", "zone=a") as worker:
+        place = client.options(requires=["zone=a"]).call("where")
+        assert (place["worker"], place["labels"]) == (worker.pid, ["zone=a"])
+        assert client.call("shared_state") == [True, 1, 2, len("only-at-the-worker"), False]
+        assert [client.call("tally", key="k") for _ in range(2)] == [1, 2]
+        assert client.call("double", text="x" * 400_000) == "x" * 800_000
+        tour = client.submit("tour")
+        until(client.questions, "the question")
+        client.answer(client.questions()[0]["id"], "yes")
+        assert tour.result(PATIENCE_S) == [3, "aa", "b", [0, 1, 2], "hello", "yes"]
+        states = [each.status for each in psutil.Process(worker.pid).net_connections()]
+        assert states == [psutil.CONN_ESTABLISHED]
+        assert len(client.peers()) == 1
+
+
+def test_sigterm_lets_the_attempts_in_all_slots_finish(client, token, tmp_path):
+    ready = tmp_path / "ready"
+    with working(token, "--slots", "2", "--ready-file", str(ready)) as worker:
+        assert ready.exists()
+        tasks = [client.submit("held", folder=str(tmp_path)) for _ in range(2)]
+        pids = began(tmp_path, 2)
+        worker.terminate()
+        until(lambda: not ready.exists(), "the drain")
+        (tmp_path / "go").touch()
+        assert [task.result(PATIENCE_S) for task in tasks] == pids
+        assert finish(worker).status == 0
+
+
+@pytest.mark.parametrize(
+    "number",
+    [
+        signal.SIGKILL,
+        pytest.param(signal.SIGTERM, marks=pytest.mark.slow),
+        pytest.param(signal.SIGSTOP, marks=pytest.mark.slow),
+    ],
+)
+def test_the_attempt_of_a_lost_worker_runs_at_another(client, token, tmp_path, number):
+    with working(token, "--drain", "0") as first:
+        task = client.submit("held", folder=str(tmp_path))
+        (lost,) = began(tmp_path)
+        with working(token):
+            first.send_signal(number)
+            began(tmp_path, 2)
+            (tmp_path / "go").touch()
+            assert task.result(PATIENCE_S) != lost
+
+
+def test_revoking_the_token_ends_a_worker_and_its_attempts(mesh, client, tmp_path):
+    token = invite(mesh, "--name", "laptops")
+    with working(token) as worker:
+        task = client.submit("held", folder=str(tmp_path))
+        (pid,) = began(tmp_path)
+        assert [row["name"] for row in client.tokens.revoke(token)] == ["laptops"]
+        ran = finish(worker)
+    task.cancel()
+    assert (ran.status, "revoked" in ran.err, psutil.pid_exists(pid)) == (NEEDS_REPAIR, True, False)
+    assert "revoked" in refusal(token)
+
+
+def test_a_peer_is_found_by_its_address_alone(mesh, token):
+    stale = replace(read_token(token), doors=((mesh.door("peer-1"), os.urandom(32)),))
+    with started(stale.text(), "--name", "w1") as worker:
+        assert first_line(worker) == {"name": "w1", "peer": "peer-1", "pid": worker.pid}
+
+
+@pytest.mark.slow
+def test_what_a_restart_cannot_fix_ends_the_worker(mesh, token, tmp_path):
+    assert "does not allow the skill double" in refusal(invite(mesh, "--skills", "where"))
+    assert "of this mesh" in refusal(replace(read_token(token), seed=os.urandom(32)).text())
+    assert "damaged" in refusal(token[:-9])
+    (tmp_path / "bad.py").write_text("1 / 0")
+    assert "ZeroDivisionError" in refusal(token, agents=str(tmp_path / "bad.py"))
+
+
+@pytest.mark.slow
+def test_crashed_and_stuck_handlers_are_replaced(client, token, tmp_path):
+    with working(token), working(token), working(token):
+        with pytest.raises(TaskFailed, match="ended with status 7"):
+            client.submit("crash").result(PATIENCE_S)
+        task = client.submit("held", folder=str(tmp_path))
+        (pid,) = began(tmp_path)
+        task.cancel()
+        until_gone(pid)
+        assert client.call("double", text="a") == "aa"
+
+
+@pytest.mark.slow
+def test_a_handler_that_holds_the_interpreter_misses_no_heartbeat(client, token):
+    with working(token):
+        assert client.submit("hold_interpreter", seconds=SILENT_BEATS + 2).result(60) == 1
+
+
+@pytest.mark.slow
+def test_a_worker_moves_between_peers_and_stops_its_attempts_when_cut_off(tmp_path):
+    with local_mesh(tmp_path, 3) as mesh, started(invite(mesh)) as worker:
+
+        def next_peer():
+            return next(line for line in worker.stderr if "takes work" in line).split()[-1]
+
+        first = first_line(worker)["peer"]
+        with mesh.client(first) as client:
+            pid = client.call("where")["pid"]
+        mesh.kill(first)
+        second = next_peer()
+        mesh.up()
+        with mesh.client(first) as client:
+            task = client.submit("held", folder=str(tmp_path))
+            assert began(tmp_path) == [pid], "idle handlers are kept"
+            mesh.signal(second, signal.SIGSTOP)
+            until_gone(pid)
+            assert next_peer() != second
+            (tmp_path / "go").touch()
+            assert task.result(60) != pid
