@@ -72,7 +72,7 @@ def init(
     from mesh.storage.founding import found_partitions
     from protocols.errors import ConfigurationError
 
-    path, peer = _new_folder(at), _host_name() if name is None else name
+    path, peer = new_folder(at), host_name() if name is None else name
     founding = founding_settings(partitions, replicas)
     was_there = path.exists()
     placed = place_agents(agents or [], [peer])[peer]
@@ -242,7 +242,7 @@ def join(
         read = decode_token(text_from_stdin("TOKEN") if token == STDIN else token)
     except NotAToken as error:
         raise ConfigurationError(str(error)) from None
-    path, peer = _new_folder(at), _host_name() if name is None else name
+    path, peer = new_folder(at), host_name() if name is None else name
     placed = place_agents(agents or [], [peer])[peer]
     settling = Settling(path, read.mesh, peer)
 
@@ -410,11 +410,12 @@ def serve(
     os.execv(words[0], words)  # noqa: S606  no shell is wanted
 
 
-def _new_folder(at: Path | None) -> Path:
+def new_folder(at: Path | None) -> Path:
+    """Return where a new mesh folder is created."""
     return at or Path(os.environ.get("MESH_DIR") or ".mesh")
 
 
-def _host_name() -> str:
+def host_name() -> str:
     """This host's name as a peer may have it."""
     kept = re.sub(r"[^A-Za-z0-9._-]", "-", platform.node().partition(".")[0]).strip("-._")
     return kept[:48] or "peer"

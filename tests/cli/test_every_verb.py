@@ -63,6 +63,7 @@ ELSEWHERE = {
     "worker",
     "up", "init", "join", "verify", "serve", "demo", "sim list", "sim run", "sim sweep",
     "sim invariants", "sim replay", "sim shrink", "sim report", "sim experiment", "migrate",
+    "restore",
 }  # fmt: skip
 """Verbs that make their own mesh, or need none; their own tests give them wrong arguments."""
 TAKING_ANY = (

@@ -52,6 +52,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     from mesh.cli.doctor import folder as folder_checks
     from mesh.cli.doctor import machine as machine_checks
     from mesh.cli.doctor import partitions as partition_checks
+    from mesh.cli.doctor import pause as pause_checks
     from mesh.cli.doctor import peers as peer_checks
     from mesh.cli.doctor import space as space_checks
     from mesh.cli.doctor import targets as target_checks
@@ -86,6 +87,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     rows = partition_checks.ask(sockets, compare)
     if rows is not None:
         yield from partition_checks.findings(rows, compare, peer_checks.down(peers))
+        yield from pause_checks.look(sockets)
     if partition_checks.damaged(rows or []):
         for check in ("dead-letters", workflow_checks.CHECK):
             yield Finding(

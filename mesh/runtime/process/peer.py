@@ -66,6 +66,7 @@ from mesh.runtime.local_server.ended_runs import EndedRunService
 from mesh.runtime.local_server.hints import until_partitions_are_known
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.partitions import PartitionService
+from mesh.runtime.local_server.pause import PauseService
 from mesh.runtime.local_server.queries import QueryService
 from mesh.runtime.local_server.questions import QuestionService
 from mesh.runtime.local_server.server import LocalServer
@@ -663,6 +664,7 @@ class PeerProcess:
                 **self._ended_runs.verbs(),
                 **TopicService(self._core, self._leaders).verbs(),
                 **ActorService(self._leaders).verbs(),
+                **PauseService(self._leaders).verbs(),
                 "renew": lambda arguments: self._renewal.renew(arguments),
                 replication.VERB: lambda _: replication.describe_replication(
                     self._core.peer, self._core.partitions

@@ -1,0 +1,209 @@
+"""Founds a new mesh with the data of a backup.
+
+The new mesh has its own root key. So nothing that the old one signed is valid in it: no peer's
+credential, no invitation and no token, whether or not the backup knows of its revocation.
+
+The files are built in the subfolder ``restoring``, and moved up when they are complete. The file
+``mesh.json`` moves last, so no peer can start from a restore that failed or was interrupted.
+"""
+
+import contextlib
+import shutil
+import time
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from mesh.backup import restore_journal
+from mesh.backup.format import CONTENTS, BackupError
+from mesh.backup.reader import Backup
+from mesh.backup.restore_board import OldBoard
+from mesh.backup.restore_report import Survey
+from mesh.core.records import encode_entries
+from mesh.core.routing import BLOBS, BOARD, GOSSIP, LOG, TASKS
+from mesh.local.discovery import LOCK_FILE, MESH_FILE
+from mesh.storage import authorities
+from mesh.storage.authority import PeerMaterial, create_mesh, enrol
+from mesh.storage.blobs import BlobStore
+from mesh.storage.electorate import found_electorate
+from mesh.storage.files import make_private_folder, refusing_unwritable, sync_folder
+from mesh.storage.folder import PEERS, MeshFolder, PeerFolder
+from mesh.storage.journal import Journal
+from mesh.storage.store.reader import StoreReader
+from mesh.storage.store.writer import StoreWriter
+from mesh.storage.version_file import require_supported, write_version
+from protocols.errors import ConfigurationError
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.partitions.founding import check_numbers, found
+from protocols.partitions.layout import read_replicas
+from protocols.partitions.members import site_at
+from protocols.partitions.routes import Generation
+from protocols.partitions.store import Change, ChangeRows, Write
+from protocols.tasks.placement.pause import PAUSED
+from protocols.tasks.replication.tables import Row, register_row
+from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
+from protocols.voting.blocks import TOKENS_PER_MS
+from protocols.wire import encode
+
+STAGING = "restoring"
+WRITE_BYTES = 4 * 1024 * 1024
+"""About how much goes into the store in one transaction."""
+_PAUSE_ROW = register_row(PAUSED, encode(True))
+
+
+class Restore:
+    """One restore of a backup. Call either `rehearse` or `into`, once.
+
+    Its methods raise `BackupError` if the backup is damaged or newer than this host's clock, and
+    `ConfigurationError` if this release cannot use the backup or the folder is unsuitable.
+    """
+
+    def __init__(self, backup: Backup, is_paused: bool) -> None:
+        self._backup, self._manifest = backup, backup.manifest
+        self._is_paused = is_paused
+        require_supported(self._manifest.mesh_version, "the backup")
+        check_numbers(self._manifest.partitions, self._manifest.replicas)
+        self._ledger = restore_journal.read_ledger(backup)
+        self._now_ms = self._checked_time_ms()
+        self._local = restore_journal.LocalStores(backup)
+        self._board = OldBoard(list(restore_journal.records_of(backup, BOARD)))
+        self._survey = Survey(self._local.tasks.values())
+
+    def _checked_time_ms(self) -> int:
+        tokens = [version for _, _, version in self._ledger.entries]
+        tokens += [lease.token for _, lease in self._ledger.leases]
+        ended_ms = self._manifest.ended_wall_ns // MILLISECOND_NS
+        newest_ms = max(ended_ms, max(tokens, default=0) // TOKENS_PER_MS)
+        now_ms = time.time_ns() // MILLISECOND_NS
+        if now_ms < newest_ms:
+            raise BackupError(
+                f"this host's clock is {(newest_ms - now_ms) / 1000:.1f} s behind the backup, so "
+                "fencing tokens would repeat. Correct the clock, or wait for that long"
+            )
+        return now_ms
+
+    def rehearse(self) -> dict[str, Any]:
+        """Read everything that a restore reads, write nothing, and return the report."""
+        for partition in range(self._manifest.partitions):
+            deque(self._rows(partition), maxlen=0)
+        deque(self._backup.blobs(), maxlen=0)
+        deque(restore_journal.records_of(self._backup, BLOBS), maxlen=0)
+        return self._report()
+
+    def into(self, path: Path, title: str, peer: str, agents: Sequence[str]) -> dict[str, Any]:
+        """Create a mesh folder with one peer that has all the data, and return the report."""
+        folder = MeshFolder(path)
+        folder.peer_folder(peer)  # This checks the name.
+        make_private_folder(folder.path)
+        staging = folder.path / STAGING
+        with folder.locked(), refusing_unwritable(folder.path):
+            _require_unused(folder)
+            shutil.rmtree(staging, ignore_errors=True)
+            try:
+                new = create_mesh(staging, title)
+                material = enrol(new, peer, agents=agents)
+                shutil.rmtree(new.runtime_dir())
+                new.update_peer(peer, socket=folder.socket_path(peer))
+                found_electorate(new)
+                place = new.peer_folder(peer)
+                write_version(place.path, self._manifest.mesh_version)
+                self._write_store(place, material)
+                new.founding.unlink()
+                report = self._report()
+                self._write_journal(new, place, material)
+                sync_folder(place.path)
+                _move_up(staging)
+            finally:
+                shutil.rmtree(staging, ignore_errors=True)
+        return report
+
+    def _rows(self, partition: int) -> Iterator[Row]:
+        """Yield a partition's rows, without the registry of the old mesh's access tokens."""
+        rows = ((row.key, row.value) for row in self._backup.rows(partition))
+        for key, value in self._survey.watch(rows):
+            if key != _PAUSE_ROW[0] and not key.startswith((STATUSES, DESCRIPTIONS, EXPIRIES)):
+                yield key, value
+        if self._is_paused:
+            yield _PAUSE_ROW
+
+    def _write_store(self, place: PeerFolder, material: PeerMaterial) -> None:
+        manifest, me = self._manifest, material.keys.peer
+        # The positions in channels and feeds begin with the generation, and must keep growing.
+        generation = Generation(max(manifest.generations) + 1, 0)
+        numbers = manifest.partitions, manifest.replicas
+        with contextlib.closing(StoreWriter(place.store, material.root, me)) as store:
+            store.apply(found(me, [site_at(me, "", ())], *numbers, generation=generation))
+            with contextlib.closing(StoreReader(place.store)) as reader:
+                replicas = read_replicas(reader)
+            for replica in replicas:
+                for changes in _batches(self._rows(replica.partition)):
+                    store.apply(Write((ChangeRows(replica.rows_space, changes),), sync=False))
+            store.apply(Write((), sync=True))
+
+    def _write_journal(self, new: MeshFolder, place: PeerFolder, material: PeerMaterial) -> None:
+        awaited = self._survey.named_peers | self._survey.busy_peers
+        records: dict[str, Iterable[msgspec.Struct]] = {
+            GOSSIP: restore_journal.revocations(authorities.root(new), awaited),
+            TASKS: self._local.records(),
+            BOARD: self._board.records_for(new, material.root),
+            LOG: [restore_journal.log_start(self._ledger, self._now_ms)],
+            BLOBS: list(restore_journal.store_blobs(self._backup, BlobStore(place.blobs))),
+        }
+        journal = Journal(place.journal, material.root, material.keys.peer)
+        with contextlib.closing(journal):
+            journal.checkpoint(
+                encode_entries([(machine, each)])
+                for machine in records
+                for each in records[machine]
+            )
+
+    def _report(self) -> dict[str, Any]:
+        manifest = self._manifest
+        taken = datetime.fromtimestamp(manifest.started_wall_ns // SECOND_NS, UTC)
+        return {
+            "backup": manifest.backup,
+            "taken": taken.isoformat(),
+            "old_mesh": manifest.mesh,
+            "absent": manifest.absent,
+            "paused": self._is_paused,
+            "board_keys": self._board.count_keys(),
+            "strong_keys": len(self._ledger.entries),
+            "blobs": sum(part.rows for part in manifest.sections.get(CONTENTS, ())),
+            **self._survey.finish(),
+        }
+
+
+def _require_unused(folder: MeshFolder) -> None:
+    keys = (folder.root_key, folder.root_public, folder.issuer_key)
+    for path in (folder.path / MESH_FILE, folder.path / PEERS, *keys):
+        if path.exists():
+            raise ConfigurationError(
+                f"{folder.path} already has {path.name}, and a restore never overwrites a mesh or "
+                "its keys. Choose an empty folder with --dir; the restored mesh gets new keys"
+            )
+
+
+def _batches(rows: Iterable[Row]) -> Iterator[tuple[Change, ...]]:
+    batch: list[Change] = []
+    size = 0
+    for key, value in rows:
+        batch.append(Change(key, value))
+        if (size := size + len(key) + len(value)) >= WRITE_BYTES:
+            yield tuple(batch)
+            batch, size = [], 0
+    if batch:
+        yield tuple(batch)
+
+
+def _move_up(staging: Path) -> None:
+    """Move the files one by one, because the folder itself may be a mount point."""
+    for path in sorted(staging.iterdir()):
+        if path.name not in (MESH_FILE, LOCK_FILE):
+            path.rename(staging.parent / path.name)
+    sync_folder(staging.parent)
+    (staging / MESH_FILE).rename(staging.parent / MESH_FILE)
+    sync_folder(staging.parent)

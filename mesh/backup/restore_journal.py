@@ -1,0 +1,97 @@
+"""The journal records with which the first peer of a restored mesh starts."""
+
+import os
+from collections.abc import Iterable, Iterator
+from itertools import islice
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.backup.reader import Backup
+from mesh.core.routing import BLOBS, TASKS
+from mesh.storage.authorities import Authority
+from mesh.storage.blobs import BlobStore
+from protocols.blobs.records import HeldBlob, ShelvedBlob
+from protocols.gossip.records import StatementKept
+from protocols.identity import peer_of_text
+from protocols.tasks.records import KeptTask, TasksCopiedRecorded, TasksKept
+from protocols.tasks.replication.snapshots import records_of_kept
+from protocols.trust import STATEMENTS_LIMIT
+from protocols.voting.blocks import GENESIS, STATE_EVERY
+from protocols.voting.ledger import State
+from protocols.voting.records import LogStateRecord
+from protocols.wire import Signed, encode
+
+REVOCATIONS_LIMIT = STATEMENTS_LIMIT // 4
+"""How many old peers are revoked. The rest of the room is left for the new mesh's own use."""
+
+
+def records_of(backup: Backup, machine: str) -> Iterator[msgspec.Struct]:
+    """Yield the records that all old peers had for a state machine."""
+    for peer in backup.manifest.peers:
+        yield from backup.records(machine, peer)
+
+
+class LocalStores:
+    """The unreplicated tasks of all old peers, and what those knew about skills."""
+
+    def __init__(self, backup: Backup) -> None:
+        self.tasks: dict[str, KeptTask] = {}
+        self._others: dict[bytes, msgspec.Struct] = {}
+        for peer in backup.manifest.peers:
+            own: dict[str, KeptTask] = {}
+            for record in backup.records(TASKS, peer):
+                if isinstance(record, TasksKept):
+                    own |= {task.accepted.task: task for task in record.tasks}
+                elif not isinstance(record, TasksCopiedRecorded):
+                    self._others[encode(record)] = record
+            self.tasks |= {
+                name: replace(task, accepted_by=task.accepted_by or peer_of_text(peer))
+                for name, task in own.items()
+                if not self._has_run_of(task, own)
+            }
+
+    def _has_run_of(self, task: KeptTask, store: dict[str, KeptTask]) -> bool:
+        """Return whether another peer had this run too, because its client had failed over."""
+        for _ in range(task.envelope.depth):
+            task = store.get(task.envelope.parent, task)
+        return task.accepted.task in self.tasks
+
+    def records(self) -> Iterator[msgspec.Struct]:
+        """Yield the tasks as frozen. The peer then imports those that their partitions lack."""
+        yield from self._others.values()
+        yield from records_of_kept(self.tasks.values())
+        yield TasksCopiedRecorded(tuple(self.tasks))
+
+
+def read_ledger(backup: Backup) -> State:
+    """Return the strong keys and the leases, without what concerned the old electors."""
+    try:
+        old = msgspec.msgpack.decode(backup.ledger(), type=State)
+    except msgspec.MsgspecError as error:
+        raise backup.damaged(f"its strong keys do not decode ({error})") from None
+    return State(old.entries, old.leases, ())
+
+
+def log_start(ledger: State, now_ms: int) -> LogStateRecord:
+    """Return the start of a log with this ledger, whose fencing tokens are those after `now_ms`.
+
+    It starts just before a height whose block carries the whole state, so later electors get the
+    state in the same way as any elector that is far behind.
+    """
+    return LogStateRecord(STATE_EVERY - 1, os.urandom(len(GENESIS)), now_ms, encode(ledger))
+
+
+def revocations(root: Authority, peers: Iterable[bytes]) -> Iterator[StatementKept]:
+    """Revoke old peers. They cannot connect anyway, but tasks would wait for their return."""
+    for peer in islice(peers, REVOCATIONS_LIMIT):
+        signed = root.revocation(peer, 0, "it belonged to the mesh before the restore")
+        yield StatementKept(msgspec.msgpack.decode(signed, type=Signed))
+
+
+def store_blobs(backup: Backup, store: BlobStore) -> Iterator[msgspec.Struct]:
+    """Write the blobs' files, and yield the records that describe them."""
+    for row in backup.blobs():
+        blob, index = store.put([row.value])
+        yield ShelvedBlob(blob, index.size, index.hashes)
+    yield from dict.fromkeys(r for r in records_of(backup, BLOBS) if isinstance(r, HeldBlob))
