@@ -45,7 +45,7 @@ class Host(LocalMesh):
         self.source.parent.mkdir()
         self.source.write_text(SOURCE)
         self.config = base / name / "mesh.toml"
-        self.config.write_text(f"agents = [{str(self.source)!r}]")
+        self.config.write_text(f"dir = {str(self.path)!r}\nagents = [{str(self.source)!r}]")
 
     def run(self, *words, expect=0):
         started = start_cli(*words, "--dir", str(self.path), "--json", environ=self.release)
@@ -62,7 +62,7 @@ class Host(LocalMesh):
     def start(self, release):
         self.stop()
         self.release, log = release, self.path / "serve.log"
-        words = "serve", "--dir", str(self.path), "--config", str(self.config)
+        words = "serve", "--config", str(self.config)
         with log.open("a") as stderr:
             self.process = start_cli(*words, environ=release, stderr=stderr)
         assert self.process.stdout.readline(), log.read_text()
@@ -160,7 +160,7 @@ def test_a_host_that_missed_the_upgrade_returns_only_with_the_new_release(hosts,
     cleo.stop()
     anna.start(newer)
     until(lambda: anna.state_of("bert", "anna") == "alive", "them to meet")
-    assert anna.run("call", "order", "n=1").row["result"] == 2
+    assert anna.run("call", "order", "n:=1").row["result"] == 2
     assert "do not stop" in anna.run("upgrade", "status", "--wait", "--timeout=0", expect=None).err
     assert "cleo does not answer" in anna.run("upgrade", "finalize", expect=1).err
     assert "no peer is called" in anna.run("upgrade", "finalize", "--without", "x", expect=1).err
@@ -170,7 +170,7 @@ def test_a_host_that_missed_the_upgrade_returns_only_with_the_new_release(hosts,
     until(lambda: "was finalised" in str(cleo.doctor("member")), "the reason", STARTING_S)
     assert anna.state_of("cleo", "anna") != "alive"
     assert cleo.install(newer)["mesh_version"] == NEXT_VERSION
-    assert cleo.run("call", "order", "n=2").row["result"] == 4
+    assert cleo.run("call", "order", "n:=2").row["result"] == 4
 
 
 def test_a_reload_rolls_over_all_hosts_and_stops_at_the_first_that_fails(hosts):
